@@ -1,10 +1,10 @@
 //! With the feature `protoc`, generates `proto/generated` from `proto/`. Without it, does nothing.
 //!
-//! Run `cargo check --features protoc` after each change in `proto/`. `.ci/run` fails if somebody forgot it. No `protoc`
-//! binary is needed: protox parses the files and tonic generates the code.
+//! Run `cargo check --features protoc` after each change in `proto/`. `.ci/run` fails if somebody
+//! forgot it. No `protoc` binary is needed: protox parses the files and tonic generates the code.
 //!
-//! This is the build script of `roster-wire`, the lowest crate with generated code, so that the code is current before any
-//! crate reads it. Cargo runs it in `src/wire`.
+//! This is the build script of `roster-wire`, the lowest crate with generated code, so that the
+//! code is current before any crate reads it. Cargo runs it in `src/wire`.
 
 const PROTO: &str = "../../proto";
 
@@ -14,10 +14,12 @@ fn main() {
     generate().expect("valid files in proto/");
 }
 
-/// Writes messages and services to separate folders, because the engine uses the messages and must not depend on tonic.
+/// Writes messages and services to separate folders, because the engine uses the messages and must
+/// not depend on tonic.
 #[cfg(feature = "protoc")]
 fn generate() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["nacos", "peer", "raft", "operator", "xds", "watch"].map(|name| format!("{name}.proto"));
+    let files =
+        ["nacos", "peer", "raft", "operator", "xds", "watch"].map(|name| format!("{name}.proto"));
     let descriptors = protox::compile(files, [PROTO])?;
 
     tonic_prost_build::configure()
@@ -30,10 +32,12 @@ fn generate() -> Result<(), Box<dyn std::error::Error>> {
         .include_file("proto.rs")
         .compile_fds(descriptors.clone())?;
 
-    let mut services = tonic_prost_build::configure().out_dir(format!("{PROTO}/generated/services"));
+    let mut services =
+        tonic_prost_build::configure().out_dir(format!("{PROTO}/generated/services"));
     // The two messages of Nacos have no package.
     for name in ["Metadata", "Payload", "envoy", "roster"] {
-        services = services.extern_path(format!(".{name}"), format!("::roster_wire::proto::{name}"));
+        services =
+            services.extern_path(format!(".{name}"), format!("::roster_wire::proto::{name}"));
     }
     Ok(services.compile_fds(descriptors)?)
 }

@@ -1,12 +1,17 @@
 //! Compares Roster with minimal servers: CPU time per operation, and memory per connection.
 //!
-//! The minimal servers are a tonic server and axum handlers. They send the same bytes as Roster and do nothing else. One load
-//! generator measures both servers in turn, several times. The benchmark never fails because of a number, since other programs on
-//! the machine disturb it.
+//! The minimal servers are a tonic server and axum handlers. They send the same bytes as Roster and
+//! do nothing else. One load generator measures both servers in turn, several times. The benchmark
+//! never fails because of a number, since other programs on the machine disturb it.
 //!
-//! `cargo bench --features load --bench floor`. Options: `cargo bench --features load --bench floor -- --help`.
+//! `cargo bench --features load --bench floor`. Options:
+//! `cargo bench --features load --bench floor -- --help`.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it prints reports for developers")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it prints reports for developers"
+)]
 #![expect(clippy::disallowed_methods, reason = "it measures real processes")]
 
 mod floor {
@@ -71,12 +76,17 @@ const IDLE: &str = "idle connection";
 const LOGIN: &str = "register with permissions";
 const ENCRYPTION: &str = "encrypted persistent write";
 
-/// The operations whose CPU time is measured: name, workload, and target for the ratio of both servers.
+/// The operations whose CPU time is measured: name, workload, and target for the ratio of both
+/// servers.
 const CPU_ROWS: [(&str, &[&str], f64); 7] = [
     ("register", &["register"], REGISTER_TARGET),
     ("query of 10", &["query"], QUERY_TARGET),
     ("HTTP register", &["http-register"], HTTP_TARGET),
-    ("HTTP register again", &["http-register", "--same"], HTTP_TARGET),
+    (
+        "HTTP register again",
+        &["http-register", "--same"],
+        HTTP_TARGET,
+    ),
     ("HTTP query of 10", &["http-query"], HTTP_TARGET),
     ("HTTP beat", &["beat"], HTTP_TARGET),
     ("HTTP beat in full", &["beat", "--full"], HTTP_TARGET),
@@ -84,19 +94,69 @@ const CPU_ROWS: [(&str, &[&str], f64); 7] = [
 
 const NEW_SERVICE: &str = "first registration of a service";
 /// It keeps all services until it ends, so it has a count instead of a duration.
-const NEW_SERVICE_WORKLOAD: &str = "register --new-services --connections 100 --in-flight 1 --count 20000";
+const NEW_SERVICE_WORKLOAD: &str =
+    "register --new-services --connections 100 --in-flight 1 --count 20000";
 const CPU: &str = "/server_cpu_us_per_op";
 
-/// Name, unit, workload, figure, and the target for the ratio to the build of `benches/baseline/build`.
+/// Name, unit, workload, figure, and the target for the ratio to the build of
+/// `benches/baseline/build`.
 const BASELINE_ROWS: [(&str, &str, &str, &str, Option<f64>); 10] = [
-    ("register", "server CPU µs", "register --duration 2s", CPU, Some(1.0)),
-    (NEW_SERVICE, "server CPU µs", NEW_SERVICE_WORKLOAD, CPU, Some(0.75)),
-    ("HTTP register", "server CPU µs", "http-register --duration 2s", CPU, Some(0.6)),
-    ("query of 10", "server CPU µs", "query --duration 2s", CPU, Some(1.0)),
-    ("query of 10, no gzip", "server CPU µs", "query --duration 2s --no-gzip", CPU, Some(1.0)),
-    (PUSH, "median µs from request to callback", "push --rounds 20 --pause 150ms", "/from_request_p50_us", Some(1.0)),
-    (PUSH, "server CPU µs per push", "push --rounds 20 --pause 150ms", CPU, Some(1.0)),
-    ("push to 100, no gzip", "server CPU µs per push", "push --rounds 20 --pause 150ms --no-gzip", CPU, Some(1.0)),
+    (
+        "register",
+        "server CPU µs",
+        "register --duration 2s",
+        CPU,
+        Some(1.0),
+    ),
+    (
+        NEW_SERVICE,
+        "server CPU µs",
+        NEW_SERVICE_WORKLOAD,
+        CPU,
+        Some(0.75),
+    ),
+    (
+        "HTTP register",
+        "server CPU µs",
+        "http-register --duration 2s",
+        CPU,
+        Some(0.6),
+    ),
+    (
+        "query of 10",
+        "server CPU µs",
+        "query --duration 2s",
+        CPU,
+        Some(1.0),
+    ),
+    (
+        "query of 10, no gzip",
+        "server CPU µs",
+        "query --duration 2s --no-gzip",
+        CPU,
+        Some(1.0),
+    ),
+    (
+        PUSH,
+        "median µs from request to callback",
+        "push --rounds 20 --pause 150ms",
+        "/from_request_p50_us",
+        Some(1.0),
+    ),
+    (
+        PUSH,
+        "server CPU µs per push",
+        "push --rounds 20 --pause 150ms",
+        CPU,
+        Some(1.0),
+    ),
+    (
+        "push to 100, no gzip",
+        "server CPU µs per push",
+        "push --rounds 20 --pause 150ms --no-gzip",
+        CPU,
+        Some(1.0),
+    ),
     (
         "large: 2,000 instances to 20",
         "server CPU µs per push",
@@ -113,7 +173,8 @@ const BASELINE_ROWS: [(&str, &str, &str, &str, Option<f64>); 10] = [
     ),
 ];
 
-/// A figure of `roster bench fleet`: its description, its name in the report, and the target for the ratio.
+/// A figure of `roster bench fleet`: its description, its name in the report, and the target for
+/// the ratio.
 type FleetFigure = (&'static str, &'static str, f64);
 
 /// The name and the arguments of each run of the fleet, with its figures.
@@ -122,9 +183,21 @@ const FLEETS: [(&str, &str, &[FleetFigure]); 2] = [
         "fleet",
         "fleet --rest 1s --leases 0s",
         &[
-            ("rolling update: bytes per list", "/rolling_update_wire_bytes_per_list", 1.0 / 7.0),
-            ("rolling update: server CPU µs per list", "/rolling_update_server_cpu_per_list_us", 0.5),
-            ("cold start: server CPU s", "/cold_start_server_cpu_seconds", 0.6),
+            (
+                "rolling update: bytes per list",
+                "/rolling_update_wire_bytes_per_list",
+                1.0 / 7.0,
+            ),
+            (
+                "rolling update: server CPU µs per list",
+                "/rolling_update_server_cpu_per_list_us",
+                0.5,
+            ),
+            (
+                "cold start: server CPU s",
+                "/cold_start_server_cpu_seconds",
+                0.6,
+            ),
             ("s under the lock", "/lock_seconds", 0.5),
         ],
     ),
@@ -132,8 +205,16 @@ const FLEETS: [(&str, &str, &[FleetFigure]); 2] = [
         "fleet, no gzip",
         "fleet --rest 1s --leases 0s --no-gzip",
         &[
-            ("rolling update: server CPU µs per list", "/rolling_update_server_cpu_per_list_us", 1.0),
-            ("cold start: server CPU s", "/cold_start_server_cpu_seconds", 1.0),
+            (
+                "rolling update: server CPU µs per list",
+                "/rolling_update_server_cpu_per_list_us",
+                1.0,
+            ),
+            (
+                "cold start: server CPU s",
+                "/cold_start_server_cpu_seconds",
+                1.0,
+            ),
         ],
     ),
 ];
@@ -153,7 +234,10 @@ fn main() -> Result<()> {
     let mut rows = Vec::new();
     {
         let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
-        for (name, workload, target) in CPU_ROWS.into_iter().filter(|(name, ..)| options.measures(name)) {
+        for (name, workload, target) in CPU_ROWS
+            .into_iter()
+            .filter(|(name, ..)| options.measures(name))
+        {
             let row = Row::new(name, "server CPU µs per operation", Some(target));
             rows.push(cpu_time(row, [&bare, &roster], &options, workload)?);
         }
@@ -165,8 +249,15 @@ fn main() -> Result<()> {
         rows.push(permissions(&options)?);
     }
     if options.measures(ENCRYPTION) {
-        let row = Row::new(ENCRYPTION, "CPU µs of all nodes, left: no key", Some(ENCRYPTION_TARGET));
-        rows.push(Row { pairs: cluster::encrypted_writes(&options)?, ..row });
+        let row = Row::new(
+            ENCRYPTION,
+            "CPU µs of all nodes, left: no key",
+            Some(ENCRYPTION_TARGET),
+        );
+        rows.push(Row {
+            pairs: cluster::encrypted_writes(&options)?,
+            ..row
+        });
     }
     if options.measures(PUSH) {
         rows.extend(pushes(&options)?);
@@ -186,53 +277,92 @@ impl Options {
 
 /// Compares two builds of Roster.
 fn compare(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
-    for (name, unit, workload, figure, target) in BASELINE_ROWS.into_iter().filter(|(name, ..)| options.measures(name))
+    for (name, unit, workload, figure, target) in BASELINE_ROWS
+        .into_iter()
+        .filter(|(name, ..)| options.measures(name))
     {
-        let (old, new) = (Server::roster(baseline, None)?, Server::roster(&options.roster, None)?);
-        let (mut row, workload) = (Row::new(name, unit, target), Vec::from_iter(workload.split(' ')));
+        let (old, new) = (
+            Server::roster(baseline, None)?,
+            Server::roster(&options.roster, None)?,
+        );
+        let (mut row, workload) = (
+            Row::new(name, unit, target),
+            Vec::from_iter(workload.split(' ')),
+        );
         for round in 1..=options.rounds {
             eprintln!("{name}: round {round} of {}", options.rounds);
             row.add([&old, &new], options, &workload, figure)?;
         }
         rows.push(row);
     }
-    for (name, workload, figures) in FLEETS.into_iter().filter(|(name, ..)| options.measures(name)) {
+    for (name, workload, figures) in FLEETS
+        .into_iter()
+        .filter(|(name, ..)| options.measures(name))
+    {
         eprintln!("{name}");
         let mut command = bench_command(options, workload);
         command.arg("--against").arg(baseline);
-        let runs = serde_json::from_value(runs_of(command)?).context("the fleet has no run for each build")?;
+        let runs = serde_json::from_value(runs_of(command)?)
+            .context("the fleet has no run for each build")?;
         for &(unit, figure, target) in figures {
             let mut row = Row::new(name, unit, Some(target));
             row.note(&runs, figure)?;
             rows.push(row);
         }
     }
-    for (measure, figures) in cluster::MEASUREMENTS.into_iter().filter(|(_, figures)| options.measures(figures[0].0)) {
+    for (measure, figures) in cluster::MEASUREMENTS
+        .into_iter()
+        .filter(|(_, figures)| options.measures(figures[0].0))
+    {
         eprintln!("{}", figures[0].0);
-        let pairs = measure(baseline, options)?.into_iter().zip(measure(&options.roster, options)?);
-        let row = |(&(name, unit), (old, new))| Row { pairs: vec![[old, new]], ..Row::new(name, unit, None) };
+        let pairs = measure(baseline, options)?
+            .into_iter()
+            .zip(measure(&options.roster, options)?);
+        let row = |(&(name, unit), (old, new))| Row {
+            pairs: vec![[old, new]],
+            ..Row::new(name, unit, None)
+        };
         rows.extend(figures.iter().zip(pairs).map(row));
     }
     Ok(())
 }
 
 /// Fills a row with the CPU time per operation of both servers.
-fn cpu_time(mut row: Row, servers: [&Server; 2], options: &Options, workload: &[&str]) -> Result<Row> {
+fn cpu_time(
+    mut row: Row,
+    servers: [&Server; 2],
+    options: &Options,
+    workload: &[&str],
+) -> Result<Row> {
     let seconds = format!("{}s", options.seconds);
     for round in 1..=options.rounds {
         eprintln!("{}: round {round} of {}", row.name, options.rounds);
-        row.add(servers, options, &[workload, &["--duration", &seconds][..]].concat(), CPU)?;
+        row.add(
+            servers,
+            options,
+            &[workload, &["--duration", &seconds][..]].concat(),
+            CPU,
+        )?;
     }
     Ok(row)
 }
 
 /// Measures first registrations, which create their services.
 fn new_services(options: &Options) -> Result<Row> {
-    let mut row = Row::new(NEW_SERVICE, "server CPU µs per operation", Some(REGISTER_TARGET));
+    let mut row = Row::new(
+        NEW_SERVICE,
+        "server CPU µs per operation",
+        Some(REGISTER_TARGET),
+    );
     let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
     for round in 1..=options.rounds {
         eprintln!("{NEW_SERVICE}: round {round} of {}", options.rounds);
-        row.add([&bare, &roster], options, &Vec::from_iter(NEW_SERVICE_WORKLOAD.split(' ')), CPU)?;
+        row.add(
+            [&bare, &roster],
+            options,
+            &Vec::from_iter(NEW_SERVICE_WORKLOAD.split(' ')),
+            CPU,
+        )?;
     }
     Ok(row)
 }
@@ -248,12 +378,25 @@ fn idle(options: &Options) -> Result<Row> {
     let mut idle = Row::new(IDLE, "resident bytes", Some(IDLE_TARGET));
     let connections = options.connections.to_string();
     // The clients send their first health check meanwhile.
-    let workload = ["hold", "--connections", &connections, "--settle", "1s", "--duration", "6s"];
+    let workload = [
+        "hold",
+        "--connections",
+        &connections,
+        "--settle",
+        "1s",
+        "--duration",
+        "6s",
+    ];
     for round in 1..=options.hold_rounds {
         eprintln!("idle connections: round {round} of {}", options.hold_rounds);
         // A server reuses the memory of closed connections, so each round needs new servers.
         let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
-        idle.add([&bare, &roster], options, &workload, "/rss_bytes_per_connection_held")?;
+        idle.add(
+            [&bare, &roster],
+            options,
+            &workload,
+            "/rss_bytes_per_connection_held",
+        )?;
     }
     Ok(idle)
 }
@@ -265,7 +408,12 @@ fn pushes(options: &Options) -> Result<[Row; 2]> {
     let mut delay = Row::new(PUSH, "p99 µs from reply to callback", None);
     for round in 1..=options.rounds {
         eprintln!("push to 100: round {round} of {}", options.rounds);
-        let runs = both(round, [&bare, &roster], options, &["push", "--rounds", "20"])?;
+        let runs = both(
+            round,
+            [&bare, &roster],
+            options,
+            &["push", "--rounds", "20"],
+        )?;
         cost.note(&runs, CPU)?;
         delay.note(&runs, "/latency_us/p99")?;
     }
@@ -284,44 +432,73 @@ struct Row {
 
 impl Row {
     fn new(name: &'static str, unit: &'static str, target: Option<f64>) -> Self {
-        Self { name, unit, target, pairs: Vec::new(), reply_bytes: [None; 2] }
+        Self {
+            name,
+            unit,
+            target,
+            pairs: Vec::new(),
+            reply_bytes: [None; 2],
+        }
     }
 
     /// Runs the workload against both servers and stores one figure.
-    fn add(&mut self, servers: [&Server; 2], options: &Options, workload: &[&str], figure: &str) -> Result<()> {
+    fn add(
+        &mut self,
+        servers: [&Server; 2],
+        options: &Options,
+        workload: &[&str],
+        figure: &str,
+    ) -> Result<()> {
         let runs = both(self.pairs.len(), servers, options, workload)?;
         self.note(&runs, figure)
     }
 
     /// Stores one figure of two runs. `figure` is a JSON pointer.
     fn note(&mut self, runs: &[Value; 2], figure: &str) -> Result<()> {
-        let read =
-            |run: &Value| run.pointer(figure).and_then(Value::as_f64).with_context(|| format!("no {figure} in {run}"));
+        let read = |run: &Value| {
+            run.pointer(figure)
+                .and_then(Value::as_f64)
+                .with_context(|| format!("no {figure} in {run}"))
+        };
         self.pairs.push([read(&runs[0])?, read(&runs[1])?]);
-        self.reply_bytes = [runs[0]["reply_bytes"].as_f64(), runs[1]["reply_bytes"].as_f64()];
+        self.reply_bytes = [
+            runs[0]["reply_bytes"].as_f64(),
+            runs[1]["reply_bytes"].as_f64(),
+        ];
         Ok(())
     }
 
     fn cells(&self) -> Vec<String> {
         let side = |side: usize| median(self.pairs.iter().map(|pair| pair[side]).collect());
         let ratio = median(self.pairs.iter().map(|pair| pair[1] / pair[0]).collect());
-        let bytes = |side: usize| self.reply_bytes[side].map_or_else(String::new, |bytes| format!("{bytes:.0}"));
+        let bytes = |side: usize| {
+            self.reply_bytes[side].map_or_else(String::new, |bytes| format!("{bytes:.0}"))
+        };
         vec![
             self.name.to_owned(),
             self.unit.to_owned(),
             format!("{:.1}", side(0)),
             format!("{:.1}", side(1)),
             format!("{ratio:.2}"),
-            self.target.map_or_else(String::new, |target| format!("<= {target:.2}")),
-            self.target.map_or("", |target| if ratio <= target { "met" } else { "missed" }).to_owned(),
+            self.target
+                .map_or_else(String::new, |target| format!("<= {target:.2}")),
+            self.target
+                .map_or("", |target| if ratio <= target { "met" } else { "missed" })
+                .to_owned(),
             bytes(0),
             bytes(1),
         ]
     }
 }
 
-/// Runs the workload against both servers. The order alternates, because the speed of a machine changes over time.
-fn both(round: usize, servers: [&Server; 2], options: &Options, workload: &[&str]) -> Result<[Value; 2]> {
+/// Runs the workload against both servers. The order alternates, because the speed of a machine
+/// changes over time.
+fn both(
+    round: usize,
+    servers: [&Server; 2],
+    options: &Options,
+    workload: &[&str],
+) -> Result<[Value; 2]> {
     if round.is_multiple_of(2) {
         let bare = bench(servers[0], options, workload)?;
         Ok([bare, bench(servers[1], options, workload)?])
@@ -332,7 +509,12 @@ fn both(round: usize, servers: [&Server; 2], options: &Options, workload: &[&str
 }
 
 fn bench(server: &Server, options: &Options, workload: &[&str]) -> Result<Value> {
-    let arguments = format!("{} --server {} --server-pid {}", workload.join(" "), server.address(), server.pid());
+    let arguments = format!(
+        "{} --server {} --server-pid {}",
+        workload.join(" "),
+        server.address(),
+        server.pid()
+    );
     run_bench(options, &arguments, server.login())
 }
 
@@ -350,12 +532,19 @@ fn bench_command(options: &Options, arguments: &str) -> Command {
     command
 }
 
-/// Runs a command of `roster bench`, and returns the runs of its report. Fails if any of them had a failure.
+/// Runs a command of `roster bench`, and returns the runs of its report. Fails if any of them had a
+/// failure.
 fn runs_of(mut command: Command) -> Result<Value> {
     let output = command.output().context("running roster bench")?;
-    let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    ensure!(output.status.success(), "{:?}: {text}\n{errors}", command.get_args());
-    let mut report: Value = serde_json::from_slice(&output.stdout).context("the report of roster bench")?;
+    let [text, errors] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    ensure!(
+        output.status.success(),
+        "{:?}: {text}\n{errors}",
+        command.get_args()
+    );
+    let mut report: Value =
+        serde_json::from_slice(&output.stdout).context("the report of roster bench")?;
     Ok(report["runs"].take())
 }
 

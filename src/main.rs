@@ -36,7 +36,8 @@ enum Subcommands {
     Operator(Box<OperatorCommand>),
     /// Load-test a Nacos-compatible server. Needs a build with `--features load`.
     Bench(Box<BenchArgs>),
-    /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost.
+    /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is
+    /// lost.
     #[cfg(unix)]
     Chaos(roster_chaos::ChaosArgs),
     /// Print a script that completes commands in a shell.
@@ -50,11 +51,12 @@ enum Subcommands {
 }
 
 fn main() -> ExitCode {
-    // `make release` names the commit. Only this file reads it, so a new commit does not compile the library again.
+    // `make release` names the commit. Only this file reads it, so a new commit does not compile
+    // the library again.
     let commit = option_env!("BUILD_COMMIT").unwrap_or("development build");
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
-    let cli =
-        Cli::from_arg_matches(&Cli::command().version(version).get_matches()).unwrap_or_else(|error| error.exit());
+    let cli = Cli::from_arg_matches(&Cli::command().version(version).get_matches())
+        .unwrap_or_else(|error| error.exit());
     run(cli).unwrap_or_else(|error| fail(&error))
 }
 

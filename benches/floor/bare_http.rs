@@ -1,4 +1,5 @@
-//! The minimal HTTP server: axum handlers that send the same bytes as Roster and store nothing. Lists always have ten instances.
+//! The minimal HTTP server: axum handlers that send the same bytes as Roster and store nothing.
+//! Lists always have ten instances.
 
 use std::sync::Arc;
 
@@ -39,7 +40,9 @@ pub async fn serve(port: u16) -> Result<()> {
         tokio::spawn(async move {
             let builder = auto::Builder::new(TokioExecutor::new());
             // An error of a connection is reported by the load generator.
-            let _ = builder.serve_connection(TokioIo::new(socket), service).await;
+            let _ = builder
+                .serve_connection(TokioIo::new(socket), service)
+                .await;
         });
     }
 }
@@ -54,7 +57,9 @@ async fn beat(_body: Bytes) -> Response {
 
 async fn list(State(last): State<Last>, RawQuery(query): RawQuery) -> Response {
     let query = query.unwrap_or_default();
-    let known = Some(&*last.read()).filter(|(known, _)| *known == query).map(|(_, list)| list.clone());
+    let known = Some(&*last.read())
+        .filter(|(known, _)| *known == query)
+        .map(|(_, list)| list.clone());
     let list = known.unwrap_or_else(|| {
         let list = Bytes::from(encoded(&query));
         *last.write() = (query, list.clone());
@@ -66,9 +71,14 @@ async fn list(State(last): State<Last>, RawQuery(query): RawQuery) -> Response {
 /// The list that Roster returns for the instances of the load generator.
 fn encoded(query: &str) -> String {
     let pairs = form_urlencoded::parse(query.as_bytes());
-    let name = pairs.into_iter().find(|(key, _)| key == "serviceName").map(|(_, name)| name.into_owned());
+    let name = pairs
+        .into_iter()
+        .find(|(key, _)| key == "serviceName")
+        .map(|(_, name)| name.into_owned());
     let name = name.unwrap_or_default();
-    let hosts: Vec<String> = (0..INSTANCES).map(|number| host(&name, &format!("127.0.0.{number}"))).collect();
+    let hosts: Vec<String> = (0..INSTANCES)
+        .map(|number| host(&name, &format!("127.0.0.{number}")))
+        .collect();
     format!(
         concat!(
             r#"{{"name":"{name}","groupName":"DEFAULT_GROUP","clusters":"","cacheMillis":10000,"#,

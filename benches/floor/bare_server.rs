@@ -1,8 +1,8 @@
 //! The minimal gRPC server: tonic with prepared responses that have the size of real ones.
 //!
-//! It only stores the last registration and the last batch of one service. If there are streams, each registration is encoded
-//! once and sent to all of them. The server ignores subscriptions and acks, and never merges changes. `bare_http.rs` serves HTTP
-//! on the main port.
+//! It only stores the last registration and the last batch of one service. If there are streams,
+//! each registration is encoded once and sent to all of them. The server ignores subscriptions and
+//! acks, and never merges changes. `bare_http.rs` serves HTTP on the main port.
 
 use std::{
     pin::Pin,
@@ -33,14 +33,19 @@ use super::bare_http;
 
 const COMMON: &str = r#"{"resultCode":200,"errorCode":0,"success":true}"#;
 const SERVER_CHECK: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"connectionId":"1760000000123_127.0.0.1_51234","supportAbilityNegotiation":true}"#;
-const REGISTERED: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"type":"registerInstance"}"#;
-const BATCH_REGISTERED: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#;
+const REGISTERED: &str =
+    r#"{"resultCode":200,"errorCode":0,"success":true,"type":"registerInstance"}"#;
+const BATCH_REGISTERED: &str =
+    r#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#;
 
 /// Pushes that may wait for one stream.
 const PUSHES: usize = 64;
 
 pub fn run(port: u16) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("starting tokio")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("starting tokio")?;
     let bare = Bare(Arc::new(State {
         one: RwLock::default(),
         batch: RwLock::default(),
@@ -76,7 +81,8 @@ impl State {
     fn push(&self) -> Result<()> {
         if self.watched.load(Relaxed) {
             let view = self.view()?;
-            let push = json!({ "headers": {}, "requestId": "2", "module": "naming", "serviceInfo": view });
+            let push =
+                json!({ "headers": {}, "requestId": "2", "module": "naming", "serviceInfo": view });
             // Sending fails if nobody is connected.
             let _ = self.pushes.send(push.to_string().into());
         }
@@ -95,9 +101,15 @@ impl State {
         let one = serde_json::from_slice::<Value>(&self.one.read()).unwrap_or_default();
         let mut hosts = batch["instances"].take();
         if one["serviceName"] == batch["serviceName"] {
-            hosts.as_array_mut().context("no instances")?.push(one["instance"].clone());
+            hosts
+                .as_array_mut()
+                .context("no instances")?
+                .push(one["instance"].clone());
         }
-        view(batch["serviceName"].as_str().context("no serviceName")?, hosts)
+        view(
+            batch["serviceName"].as_str().context("no serviceName")?,
+            hosts,
+        )
     }
 
     fn answer(&self, kind: &str, body: Bytes) -> Result<(&'static str, Bytes)> {
@@ -105,12 +117,18 @@ impl State {
             "InstanceRequest" => {
                 *self.one.write() = body;
                 self.push()?;
-                ("InstanceResponse", Bytes::from_static(REGISTERED.as_bytes()))
+                (
+                    "InstanceResponse",
+                    Bytes::from_static(REGISTERED.as_bytes()),
+                )
             }
             "BatchInstanceRequest" => {
                 *self.batch.write() = body;
                 self.prepare_query()?;
-                ("BatchInstanceResponse", Bytes::from_static(BATCH_REGISTERED.as_bytes()))
+                (
+                    "BatchInstanceResponse",
+                    Bytes::from_static(BATCH_REGISTERED.as_bytes()),
+                )
             }
             "SubscribeServiceRequest" => {
                 self.watched.store(true, Relaxed);
@@ -118,7 +136,10 @@ impl State {
             }
             "ServiceQueryRequest" => ("QueryServiceResponse", self.query.read().clone()),
             "HealthCheckRequest" => ("HealthCheckResponse", Bytes::from_static(COMMON.as_bytes())),
-            "ServerCheckRequest" => ("ServerCheckResponse", Bytes::from_static(SERVER_CHECK.as_bytes())),
+            "ServerCheckRequest" => (
+                "ServerCheckResponse",
+                Bytes::from_static(SERVER_CHECK.as_bytes()),
+            ),
             other => bail!("{other} is not for a bare server"),
         })
     }

@@ -1,4 +1,5 @@
-//! Starts the two servers as child processes, and waits until they accept connections. They are killed when dropped.
+//! Starts the two servers as child processes, and waits until they accept connections. They are
+//! killed when dropped.
 
 use std::{
     net::{SocketAddr, TcpStream},
@@ -29,16 +30,28 @@ impl Server {
         let port = free_ports(1)?[0];
         let mut command = Command::new(this_program()?);
         command.args(["--bare-server", &(port + GRPC_OFFSET).to_string()]);
-        Self::listening(ChildProcess(command.spawn().context("starting the minimal server")?), port, None)
+        Self::listening(
+            ChildProcess(command.spawn().context("starting the minimal server")?),
+            port,
+            None,
+        )
     }
 
     /// Starts a node with default settings, or with this value of `auth` and an admin.
     pub fn roster(program: &Path, auth: Option<&str>) -> Result<Self> {
-        let (port, data) = (free_ports(1)?[0], tempfile::tempdir().context("making a data directory")?);
+        let (port, data) = (
+            free_ports(1)?[0],
+            tempfile::tempdir().context("making a data directory")?,
+        );
         let mut launcher = NodeLauncher::new(Command::new(program), port, data.path());
         launcher.command.stderr(Stdio::null());
-        let Some(auth) = auth else { return Self::listening(launcher.start()?, port, Some(data)) };
-        launcher.command.args(["--auth", auth]).env("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD);
+        let Some(auth) = auth else {
+            return Self::listening(launcher.start()?, port, Some(data));
+        };
+        launcher
+            .command
+            .args(["--auth", auth])
+            .env("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD);
         let mut server = Self::listening(launcher.start()?, port, Some(data))?;
         server.has_admin = true;
         let deadline = Instant::now() + START_DEADLINE;
@@ -51,26 +64,43 @@ impl Server {
             if list.status().context("listing the users")?.success() {
                 return Ok(server);
             }
-            ensure!(Instant::now() < deadline, "there is no admin after {START_DEADLINE:?}");
+            ensure!(
+                Instant::now() < deadline,
+                "there is no admin after {START_DEADLINE:?}"
+            );
             thread::sleep(Duration::from_millis(100));
         }
     }
 
     /// The variable with which commands log in.
     pub fn login(&self) -> Option<(&'static str, &'static str)> {
-        self.has_admin.then_some(("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD))
+        self.has_admin
+            .then_some(("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD))
     }
 
     /// Waits until the process accepts connections.
     fn listening(child: ChildProcess, port: u16, data: Option<TempDir>) -> Result<Self> {
-        let mut server = Self { child, port, has_admin: false, _data: data };
+        let mut server = Self {
+            child,
+            port,
+            has_admin: false,
+            _data: data,
+        };
         let grpc = SocketAddr::from(([127, 0, 0, 1], port + GRPC_OFFSET));
         let deadline = Instant::now() + START_DEADLINE;
         while TcpStream::connect_timeout(&grpc, Duration::from_secs(1)).is_err() {
-            if let Some(status) = server.child.0.try_wait().context("looking after the server")? {
+            if let Some(status) = server
+                .child
+                .0
+                .try_wait()
+                .context("looking after the server")?
+            {
                 bail!("the server ended with {status}");
             }
-            ensure!(Instant::now() < deadline, "the server does not listen on {grpc} after {START_DEADLINE:?}");
+            ensure!(
+                Instant::now() < deadline,
+                "the server does not listen on {grpc} after {START_DEADLINE:?}"
+            );
             thread::sleep(Duration::from_millis(20));
         }
         Ok(server)

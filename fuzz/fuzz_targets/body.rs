@@ -1,4 +1,5 @@
-//! Any bytes as the JSON body of a gRPC request. The first byte chooses the type, so that mutations stay in the body.
+//! Any bytes as the JSON body of a gRPC request. The first byte chooses the type, so that mutations
+//! stay in the body.
 #![no_main]
 
 use shared::check;

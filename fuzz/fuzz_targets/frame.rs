@@ -1,5 +1,5 @@
-//! Any bytes as a message from another node. The first byte chooses the sender and how much time has passed. The rest is the
-//! frame.
+//! Any bytes as a message from another node. The first byte chooses the sender and how much time
+//! has passed. The rest is the frame.
 #![no_main]
 
 use shared::peer;

@@ -1,5 +1,5 @@
-//! Any bytes as an HTTP request to a node. The first byte chooses the operation, the second one the content type. The first line
-//! of the rest is the query, and the other lines are the body.
+//! Any bytes as an HTTP request to a node. The first byte chooses the operation, the second one the
+//! content type. The first line of the rest is the query, and the other lines are the body.
 #![no_main]
 
 use shared::http;

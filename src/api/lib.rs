@@ -1,18 +1,21 @@
-//! The protocols. Each one only translates: requests into inputs of the engine or calls of `ops`, and results into
-//! responses.
+//! The protocols. Each one only translates: requests into inputs of the engine or calls of `ops`,
+//! and results into responses.
 //!
-//! Follow one request: a Nacos SDK registers an ephemeral instance over gRPC. The server hands the call to
-//! [`nacos::grpc::Grpc::call`], which reads the message and reserves memory for it. `UnaryService::request`
-//! authenticates the sender by the token in the payload. The JSON body is decoded, and the permission check turns it
-//! into an `Authorized` request, without which no handler runs. `UnaryService::perform` makes it an input of the
-//! engine, and encodes the reply as the response that Nacos would send. Replication and the pushes to subscribers
-//! follow later, and are decided by the engine. A registration over HTTP ends as the same kind of input, but is first
+//! Follow one request: a Nacos SDK registers an ephemeral instance over gRPC. The server hands the
+//! call to [`nacos::grpc::Grpc::call`], which reads the message and reserves memory for it.
+//! `UnaryService::request` authenticates the sender by the token in the payload. The JSON body is
+//! decoded, and the permission check turns it into an `Authorized` request, without which no
+//! handler runs. `UnaryService::perform` makes it an input of the engine, and encodes the reply as
+//! the response that Nacos would send. Replication and the pushes to subscribers follow later, and
+//! are decided by the engine. A registration over HTTP ends as the same kind of input, but is first
 //! forwarded to the node that is responsible for its `ip:port`.
 //!
-//! - `nacos/` serves Nacos clients over gRPC, HTTP and UDP. To follow a registration, start at `nacos/grpc/request.rs`.
-//! - `native/` is Roster's own API below `/roster/v1`, for the command line and the console. `native/routes.rs` lists
-//!   it.
-//! - `http/` has what all HTTP routes share. `http/router.rs` takes a request from its route to its response.
+//! - `nacos/` serves Nacos clients over gRPC, HTTP and UDP. To follow a registration, start at
+//!   `nacos/grpc/request.rs`.
+//! - `native/` is Roster's own API below `/roster/v1`, for the command line and the console.
+//!   `native/routes.rs` lists it.
+//! - `http/` has what all HTTP routes share. `http/router.rs` takes a request from its route to its
+//!   response.
 //! - `xds/` and `dns/` serve programs without a Nacos client.
 
 pub mod dns;

@@ -1,7 +1,8 @@
 //! Resets a lost admin password for whoever can write the data directory of a node.
 //!
-//! `roster user reset-admin` leaves a file there with the user and the hash of the new password. The node proposes that
-//! change like any other, and removes the file. So authentication stays on all the time.
+//! `roster user reset-admin` leaves a file there with the user and the hash of the new password.
+//! The node proposes that change like any other, and removes the file. So authentication stays on
+//! all the time.
 
 use std::{
     fs,
@@ -17,14 +18,15 @@ use roster_runtime::{DataDir, durable};
 
 use crate::{Authorizer, audit::AuditEntry, password::hash_password};
 
-/// The file is in the directory of Raft, which only the node's account can write, even if the data directory is shared.
+/// The file is in the directory of Raft, which only the node's account can write, even if the data
+/// directory is shared.
 const NAME: &str = "admin-reset";
 /// How often the node checks whether the file exists.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Asks the node with this data directory to make `user` an admin with this password. Returns the file of the request,
-/// which exists until the change is committed. Fails if the directory is not that of a node, or the password is too
-/// long.
+/// Asks the node with this data directory to make `user` an admin with this password. Returns the
+/// file of the request, which exists until the change is committed. Fails if the directory is not
+/// that of a node, or the password is too long.
 pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::Result<PathBuf> {
     let dir = DataDir::raft_in(data);
     let request = serde_json::to_vec(&User::new(user, &hash_password(password)?))?;
@@ -37,8 +39,8 @@ pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::R
 }
 
 impl Authorizer {
-    /// Polls the data directory every 2 s for the file that `request_admin_reset` leaves there, and resets that admin's
-    /// password through Raft. A failure is logged and retried. Never returns.
+    /// Polls the data directory every 2 s for the file that `request_admin_reset` leaves there, and
+    /// resets that admin's password through Raft. A failure is logged and retried. Never returns.
     pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf) {
         let file = DataDir::raft_in(&data).join(NAME);
         loop {
@@ -52,8 +54,8 @@ impl Authorizer {
         }
     }
 
-    /// Commits the request in `file`: creates the user or sets the password, and grants the admin role. Then audits the
-    /// reset and removes the file.
+    /// Commits the request in `file`: creates the user or sets the password, and grants the admin
+    /// role. Then audits the reset and removes the file.
     async fn apply_admin_reset(self: &Arc<Self>, file: &Path) -> anyhow::Result<()> {
         let request = fs::read(file)?;
         let user: User = serde_json::from_slice(&request)?;
@@ -66,14 +68,25 @@ impl Authorizer {
             AccessOperation::CreateUser(user)
         }];
         if !rules.is_admin(&Account::Local(name.clone())) {
-            operations.push(AccessOperation::AddRole(RoleMember { role: ADMIN_ROLE.into(), user: name.clone() }));
+            operations.push(AccessOperation::AddRole(RoleMember {
+                role: ADMIN_ROLE.into(),
+                user: name.clone(),
+            }));
         }
         for operation in operations {
             self.group.propose(Proposal::Access(operation)).await?;
         }
         tracing::warn!(user = %name, "reset an admin password, as requested in the data directory");
-        let entry = self.node().audit_entry(OperationId::SetPassword, &AccessTarget::Account(name));
-        self.audit.write(vec![AuditEntry { agent: "roster user reset-admin".into(), status: 200, ..entry }]).await;
+        let entry = self
+            .node()
+            .audit_entry(OperationId::SetPassword, &AccessTarget::Account(name));
+        self.audit
+            .write(vec![AuditEntry {
+                agent: "roster user reset-admin".into(),
+                status: 200,
+                ..entry
+            }])
+            .await;
         // A newer request may have replaced this one.
         if fs::read(file)? == request {
             durable::remove(file)?;

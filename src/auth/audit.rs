@@ -1,8 +1,8 @@
 //! The audit trail: who changed what on this node.
 //!
-//! The entries are lines of JSON in two files in the data directory. When the newer file is full, it is merged into the
-//! older one. Each pair of user and operation keeps its newest entries, and whoever has the most loses the most. So
-//! nobody can push the entries of others out of the trail.
+//! The entries are lines of JSON in two files in the data directory. When the newer file is full,
+//! it is merged into the older one. Each pair of user and operation keeps its newest entries, and
+//! whoever has the most loses the most. So nobody can push the entries of others out of the trail.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -57,11 +57,22 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// Describes the entry in one line: the old and new values if they are known, and otherwise what was requested and
-    /// how that ended.
+    /// Describes the entry in one line: the old and new values if they are known, and otherwise
+    /// what was requested and how that ended.
     pub fn summary(&self, language: Language) -> String {
-        let Self { request, before, after, status, count, .. } = self;
-        let asked = request.as_object().into_iter().flatten().map(|(name, value)| format!("{name}={value}"));
+        let Self {
+            request,
+            before,
+            after,
+            status,
+            count,
+            ..
+        } = self;
+        let asked = request
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(name, value)| format!("{name}={value}"));
         let asked = asked.collect::<Vec<_>>().join(" ");
         let members = |value: &Value| value.as_object().cloned().unwrap_or_default();
         let old = members(before);
@@ -78,9 +89,16 @@ impl AuditEntry {
             return format!("{before} -> {after}");
         }
         let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-        let shown = |value: Option<&Value>| value.map_or_else(|| phrase!(language, "nothing"), Value::to_string);
-        let changes =
-            names.into_iter().map(|name| format!("{name}: {} -> {}", shown(old.get(name)), shown(new.get(name))));
+        let shown = |value: Option<&Value>| {
+            value.map_or_else(|| phrase!(language, "nothing"), Value::to_string)
+        };
+        let changes = names.into_iter().map(|name| {
+            format!(
+                "{name}: {} -> {}",
+                shown(old.get(name)),
+                shown(new.get(name))
+            )
+        });
         changes.collect::<Vec<_>>().join(", ")
     }
 }
@@ -103,9 +121,14 @@ pub struct AuditFilter {
 impl AuditFilter {
     const LIMIT: usize = 1_000;
 
-    /// The maximum number of entries to return: the requested limit, but at most 1,000, which is also the default.
+    /// The maximum number of entries to return: the requested limit, but at most 1,000, which is
+    /// also the default.
     pub fn limit(&self) -> usize {
-        if self.limit == 0 { Self::LIMIT } else { self.limit.min(Self::LIMIT) }
+        if self.limit == 0 {
+            Self::LIMIT
+        } else {
+            self.limit.min(Self::LIMIT)
+        }
     }
 
     /// Whether an entry meets all conditions of the filter. `now` is the wall clock time.
@@ -126,7 +149,8 @@ pub struct AuditTrail {
     writing: Mutex<()>,
 }
 
-/// Entries that are written when they are dropped. A node that stops drops the blocking tasks that have not begun.
+/// Entries that are written when they are dropped. A node that stops drops the blocking tasks that
+/// have not begun.
 struct UnwrittenEntries(Arc<AuditTrail>, Vec<AuditEntry>);
 
 impl Drop for UnwrittenEntries {
@@ -141,19 +165,24 @@ impl Drop for UnwrittenEntries {
 impl AuditTrail {
     /// Creates the audit trail whose files are in the data directory `dir`. No file is opened yet.
     pub(crate) fn new(dir: &Path) -> Arc<Self> {
-        Arc::new(Self { dir: dir.to_owned(), file_bytes: FILE_BYTES, writing: Mutex::new(()) })
+        Arc::new(Self {
+            dir: dir.to_owned(),
+            file_bytes: FILE_BYTES,
+            writing: Mutex::new(()),
+        })
     }
 
-    /// Appends entries, and returns when the operating system has them, without waiting for a sync. They are written
-    /// even if the caller stops waiting. A failure is only logged, because the changes are already made.
+    /// Appends entries, and returns when the operating system has them, without waiting for a sync.
+    /// They are written even if the caller stops waiting. A failure is only logged, because the
+    /// changes are already made.
     pub async fn write(self: &Arc<Self>, entries: Vec<AuditEntry>) {
         let entries = UnwrittenEntries(self.clone(), entries);
         // An error means that the node stops. The entries are written then, too.
         let _ = tokio::task::spawn_blocking(move || drop(entries)).await;
     }
 
-    /// Appends entries to the newer file as lines of JSON, and shortens oversized entries. If the file is full, merges
-    /// it into the older file first. Blocks on the disk.
+    /// Appends entries to the newer file as lines of JSON, and shortens oversized entries. If the
+    /// file is full, merges it into the older file first. Blocks on the disk.
     fn append(&self, entries: Vec<AuditEntry>) -> io::Result<()> {
         let mut lines = Vec::new();
         for mut entry in entries {
@@ -170,10 +199,15 @@ impl AuditTrail {
         }
         let _turn = self.writing.lock();
         let newer = self.dir.join(NEWER);
-        let mut file = File::options().create(true).read(true).append(true).open(&newer)?;
+        let mut file = File::options()
+            .create(true)
+            .read(true)
+            .append(true)
+            .open(&newer)?;
         // A crash or a full disk may have cut the last line. It must not swallow the next entry.
         let mut last_byte = [0];
-        let read = FileCursor::new(&file, file.metadata()?.len().saturating_sub(1)).read(&mut last_byte)?;
+        let read = FileCursor::new(&file, file.metadata()?.len().saturating_sub(1))
+            .read(&mut last_byte)?;
         if read > 0 && last_byte != *b"\n" {
             file.write_all(b"\n")?;
         }
@@ -184,10 +218,19 @@ impl AuditTrail {
         file.write_all(&lines)
     }
 
-    /// Merges both files into the older file. To make room, the pairs of user and operation with the most bytes lose
-    /// their oldest entries.
+    /// Merges both files into the older file. To make room, the pairs of user and operation with
+    /// the most bytes lose their oldest entries.
     fn merge(&self) -> io::Result<()> {
-        let owner = |entry: AuditEntry| (entry.user, if entry.status == 403 { None } else { Some(entry.operation) });
+        let owner = |entry: AuditEntry| {
+            (
+                entry.user,
+                if entry.status == 403 {
+                    None
+                } else {
+                    Some(entry.operation)
+                },
+            )
+        };
         let mut sizes = HashMap::new();
         for line in self.lines()? {
             let (entry, line) = line?;
@@ -207,20 +250,38 @@ impl AuditTrail {
         fs::remove_file(self.dir.join(NEWER))
     }
 
-    /// The entries of both files, the oldest first, each with its raw line including the newline. Skips missing files
-    /// and lines that cannot be parsed.
+    /// The entries of both files, the oldest first, each with its raw line including the newline.
+    /// Skips missing files and lines that cannot be parsed.
     fn lines(&self) -> io::Result<impl Iterator<Item = io::Result<(AuditEntry, Vec<u8>)>>> {
-        let files = [OLDER, NEWER].map(|name| File::open(self.dir.join(name))).into_iter();
-        let files = files.filter(|file| !file.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
+        let files = [OLDER, NEWER]
+            .map(|name| File::open(self.dir.join(name)))
+            .into_iter();
+        let files = files.filter(|file| {
+            !file
+                .as_ref()
+                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        });
         let files = files.collect::<io::Result<Vec<File>>>()?;
         // The last line is incomplete if the machine failed while it was written.
-        let parse = |line: Vec<u8>| Some((serde_json::from_slice(&line).ok()?, [line, vec![b'\n']].concat()));
-        let lines = files.into_iter().flat_map(|file| BufReader::new(file).split(b'\n'));
+        let parse = |line: Vec<u8>| {
+            Some((
+                serde_json::from_slice(&line).ok()?,
+                [line, vec![b'\n']].concat(),
+            ))
+        };
+        let lines = files
+            .into_iter()
+            .flat_map(|file| BufReader::new(file).split(b'\n'));
         Ok(lines.filter_map(move |line| line.map(parse).transpose()))
     }
 
-    /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall clock time.
-    pub async fn read(self: &Arc<Self>, now: Millis, filter: AuditFilter) -> io::Result<Vec<AuditEntry>> {
+    /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall
+    /// clock time.
+    pub async fn read(
+        self: &Arc<Self>,
+        now: Millis,
+        filter: AuditFilter,
+    ) -> io::Result<Vec<AuditEntry>> {
         let trail = self.clone();
         tokio::task::spawn_blocking(move || trail.find(now, &filter)).await?
     }
@@ -242,14 +303,17 @@ impl AuditTrail {
     }
 }
 
-/// Shrinks a JSON value to a quarter of the size limit of an entry. An object loses its longest members, so a caller
-/// cannot hide the others by padding one. Any other oversized value becomes `"too long"`.
+/// Shrinks a JSON value to a quarter of the size limit of an entry. An object loses its longest
+/// members, so a caller cannot hide the others by padding one. Any other oversized value becomes
+/// `"too long"`.
 fn shorten(value: &mut Value) {
     let mut room = ENTRY_BYTES / 4;
     match value.take() {
         Value::Object(members) => {
-            let mut members: Vec<_> =
-                members.into_iter().map(|member| (member.0.len() + member.1.to_string().len() + 4, member)).collect();
+            let mut members: Vec<_> = members
+                .into_iter()
+                .map(|member| (member.0.len() + member.1.to_string().len() + 4, member))
+                .collect();
             members.sort_by_key(|(bytes, _)| *bytes);
             for (bytes, (name, member)) in members {
                 let Some(left) = room.checked_sub(bytes) else {
@@ -260,12 +324,18 @@ fn shorten(value: &mut Value) {
                 value[name] = member;
             }
         }
-        other => *value = if other.to_string().len() > room { "too long".into() } else { other },
+        other => {
+            *value = if other.to_string().len() > room {
+                "too long".into()
+            } else {
+                other
+            }
+        }
     }
 }
 
-/// The number of bytes to which each of `sizes` must be capped so that their sum fits into `room` (max-min fairness).
-/// `u64::MAX` if all fit as they are.
+/// The number of bytes to which each of `sizes` must be capped so that their sum fits into `room`
+/// (max-min fairness). `u64::MAX` if all fit as they are.
 fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     sizes.sort_unstable();
     for (index, size) in sizes.iter().enumerate() {
@@ -278,8 +348,9 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     u64::MAX
 }
 
-/// Returns `(before, after)` without the top-level members that are equal in both. Unless both are JSON objects, they
-/// are returned unchanged. So an audit entry stores only what a request has changed.
+/// Returns `(before, after)` without the top-level members that are equal in both. Unless both are
+/// JSON objects, they are returned unchanged. So an audit entry stores only what a request has
+/// changed.
 pub fn differences(before: Value, after: Value) -> (Value, Value) {
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {
@@ -318,50 +389,132 @@ mod tests {
     async fn the_newest_entries_are_found_by_target_time_and_user() {
         let dir = tempfile::tempdir().expect("a directory");
         let trail = AuditTrail::new(dir.path());
-        assert_eq!(trail.read(4, AuditFilter::default()).await.expect("reads"), []);
+        assert_eq!(
+            trail.read(4, AuditFilter::default()).await.expect("reads"),
+            []
+        );
         let all = [entry(1, "orders"), entry(2, "bills"), entry(3, "orders")];
         trail.write(all.to_vec()).await;
         // An incomplete line is ignored.
         fs::write(dir.path().join(OLDER), "{\"at\":").expect("writes");
-        let read =
-            async |filter| trail.read(4, filter).await.expect("reads").iter().map(|entry| entry.at).collect::<Vec<_>>();
+        let read = async |filter| {
+            trail
+                .read(4, filter)
+                .await
+                .expect("reads")
+                .iter()
+                .map(|entry| entry.at)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(read(AuditFilter::default()).await, [3, 2, 1]);
-        assert_eq!(read(AuditFilter { target: "ord".into(), ..AuditFilter::default() }).await, [3, 1]);
-        assert_eq!(read(AuditFilter { within: 2, limit: 1, ..AuditFilter::default() }).await, [3]);
-        assert_eq!(read(AuditFilter { user: "bob".into(), ..AuditFilter::default() }).await, [0; 0]);
+        assert_eq!(
+            read(AuditFilter {
+                target: "ord".into(),
+                ..AuditFilter::default()
+            })
+            .await,
+            [3, 1]
+        );
+        assert_eq!(
+            read(AuditFilter {
+                within: 2,
+                limit: 1,
+                ..AuditFilter::default()
+            })
+            .await,
+            [3]
+        );
+        assert_eq!(
+            read(AuditFilter {
+                user: "bob".into(),
+                ..AuditFilter::default()
+            })
+            .await,
+            [0; 0]
+        );
     }
 
     #[test]
     fn an_entry_is_written_while_the_node_stops() {
         let dir = tempfile::tempdir().expect("a directory");
-        let stopped = tokio::runtime::Builder::new_current_thread().build().expect("a runtime").handle().clone();
+        let stopped = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .expect("a runtime")
+            .handle()
+            .clone();
         stopped.block_on(AuditTrail::new(dir.path()).write(vec![entry(1, "orders")]));
-        assert!(fs::read_to_string(dir.path().join(NEWER)).expect("is written").contains("orders"));
+        assert!(
+            fs::read_to_string(dir.path().join(NEWER))
+                .expect("is written")
+                .contains("orders")
+        );
     }
 
     #[tokio::test]
     async fn the_files_have_a_bound_and_keep_the_newest_entries() {
         let dir = tempfile::tempdir().expect("a directory");
         let file_bytes = 10 * ENTRY_BYTES as u64;
-        let trail = Arc::new(AuditTrail { dir: dir.path().to_owned(), file_bytes, writing: Mutex::default() });
-        let long = AuditEntry { request: "x".repeat(ENTRY_BYTES - 1_000).into(), ..entry(0, "orders") };
+        let trail = Arc::new(AuditTrail {
+            dir: dir.path().to_owned(),
+            file_bytes,
+            writing: Mutex::default(),
+        });
+        let long = AuditEntry {
+            request: "x".repeat(ENTRY_BYTES - 1_000).into(),
+            ..entry(0, "orders")
+        };
         let rare = [
-            AuditEntry { operation: "createUser".into(), ..entry(0, "rare") },
-            AuditEntry { user: Some("bob".into()), ..entry(0, "rare") },
+            AuditEntry {
+                operation: "createUser".into(),
+                ..entry(0, "rare")
+            },
+            AuditEntry {
+                user: Some("bob".into()),
+                ..entry(0, "rare")
+            },
         ];
         trail.write(rare.to_vec()).await;
         for round in 0..4 {
-            trail.write((0..11).map(|_| AuditEntry { at: round, ..long.clone() }).collect()).await;
+            trail
+                .write(
+                    (0..11)
+                        .map(|_| AuditEntry {
+                            at: round,
+                            ..long.clone()
+                        })
+                        .collect(),
+                )
+                .await;
         }
         let size: u64 = fs::read_dir(dir.path())
             .expect("reads")
             .map(|file| file.expect("a file").metadata().expect("known").len())
             .sum();
         assert!(size < 3 * file_bytes, "{size}");
-        let kept = trail.read(4, AuditFilter { target: "rare".into(), ..AuditFilter::default() }).await;
-        assert_eq!(kept.expect("reads").len(), rare.len(), "other users and operations are not pushed out");
-        assert_eq!(trail.read(4, AuditFilter::default()).await.expect("reads")[0].at, 3);
-        trail.write(vec![AuditEntry { request: json!({"ip": "a", "pad": "x".repeat(ENTRY_BYTES)}), ..long }]).await;
+        let kept = trail
+            .read(
+                4,
+                AuditFilter {
+                    target: "rare".into(),
+                    ..AuditFilter::default()
+                },
+            )
+            .await;
+        assert_eq!(
+            kept.expect("reads").len(),
+            rare.len(),
+            "other users and operations are not pushed out"
+        );
+        assert_eq!(
+            trail.read(4, AuditFilter::default()).await.expect("reads")[0].at,
+            3
+        );
+        trail
+            .write(vec![AuditEntry {
+                request: json!({"ip": "a", "pad": "x".repeat(ENTRY_BYTES)}),
+                ..long
+            }])
+            .await;
         assert_eq!(
             trail.read(4, AuditFilter::default()).await.expect("reads")[0].request,
             json!({"ip": "a", "...": "too long"})
@@ -370,21 +523,52 @@ mod tests {
 
     #[test]
     fn a_summary_says_what_was_applied() {
-        let of =
-            |before, after, status| AuditEntry { before, after, status, ..entry(0, "a") }.summary(Language::English);
-        assert_eq!(of(json!({"weight": 1}), json!({"weight": 2}), 200), "weight: 1 -> 2");
-        assert_eq!(of(Value::Null, json!({"name": "s"}), 200), r#"name: nothing -> "s""#);
-        assert_eq!(of(json!(["n1"]), json!(["n1", "n2"]), 200), r#"["n1"] -> ["n1","n2"]"#);
-        assert_eq!(of(json!({}), json!({}), 200), r#"no visible change: serviceName="a""#);
+        let of = |before, after, status| {
+            AuditEntry {
+                before,
+                after,
+                status,
+                ..entry(0, "a")
+            }
+            .summary(Language::English)
+        };
+        assert_eq!(
+            of(json!({"weight": 1}), json!({"weight": 2}), 200),
+            "weight: 1 -> 2"
+        );
+        assert_eq!(
+            of(Value::Null, json!({"name": "s"}), 200),
+            r#"name: nothing -> "s""#
+        );
+        assert_eq!(
+            of(json!(["n1"]), json!(["n1", "n2"]), 200),
+            r#"["n1"] -> ["n1","n2"]"#
+        );
+        assert_eq!(
+            of(json!({}), json!({}), 200),
+            r#"no visible change: serviceName="a""#
+        );
         assert_eq!(of(json!({}), json!({}), 400), r#"refused: serviceName="a""#);
         assert_eq!(of(Value::Null, Value::Null, 200), r#"serviceName="a""#);
     }
 
     #[test]
     fn only_what_changed_is_shown() {
-        let (before, after) = (json!({"weight": 1, "ip": "a"}), json!({"weight": 2, "ip": "a", "new": true}));
-        assert_eq!(differences(before.clone(), after), (json!({"weight": 1}), json!({"weight": 2, "new": true})));
-        assert_eq!(differences(before.clone(), before.clone()), (json!({}), json!({})));
-        assert_eq!(differences(Value::Null, before.clone()), (Value::Null, before));
+        let (before, after) = (
+            json!({"weight": 1, "ip": "a"}),
+            json!({"weight": 2, "ip": "a", "new": true}),
+        );
+        assert_eq!(
+            differences(before.clone(), after),
+            (json!({"weight": 1}), json!({"weight": 2, "new": true}))
+        );
+        assert_eq!(
+            differences(before.clone(), before.clone()),
+            (json!({}), json!({}))
+        );
+        assert_eq!(
+            differences(Value::Null, before.clone()),
+            (Value::Null, before)
+        );
     }
 }

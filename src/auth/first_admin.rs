@@ -29,7 +29,8 @@ pub struct FirstAdmin {
 }
 
 impl FirstAdmin {
-    /// Creates the first admin if authentication is on and the cluster has no admin yet. A failure is logged.
+    /// Creates the first admin if authentication is on and the cluster has no admin yet. A failure
+    /// is logged.
     pub async fn create(self) {
         if self.authorizer.mode() != AuthMode::On {
             return;
@@ -44,8 +45,8 @@ impl FirstAdmin {
         }
     }
 
-    /// Proposes the first admin until one exists. All nodes of a new cluster do this at once and the first proposal
-    /// wins, so only the winner keeps the file with its random password.
+    /// Proposes the first admin until one exists. All nodes of a new cluster do this at once and
+    /// the first proposal wins, so only the winner keeps the file with its random password.
     async fn create_one(&self) -> anyhow::Result<()> {
         let chosen = self.password.clone();
         let password = match &chosen {
@@ -57,10 +58,18 @@ impl FirstAdmin {
         if chosen.is_none() {
             write_private(&file, &password)?;
         }
-        let user = self.authorizer.user_with(FIRST_ADMIN, &password, &self.authorizer.node()).await?;
+        let user = self
+            .authorizer
+            .user_with(FIRST_ADMIN, &password, &self.authorizer.node())
+            .await?;
         while !self.authorizer.rules().has_admin() {
             let operation = AccessOperation::CreateFirstAdmin(user.clone());
-            if let Err(error) = self.authorizer.group.propose(Proposal::Access(operation)).await {
+            if let Err(error) = self
+                .authorizer
+                .group
+                .propose(Proposal::Access(operation))
+                .await
+            {
                 tracing::debug!(%error, "the first admin is not created yet; trying again");
                 tokio::time::sleep(PAUSE).await;
             }

@@ -1,4 +1,5 @@
-//! The signatures of JWTs: HMAC for Roster's own tokens, and public keys for those of the provider of single sign-on.
+//! The signatures of JWTs: HMAC for Roster's own tokens, and public keys for those of the provider
+//! of single sign-on.
 
 use std::sync::Once;
 
@@ -13,14 +14,18 @@ use ring::{
     signature::{self as algorithms, RsaPublicKeyComponents, VerificationAlgorithm},
 };
 
-/// Makes the crate `jsonwebtoken` sign and verify tokens with `ring`, which TLS uses as well. The crate's own providers
-/// would add a second library for the same algorithms. Only the first call has an effect.
+/// Makes the crate `jsonwebtoken` sign and verify tokens with `ring`, which TLS uses as well. The
+/// crate's own providers would add a second library for the same algorithms. Only the first call
+/// has an effect.
 pub(crate) fn install() {
     static PROVIDER: CryptoProvider = CryptoProvider {
         signer_factory: |algorithm, key| Ok(Box::new(Hmac::new(*algorithm, key.as_bytes())?)),
         verifier_factory: |algorithm, key| match key.family() {
             AlgorithmFamily::Hmac => Ok(Box::new(Hmac::new(*algorithm, key.try_get_as_bytes()?)?)),
-            _ => Ok(Box::new(PublicKey { algorithm: *algorithm, key: key.clone() })),
+            _ => Ok(Box::new(PublicKey {
+                algorithm: *algorithm,
+                key: key.clone(),
+            })),
         },
         key_utils: KeyUtils::new_unimplemented(),
     };
@@ -37,7 +42,8 @@ struct Hmac {
 }
 
 impl Hmac {
-    /// Prepares an HMAC key for signing and verifying JWTs. Fails unless the algorithm is HS256, HS384 or HS512.
+    /// Prepares an HMAC key for signing and verifying JWTs. Fails unless the algorithm is HS256,
+    /// HS384 or HS512.
     fn new(algorithm: Algorithm, key: &[u8]) -> Result<Self, Error> {
         let hash = match algorithm {
             Algorithm::HS256 => hmac::HMAC_SHA256,
@@ -45,7 +51,10 @@ impl Hmac {
             Algorithm::HS512 => hmac::HMAC_SHA512,
             _ => return Err(ErrorKind::InvalidAlgorithm.into()),
         };
-        Ok(Self { algorithm, key: hmac::Key::new(hash, key) })
+        Ok(Self {
+            algorithm,
+            key: hmac::Key::new(hash, key),
+        })
     }
 }
 
@@ -94,8 +103,11 @@ impl Verifier<Vec<u8>> for PublicKey {
                     _ => return Err(signature::Error::new()),
                 };
                 // Some providers put a zero byte before the modulus, which ring refuses.
-                RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(n), e: e.as_slice() }
-                    .verify(padding, message, signature)
+                RsaPublicKeyComponents {
+                    n: n.strip_prefix(&[0]).unwrap_or(n),
+                    e: e.as_slice(),
+                }
+                .verify(padding, message, signature)
             }
             (family, DecodingKeyKind::SecretOrDer(point)) => {
                 let curve: &'static dyn VerificationAlgorithm = match (family, self.algorithm) {

@@ -1,14 +1,15 @@
 //! Authentication, authorization and the audit trail.
 //!
-//! Follow a request that publishes a config. The API passes its token to [`Authorizer::authenticate`], which verifies
-//! it and returns the sender as a [`Principal`]. [`Principal::authorize`] looks up what the operation needs
-//! (`engine/acl/operation.rs`), and compares that with the user's current permissions. A refusal is recorded for
-//! operators. Otherwise the decoded request is wrapped in [`Authorized`]; handlers read and write only with such a
-//! proof. Finally [`Principal::propose`] commits the change through Raft, and writes it to the audit trail. Start in
-//! `permission_check.rs`.
+//! Follow a request that publishes a config. The API passes its token to
+//! [`Authorizer::authenticate`], which verifies it and returns the sender as a [`Principal`].
+//! [`Principal::authorize`] looks up what the operation needs (`engine/acl/operation.rs`), and
+//! compares that with the user's current permissions. A refusal is recorded for operators.
+//! Otherwise the decoded request is wrapped in [`Authorized`]; handlers read and write only with
+//! such a proof. Finally [`Principal::propose`] commits the change through Raft, and writes it to
+//! the audit trail. Start in `permission_check.rs`.
 //!
-//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user, and
-//!   `admin_reset.rs` replaces a lost password.
+//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first
+//!   user, and `admin_reset.rs` replaces a lost password.
 //! - `oidc/`: single sign-on, which gives external identities in place of users.
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
@@ -45,7 +46,8 @@ use roster_engine::{
     node::NodeError,
 };
 use roster_model::{
-    AccessOperation, ClusterVersion, Millis, Permission, Proposal, RegistryError, TokenId, TokenKeys, User, limits,
+    AccessOperation, ClusterVersion, Millis, Permission, Proposal, RegistryError, TokenId,
+    TokenKeys, User, limits,
 };
 use roster_runtime::{KeyedLock, Party, Quota, Runtime};
 use thiserror::Error;
@@ -100,7 +102,8 @@ pub enum Credentials<'a> {
     None,
     /// A token from a login, or one of the provider of single sign-on.
     Token(&'a str),
-    /// The name and the password of a user. The password may be a token of the provider; then the name does not count.
+    /// The name and the password of a user. The password may be a token of the provider; then the
+    /// name does not count.
     #[expect(missing_docs, reason = "described above")]
     Password { user: &'a str, password: &'a str },
 }
@@ -109,7 +112,9 @@ pub enum Credentials<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AuthError {
     /// The request has no token, or the user or the password is wrong.
-    #[error("user not found! Set the user name and the password in the configuration of the client.")]
+    #[error(
+        "user not found! Set the user name and the password in the configuration of the client."
+    )]
     NoLogin,
     /// The token is invalid. The client must log in again.
     #[error(transparent)]
@@ -177,20 +182,27 @@ impl Authorizer {
         Ok(key)
     }
 
-    /// Builds the operation that makes `key` the signing key for tokens. With `revoke`, the tokens of all earlier keys
-    /// become invalid at once; otherwise they last until they expire.
+    /// Builds the operation that makes `key` the signing key for tokens. With `revoke`, the tokens
+    /// of all earlier keys become invalid at once; otherwise they last until they expire.
     pub fn new_key(&self, key: Vec<u8>, revoke: bool) -> AccessOperation {
         let now = self.now();
-        AccessOperation::NewKey { key: key.into(), now, until: if revoke { now } else { now + LIFETIME * 1_000 } }
+        AccessOperation::NewKey {
+            key: key.into(),
+            now,
+            until: if revoke { now } else { now + LIFETIME * 1_000 },
+        }
     }
 
     /// Generates a random password of 24 hex digits.
     pub fn random_password() -> Result<String, getrandom::Error> {
-        Ok(Self::random_key()?[..12].iter().map(|byte| format!("{byte:02x}")).collect())
+        Ok(Self::random_key()?[..12]
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect())
     }
 
-    /// Creates the authorizer of a node. `data` is the data directory, which holds the audit trail. Fails if the system
-    /// has no random numbers.
+    /// Creates the authorizer of a node. `data` is the data directory, which holds the audit trail.
+    /// Fails if the system has no random numbers.
     pub fn new(
         mode: AuthMode,
         runtime: Arc<Runtime>,
@@ -224,7 +236,8 @@ impl Authorizer {
         self.oidc.as_ref().map(|provider| &provider.settings)
     }
 
-    /// Keeps the keys of the provider up to date. Returns at once without single sign-on, and otherwise never.
+    /// Keeps the keys of the provider up to date. Returns at once without single sign-on, and
+    /// otherwise never.
     pub async fn follow_provider(&self) {
         if let Some(provider) = &self.oidc {
             provider.follow().await;
@@ -236,23 +249,31 @@ impl Authorizer {
         self.runtime.clock().now().wall
     }
 
-    /// Builds the operation that adds a permission. Its role must have a user, unless single sign-on gives that role.
+    /// Builds the operation that adds a permission. Its role must have a user, unless single
+    /// sign-on gives that role.
     pub fn add_permission(&self, permission: Permission) -> AccessOperation {
-        if self.single_sign_on().is_some_and(|oidc| oidc.roles.iter().any(|mapping| mapping.role == permission.role)) {
+        if self.single_sign_on().is_some_and(|oidc| {
+            oidc.roles
+                .iter()
+                .any(|mapping| mapping.role == permission.role)
+        }) {
             AccessOperation::AddExternalPermission(permission)
         } else {
             AccessOperation::AddPermission(permission)
         }
     }
 
-    /// Builds the operation that ends the token of a session. `None` if it has logged in with a password.
+    /// Builds the operation that ends the token of a session. `None` if it has logged in with a
+    /// password.
     pub fn log_out(&self, session: &Session) -> Option<AccessOperation> {
         let (token, _) = session.token?;
         Some(match &session.user {
             Account::Local(name) => AccessOperation::LogOut(name.clone(), token),
-            Account::External(identity) => {
-                AccessOperation::LogOutExternal { name: identity.name.clone(), token, now: self.now() }
-            }
+            Account::External(identity) => AccessOperation::LogOutExternal {
+                name: identity.name.clone(),
+                token,
+                now: self.now(),
+            },
         })
     }
 
@@ -266,22 +287,32 @@ impl Authorizer {
         self.runtime.reader().access()
     }
 
-    /// Whether the node can be used as far as authentication goes: it is not enforced, or an admin exists.
+    /// Whether the node can be used as far as authentication goes: it is not enforced, or an admin
+    /// exists.
     pub fn is_ready(&self) -> bool {
         self.mode != AuthMode::On || self.rules().has_admin()
     }
 
-    /// Waits until authentication lets clients use this node: returns at once if it is not enforced, and otherwise when
-    /// an admin exists.
+    /// Waits until authentication lets clients use this node: returns at once if it is not
+    /// enforced, and otherwise when an admin exists.
     pub async fn ready(&self) {
         // The sender lives as long as `self`.
-        let _ = self.changes.subscribe().wait_for(|()| self.is_ready()).await;
+        let _ = self
+            .changes
+            .subscribe()
+            .wait_for(|()| self.is_ready())
+            .await;
     }
 
-    /// Checks the token or the password of a request from `address`, and returns its sender. Never fails: missing or
-    /// wrong credentials give an anonymous principal, and the reason is reported when an operation is refused. While
-    /// authentication is off, nothing is checked and every sender is trusted.
-    pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
+    /// Checks the token or the password of a request from `address`, and returns its sender. Never
+    /// fails: missing or wrong credentials give an anonymous principal, and the reason is reported
+    /// when an operation is refused. While authentication is off, nothing is checked and every
+    /// sender is trusted.
+    pub async fn authenticate(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+        address: IpAddr,
+    ) -> Principal {
         match credentials {
             Credentials::Password { user, password } if self.mode != AuthMode::Off => {
                 let session = Box::pin(self.check_login(user, password, address)).await;
@@ -289,26 +320,41 @@ impl Authorizer {
             }
             other => {
                 let principal = self.authenticate_token(other, address);
-                let (Credentials::Token(token), true) = (other, principal.needs_keys()) else { return principal };
+                let (Credentials::Token(token), true) = (other, principal.needs_keys()) else {
+                    return principal;
+                };
                 let session = Box::pin(self.check_provider_token(token)).await;
                 self.principal(address, || session.map(|(session, _)| session))
             }
         }
     }
 
-    /// Checks the token of a request from `address` without waiting, and returns its sender. A missing, invalid or
-    /// revoked token gives an anonymous principal, and so do a password and a token with a new key of the provider.
-    /// While authentication is off, every sender is trusted.
-    pub fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
+    /// Checks the token of a request from `address` without waiting, and returns its sender. A
+    /// missing, invalid or revoked token gives an anonymous principal, and so do a password and a
+    /// token with a new key of the provider. While authentication is off, every sender is trusted.
+    pub fn authenticate_token(
+        self: &Arc<Self>,
+        credentials: Credentials<'_>,
+        address: IpAddr,
+    ) -> Principal {
         self.principal(address, || {
-            let Credentials::Token(token) = credentials else { return Err(AuthError::NoLogin) };
+            let Credentials::Token(token) = credentials else {
+                return Err(AuthError::NoLogin);
+            };
             let rules = self.rules();
             let now = self.now();
             let keys = rules.keys().ok_or(TokenError::Invalid);
-            let own = keys.and_then(|keys| self.tokens.verify(keys, token, now, || verify(keys, token, now)));
+            let own = keys.and_then(|keys| {
+                self.tokens
+                    .verify(keys, token, now, || verify(keys, token, now))
+            });
             match (own, &self.oidc) {
-                (Ok((session, _)), _) if rules.is_valid(&session) && self.trusts(&session.user) => Ok(session),
-                (Err(TokenError::Invalid), Some(provider)) => Ok(self.verify_provider_token(provider, token)?.0),
+                (Ok((session, _)), _) if rules.is_valid(&session) && self.trusts(&session.user) => {
+                    Ok(session)
+                }
+                (Err(TokenError::Invalid), Some(provider)) => {
+                    Ok(self.verify_provider_token(provider, token)?.0)
+                }
                 (own, _) => Err(own.err().unwrap_or(TokenError::Invalid).into()),
             }
         })
@@ -316,68 +362,117 @@ impl Authorizer {
 
     /// Whether this is a local user, or an identity of the provider that is configured now.
     fn trusts(&self, user: &Account) -> bool {
-        matches!(user, Account::Local(_)) || self.oidc.as_ref().is_some_and(|provider| provider.has_named(user.name()))
+        matches!(user, Account::Local(_))
+            || self
+                .oidc
+                .as_ref()
+                .is_some_and(|provider| provider.has_named(user.name()))
     }
 
-    /// Checks a token of the provider with the keys that this node has, and returns its session and its end.
+    /// Checks a token of the provider with the keys that this node has, and returns its session and
+    /// its end.
     ///
-    /// The session is tied to Roster's current signing key, as if that had signed the token. So a logout and the
-    /// revocation of that key close its connections and streams.
-    fn verify_provider_token(&self, provider: &OidcProvider, token: &str) -> Result<(Session, Millis), AuthError> {
+    /// The session is tied to Roster's current signing key, as if that had signed the token. So a
+    /// logout and the revocation of that key close its connections and streams.
+    fn verify_provider_token(
+        &self,
+        provider: &OidcProvider,
+        token: &str,
+    ) -> Result<(Session, Millis), AuthError> {
         let (session, expires) = match provider.verify(token, self.now()) {
             // Most likely a revoked token of Roster. An unsigned JWT ends with a dot.
-            Err(OidcError::Unsigned) if !token.ends_with('.') => return Err(TokenError::Invalid.into()),
+            Err(OidcError::Unsigned) if !token.ends_with('.') => {
+                return Err(TokenError::Invalid.into());
+            }
             verified => verified?,
         };
         // Without the signature, because several signatures can be valid for the same claims.
         let nonce = Session::fingerprint(token.rsplit_once('.').unwrap_or_default().0);
         let rules = self.rules();
-        let key = rules.keys().map_or(0, |keys| Session::fingerprint(&keys.current));
-        let session = Session { token: Some((TokenId { expires, nonce }, key)), ..session };
-        if rules.is_valid(&session) { Ok((session, expires)) } else { Err(TokenError::Invalid.into()) }
+        let key = rules
+            .keys()
+            .map_or(0, |keys| Session::fingerprint(&keys.current));
+        let session = Session {
+            token: Some((TokenId { expires, nonce }, key)),
+            ..session
+        };
+        if rules.is_valid(&session) {
+            Ok((session, expires))
+        } else {
+            Err(TokenError::Invalid.into())
+        }
     }
 
-    /// Like [`Authorizer::verify_provider_token`], but first waits for the provider's current keys if no known one has
-    /// signed the token.
+    /// Like [`Authorizer::verify_provider_token`], but first waits for the provider's current keys
+    /// if no known one has signed the token.
     async fn check_provider_token(&self, token: &str) -> Result<(Session, Millis), AuthError> {
         let provider = self.oidc.as_ref().ok_or(AuthError::NoLogin)?;
-        if provider.verify(token, self.now()).is_err_and(|error| error.needs_keys()) {
+        if provider
+            .verify(token, self.now())
+            .is_err_and(|error| error.needs_keys())
+        {
             provider.refresh().await?;
         }
         self.verify_provider_token(provider, token)
     }
 
-    /// Checks a password, or a token of the provider in its place. Returns the session, and until when the credentials
-    /// are valid.
-    async fn check_login(&self, user: &str, password: &str, from: IpAddr) -> Result<(Session, Millis), AuthError> {
+    /// Checks a password, or a token of the provider in its place. Returns the session, and until
+    /// when the credentials are valid.
+    async fn check_login(
+        &self,
+        user: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<(Session, Millis), AuthError> {
         // No password is as long as a JWT, which has three parts.
         if password.len() > PASSWORD_BYTES && password.split('.').count() == 3 {
             self.check_provider_token(password).await
         } else {
-            Ok((self.check_password(user, password, from).await?, Millis::MAX))
+            Ok((
+                self.check_password(user, password, from).await?,
+                Millis::MAX,
+            ))
         }
     }
 
-    /// Builds the principal for a sender at `address`. `session` checks the credentials, and is not called while
-    /// authentication is off.
-    fn principal(self: &Arc<Self>, address: IpAddr, session: impl FnOnce() -> Result<Session, AuthError>) -> Principal {
+    /// Builds the principal for a sender at `address`. `session` checks the credentials, and is not
+    /// called while authentication is off.
+    fn principal(
+        self: &Arc<Self>,
+        address: IpAddr,
+        session: impl FnOnce() -> Result<Session, AuthError>,
+    ) -> Principal {
         let identity = match self.mode {
             AuthMode::Off => PrincipalKind::Trusted,
-            _ => session().map_or_else(|why| PrincipalKind::Anonymous(Box::new(why)), PrincipalKind::User),
+            _ => session().map_or_else(
+                |why| PrincipalKind::Anonymous(Box::new(why)),
+                PrincipalKind::User,
+            ),
         };
-        Principal { authorizer: self.clone(), identity, address: address.to_canonical(), is_interactive: false }
+        Principal {
+            authorizer: self.clone(),
+            identity,
+            address: address.to_canonical(),
+            is_interactive: false,
+        }
     }
 
-    /// The principal of a cluster node itself. It may do everything, because a node has already authorized the request
-    /// that it works for.
+    /// The principal of a cluster node itself. It may do everything, because a node has already
+    /// authorized the request that it works for.
     pub fn node(self: &Arc<Self>) -> Principal {
         let identity = PrincipalKind::Trusted;
         let address = Ipv4Addr::UNSPECIFIED.into();
-        Principal { authorizer: self.clone(), identity, address, is_interactive: false }
+        Principal {
+            authorizer: self.clone(),
+            identity,
+            address,
+            is_interactive: false,
+        }
     }
 
-    /// Records that a request of `sender` lacks a permission. Returns `error` if authentication is enforced, and `Ok`
-    /// if it is only observed. A node that may not know the current users reports that it is unavailable instead.
+    /// Records that a request of `sender` lacks a permission. Returns `error` if authentication is
+    /// enforced, and `Ok` if it is only observed. A node that may not know the current users
+    /// reports that it is unavailable instead.
     fn refuse(
         &self,
         error: AuthError,
@@ -403,34 +498,56 @@ impl Authorizer {
             sender.address,
             sender.is_interactive,
         );
-        if self.mode == AuthMode::On { Err(error) } else { Ok(()) }
+        if self.mode == AuthMode::On {
+            Err(error)
+        } else {
+            Ok(())
+        }
     }
 
-    /// Checks the password of a user, even while authentication is off. A wrong password and an unknown user are both
-    /// [`AuthError::NoLogin`]. Checks take turns by the address `from`, and fail as busy after a long wait.
-    pub async fn check_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Session, AuthError> {
+    /// Checks the password of a user, even while authentication is off. A wrong password and an
+    /// unknown user are both [`AuthError::NoLogin`]. Checks take turns by the address `from`, and
+    /// fail as busy after a long wait.
+    pub async fn check_password(
+        &self,
+        user: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Session, AuthError> {
         let rules = self.rules();
         let hash = rules.password(user);
         if self.passwords.check(from, user, password, hash).await? {
-            Ok(Session { user: Account::Local(user.into()), password: hash.map(Session::fingerprint), token: None })
+            Ok(Session {
+                user: Account::Local(user.into()),
+                password: hash.map(Session::fingerprint),
+                token: None,
+            })
         } else {
             Err(AuthError::NoLogin)
         }
     }
 
-    /// Checks a password, and issues a token. For a token of the provider in place of the password, the new token ends
-    /// no later than that one.
-    pub async fn log_in(&self, user: &str, password: &str, sender: &Principal) -> Result<IssuedToken, AuthError> {
+    /// Checks a password, and issues a token. For a token of the provider in place of the password,
+    /// the new token ends no later than that one.
+    pub async fn log_in(
+        &self,
+        user: &str,
+        password: &str,
+        sender: &Principal,
+    ) -> Result<IssuedToken, AuthError> {
         let issued = async {
             let (session, until) = self.check_login(user, password, sender.address).await?;
             self.issue_token(&session, until).await
         };
         let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
-        issued.await.map_err(|error| self.refuse_login(error, &AccessTarget::Account(name.into()), sender))
+        issued
+            .await
+            .map_err(|error| self.refuse_login(error, &AccessTarget::Account(name.into()), sender))
     }
 
-    /// Like [`Authorizer::log_in`], but while authentication is not enforced, a failed login gets a placeholder, because
-    /// that client must work too. Known users still get a real token, which stays valid when it is turned on.
+    /// Like [`Authorizer::log_in`], but while authentication is not enforced, a failed login gets a
+    /// placeholder, because that client must work too. Known users still get a real token, which
+    /// stays valid when it is turned on.
     pub async fn log_in_client(
         &self,
         user: &str,
@@ -438,14 +555,18 @@ impl Authorizer {
         sender: &Principal,
     ) -> Result<IssuedToken, AuthError> {
         match self.log_in(user, password, sender).await {
-            Err(_) if self.mode != AuthMode::On => {
-                Ok(IssuedToken { token: NO_TOKEN.into(), is_admin: true, user: user.into(), lifetime: LIFETIME })
-            }
+            Err(_) if self.mode != AuthMode::On => Ok(IssuedToken {
+                token: NO_TOKEN.into(),
+                is_admin: true,
+                user: user.into(),
+                lifetime: LIFETIME,
+            }),
             login => login,
         }
     }
 
-    /// Issues a token for a person who has signed in at the provider, or records why that has failed.
+    /// Issues a token for a person who has signed in at the provider, or records why that has
+    /// failed.
     async fn signed_in(
         &self,
         session: Result<Session, OidcError>,
@@ -461,29 +582,46 @@ impl Authorizer {
     }
 
     /// Records a failed login for operators, and returns the error for the caller.
-    fn refuse_login(&self, error: AuthError, target: &AccessTarget, sender: &Principal) -> AuthError {
+    fn refuse_login(
+        &self,
+        error: AuthError,
+        target: &AccessTarget,
+        sender: &Principal,
+    ) -> AuthError {
         if self.mode == AuthMode::Off {
             return error;
         }
-        self.refuse(error.clone(), OperationId::Login, target, sender).err().unwrap_or(error)
+        self.refuse(error.clone(), OperationId::Login, target, sender)
+            .err()
+            .unwrap_or(error)
     }
 
-    /// Signs a token that ends after [`LIFETIME`], or at `until` if that is earlier. The first login in a cluster also
-    /// creates the signing key, through Raft.
-    async fn issue_token(&self, session: &Session, until: Millis) -> Result<IssuedToken, AuthError> {
+    /// Signs a token that ends after [`LIFETIME`], or at `until` if that is earlier. The first
+    /// login in a cluster also creates the signing key, through Raft.
+    async fn issue_token(
+        &self,
+        session: &Session,
+        until: Millis,
+    ) -> Result<IssuedToken, AuthError> {
         // Older members would neither understand the token, nor its logout.
         if matches!(session.user, Account::External(_))
             && let Ok(version) = self.group.state().map(|state| state.version())
             && version < ClusterVersion::ENCRYPTION
         {
-            return Err(NodeError::from(RegistryError::NeedsUpgrade(ClusterVersion::ENCRYPTION, version)).into());
+            return Err(NodeError::from(RegistryError::NeedsUpgrade(
+                ClusterVersion::ENCRYPTION,
+                version,
+            ))
+            .into());
         }
         let rules = self.rules();
         let keys = match rules.keys() {
             Some(keys) => keys.clone(),
             None => {
                 let key = Self::random_key().map_err(PasswordError::from)?;
-                self.group.propose(Proposal::Access(AccessOperation::FirstKey(key.into()))).await?;
+                self.group
+                    .propose(Proposal::Access(AccessOperation::FirstKey(key.into())))
+                    .await?;
                 self.rules().keys().cloned().ok_or(TokenError::Invalid)?
             }
         };
@@ -492,29 +630,45 @@ impl Authorizer {
         let expires = until.min(now + LIFETIME * 1_000);
         let token = token::issue(&keys, session, nonce, expires)?;
         let lifetime = expires.saturating_sub(now) / 1_000;
-        Ok(IssuedToken { token, is_admin: rules.is_admin(&session.user), user: session.user.name().clone(), lifetime })
+        Ok(IssuedToken {
+            token,
+            is_admin: rules.is_admin(&session.user),
+            user: session.user.name().clone(),
+            lifetime,
+        })
     }
 
-    /// Hashes a new password, and returns the record of the user without storing it. Hashing waits for the turn of the
-    /// sender `by`, and fails with `Busy` after a long wait. Also fails if the password is empty or too long.
-    pub async fn user_with(&self, name: &str, password: &str, by: &Principal) -> Result<User, PasswordError> {
-        Ok(User::new(name, &self.passwords.hash(by.party(), password).await?))
+    /// Hashes a new password, and returns the record of the user without storing it. Hashing waits
+    /// for the turn of the sender `by`, and fails with `Busy` after a long wait. Also fails if the
+    /// password is empty or too long.
+    pub async fn user_with(
+        &self,
+        name: &str,
+        password: &str,
+        by: &Principal,
+    ) -> Result<User, PasswordError> {
+        Ok(User::new(
+            name,
+            &self.passwords.hash(by.party(), password).await?,
+        ))
     }
 
-    /// Writes the number of refused requests of each kind to the audit trail, once a minute. Writes nothing unless
-    /// authentication is enforced. Never returns.
+    /// Writes the number of refused requests of each kind to the audit trail, once a minute. Writes
+    /// nothing unless authentication is enforced. Never returns.
     pub async fn audit_refusals(&self) {
         loop {
             tokio::time::sleep(AUDIT_PAUSE).await;
             let refusals = self.refusals.take_unaudited();
             if self.mode == AuthMode::On && !refusals.is_empty() {
-                self.audit.write(refusals.iter().map(AuditEntry::from).collect()).await;
+                self.audit
+                    .write(refusals.iter().map(AuditEntry::from).collect())
+                    .await;
             }
         }
     }
 
-    /// The requests that this node has refused lately, or would have refused in the mode `observe`. Equal ones are
-    /// grouped, and the newest come first.
+    /// The requests that this node has refused lately, or would have refused in the mode `observe`.
+    /// Equal ones are grouped, and the newest come first.
     pub fn refusals(&self) -> Vec<Refusal> {
         self.refusals.all()
     }

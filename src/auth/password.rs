@@ -18,14 +18,15 @@ use tokio::time::{Instant, timeout_at};
 pub const PASSWORD_BYTES: usize = 72;
 /// The maximum number of checked passwords that are remembered.
 const MAX_CACHED_CHECKS: usize = 10_000;
-/// Shortest password that the console and the command line set, in characters. The API of Nacos accepts any.
+/// Shortest password that the console and the command line set, in characters. The API of Nacos
+/// accepts any.
 pub const PASSWORD_CHARACTERS: usize = 8;
 /// How long a check waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Checked for unknown users, so that the time of the answer does not tell whether a user exists. Nobody knows the
-/// password.
-const DUMMY_HASH: &str =
-    "$argon2id$v=19$m=19456,t=2,p=1$c29tZXNhbHRmb3Jub2JvZHk$0000000000000000000000000000000000000000000";
+/// Checked for unknown users, so that the time of the answer does not tell whether a user exists.
+/// Nobody knows the password.
+const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,\
+                          p=1$c29tZXNhbHRmb3Jub2JvZHk$0000000000000000000000000000000000000000000";
 
 /// A password cannot be hashed or checked now.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -50,42 +51,55 @@ impl From<getrandom::Error> for PasswordError {
     }
 }
 
-/// Refuses a new password with fewer than 8 characters. Roster's own API and commands check this; the Nacos API accepts
-/// shorter passwords.
+/// Refuses a new password with fewer than 8 characters. Roster's own API and commands check this;
+/// the Nacos API accepts shorter passwords.
 pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
-    if password.chars().count() < PASSWORD_CHARACTERS { Err(PasswordError::Short) } else { Ok(()) }
+    if password.chars().count() < PASSWORD_CHARACTERS {
+        Err(PasswordError::Short)
+    } else {
+        Ok(())
+    }
 }
 
 /// Identifies a login and the hash that it was checked against.
 type LoginDigest = [u8; 32];
 
-/// Checks passwords, and remembers the results. The Node SDK sends its password with each request, and a check takes
-/// tens of milliseconds of CPU time.
+/// Checks passwords, and remembers the results. The Node SDK sends its password with each request,
+/// and a check takes tens of milliseconds of CPU time.
 ///
-/// A result never expires, because its key includes the stored hash. So a user who has logged in once never waits
-/// behind a flood of wrong logins, even if that comes from the same proxy.
+/// A result never expires, because its key includes the stored hash. So a user who has logged in
+/// once never waits behind a flood of wrong logins, even if that comes from the same proxy.
 pub(crate) struct Passwords {
-    /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed
-    /// offline.
+    /// A random key for the fingerprints. So the memory of this process contains no password that
+    /// can be guessed offline.
     key: hmac::Key,
     checked: Arc<Mutex<HashMap<LoginDigest, bool>>>,
-    /// One password is checked at a time. Addresses take turns, and within an address the names of users do.
+    /// One password is checked at a time. Addresses take turns, and within an address the names of
+    /// users do.
     queue: FairQueue,
     admission: Arc<Admission>,
     names: KeyedLock<(IpAddr, CompactString)>,
 }
 
 impl Passwords {
-    /// Creates a checker with an empty cache. `key` is a random secret from which the cache keys are derived.
+    /// Creates a checker with an empty cache. `key` is a random secret from which the cache keys
+    /// are derived.
     pub(crate) fn new(key: &[u8], admission: Arc<Admission>) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-        Self { key, admission, checked: Arc::default(), queue: FairQueue::default(), names: KeyedLock::default() }
+        Self {
+            key,
+            admission,
+            checked: Arc::default(),
+            queue: FairQueue::default(),
+            names: KeyedLock::default(),
+        }
     }
 
-    /// Whether `password` matches `hash`. `None` stands for an unknown user, whose check takes just as long and fails.
+    /// Whether `password` matches `hash`. `None` stands for an unknown user, whose check takes just
+    /// as long and fails.
     ///
-    /// Results are cached, and other checks run one at a time because hashing is slow. Fails with `Busy` if the turn
-    /// does not come in time.
+    /// Results are cached, and other checks run one at a time because hashing is slow. Fails with
+    /// `Busy` if the turn does not come in time.
     pub(crate) async fn check(
         &self,
         from: IpAddr,
@@ -101,10 +115,11 @@ impl Passwords {
             return Ok(is_right);
         }
         let deadline = Instant::now() + QUEUE_TIMEOUT;
-        let _name =
-            timeout_at(deadline, self.names.lock((from, user.into()))).await.map_err(|_| PasswordError::Busy)?;
-        // After a restart many clients send the same password at the same time. The first check is enough for all of
-        // them, so those behind it in either queue look for its result again.
+        let _name = timeout_at(deadline, self.names.lock((from, user.into())))
+            .await
+            .map_err(|_| PasswordError::Busy)?;
+        // After a restart many clients send the same password at the same time. The first check is
+        // enough for all of them, so those behind it in either queue look for its result again.
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
@@ -121,7 +136,8 @@ impl Passwords {
         off_thread(move || {
             let began = Instant::now();
             let is_right = matches_hash(&password, &hash) && is_known;
-            // Before the turn ends, and even if the caller has gone, so that nobody repeats this check.
+            // Before the turn ends, and even if the caller has gone, so that nobody repeats this
+            // check.
             let mut checked = checked.lock();
             if checked.len() >= MAX_CACHED_CHECKS {
                 checked.retain(|_, is_right| *is_right);
@@ -130,7 +146,8 @@ impl Passwords {
                 checked.clear();
             }
             checked.insert(fingerprint, is_right);
-            // Right passwords need no throttle: there is only one for each user, and it is remembered.
+            // Right passwords need no throttle: there is only one for each user, and it is
+            // remembered.
             if !is_right {
                 throttle(&admission, turn, began.elapsed());
             }
@@ -139,8 +156,9 @@ impl Passwords {
         .await
     }
 
-    /// Hashes a new password on a blocking thread, when the party `by` has its turn. Fails with `Busy` if the turn does
-    /// not come in time, and with `Length` if the password is empty or too long.
+    /// Hashes a new password on a blocking thread, when the party `by` has its turn. Fails with
+    /// `Busy` if the turn does not come in time, and with `Length` if the password is empty or too
+    /// long.
     pub(crate) async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
         let password = password.to_owned();
         let turn = self.turn(by, Instant::now() + QUEUE_TIMEOUT).await?;
@@ -154,7 +172,8 @@ impl Passwords {
         .await?
     }
 
-    /// The cache key for a stored hash, a user and a password. It is an HMAC, so that the cache contains no password.
+    /// The cache key for a stored hash, a user and a password. It is an HMAC, so that the cache
+    /// contains no password.
     fn fingerprint(&self, parts: [&str; 3]) -> LoginDigest {
         let mut context = hmac::Context::with_key(&self.key);
         for part in parts {
@@ -172,13 +191,16 @@ impl Passwords {
 
     /// Waits for the exclusive turn to compute a password hash. Fails with `Busy` at the deadline.
     async fn turn(&self, party: Party, deadline: Instant) -> Result<Turn, PasswordError> {
-        timeout_at(deadline, self.queue.turn(party)).await.map_err(|_| PasswordError::Busy)
+        timeout_at(deadline, self.queue.turn(party))
+            .await
+            .map_err(|_| PasswordError::Busy)
     }
 }
 
-/// Releases the turn to hash, after work that `took` this long. If the node is saturated, a background task keeps the
-/// turn for three times as long, because hashing competes with the worker threads. That pause is at most half of
-/// [`QUEUE_TIMEOUT`], so that one wrong password does not make the next caller time out.
+/// Releases the turn to hash, after work that `took` this long. If the node is saturated, a
+/// background task keeps the turn for three times as long, because hashing competes with the worker
+/// threads. That pause is at most half of [`QUEUE_TIMEOUT`], so that one wrong password does not
+/// make the next caller time out.
 fn throttle(admission: &Admission, turn: Turn, took: Duration) {
     if admission.is_saturated() {
         tokio::spawn(async move {
@@ -188,29 +210,39 @@ fn throttle(admission: &Admission, turn: Turn, took: Duration) {
     }
 }
 
-/// Runs a hash function on a blocking thread. `work` owns the [`Turn`], so the turn lasts even if the caller stops
-/// waiting.
-async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
-    tokio::task::spawn_blocking(work).await.map_err(|panic| PasswordError::System(panic.to_string()))
+/// Runs a hash function on a blocking thread. `work` owns the [`Turn`], so the turn lasts even if
+/// the caller stops waiting.
+async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, PasswordError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|panic| PasswordError::System(panic.to_string()))
 }
 
-/// Hashes a password with Argon2 and a random salt, which blocks for tens of milliseconds. Fails if the password is
-/// empty or too long.
+/// Hashes a password with Argon2 and a random salt, which blocks for tens of milliseconds. Fails if
+/// the password is empty or too long.
 pub(crate) fn hash_password(password: &str) -> Result<String, PasswordError> {
     if password.is_empty() || password.len() > PASSWORD_BYTES {
         return Err(PasswordError::Length);
     }
     let hashed = Argon2::default().hash_password(password.as_bytes());
-    hashed.map(|hash| hash.to_string()).map_err(|error| PasswordError::System(error.to_string()))
+    hashed
+        .map(|hash| hash.to_string())
+        .map_err(|error| PasswordError::System(error.to_string()))
 }
 
-/// Whether `password` matches the stored `hash`, which is from Argon2 or, for users from Nacos, from bcrypt. False for
-/// a malformed hash. Blocks for tens of milliseconds.
+/// Whether `password` matches the stored `hash`, which is from Argon2 or, for users from Nacos,
+/// from bcrypt. False for a malformed hash. Blocks for tens of milliseconds.
 fn matches_hash(password: &str, hash: &str) -> bool {
     if hash.starts_with("$2") {
         return bcrypt::verify(password, hash).unwrap_or_default();
     }
-    PasswordHash::new(hash).is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
+    PasswordHash::new(hash).is_ok_and(|hash| {
+        Argon2::default()
+            .verify_password(password.as_bytes(), &hash)
+            .is_ok()
+    })
 }
 
 #[cfg(test)]
@@ -226,7 +258,11 @@ mod tests {
     async fn wrong_logins_do_not_keep_other_addresses_and_names_waiting() {
         for (from, name) in [(IpAddr::from([127, 0, 0, 2]), "ann"), (HERE, "bob")] {
             let passwords = Passwords::new(&[1; 32], Arc::default());
-            let guess = async |number: u8| passwords.check(HERE, "ann", &number.to_string(), None).await;
+            let guess = async |number: u8| {
+                passwords
+                    .check(HERE, "ann", &number.to_string(), None)
+                    .await
+            };
             tokio::select! {
                 biased;
                 _ = futures_util::future::join_all((0..10).map(guess)) => panic!("{name} waited for all guesses"),
@@ -244,35 +280,59 @@ mod tests {
         let other = passwords.queue.turn(Party::Address(HERE.into()));
         let began = Instant::now();
         let (first, second, _turn) = tokio::join!(login(), login(), other);
-        assert_eq!((first, second, began.elapsed()), (Ok(true), Ok(true), Duration::ZERO));
+        assert_eq!(
+            (first, second, began.elapsed()),
+            (Ok(true), Ok(true), Duration::ZERO)
+        );
     }
 
     #[tokio::test]
     async fn a_password_has_its_own_hash_only() {
         let passwords = Passwords::new(&[1; 32], Arc::default());
-        let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
+        let hash = passwords
+            .hash(Party::Address(HERE.into()), "pass")
+            .await
+            .expect("hashed");
         // The second time the result is remembered.
         for _ in 0..2 {
-            assert_eq!(passwords.check(HERE, "ann", "pass", Some(&hash)).await, Ok(true));
-            assert_eq!(passwords.check(HERE, "ann", "Pass", Some(&hash)).await, Ok(false));
+            assert_eq!(
+                passwords.check(HERE, "ann", "pass", Some(&hash)).await,
+                Ok(true)
+            );
+            assert_eq!(
+                passwords.check(HERE, "ann", "Pass", Some(&hash)).await,
+                Ok(false)
+            );
             assert_eq!(passwords.check(HERE, "ann", "pass", None).await, Ok(false));
         }
         assert_eq!(passwords.checked.lock().len(), 3);
-        let other = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
+        let other = passwords
+            .hash(Party::Address(HERE.into()), "pass")
+            .await
+            .expect("hashed");
         assert_ne!(hash, other, "each hash has its own salt");
     }
 
     #[tokio::test]
     async fn many_clients_with_the_same_password_need_one_check() {
         let passwords = Arc::new(Passwords::new(&[1; 32], Arc::default()));
-        let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
+        let hash = passwords
+            .hash(Party::Address(HERE.into()), "pass")
+            .await
+            .expect("hashed");
         // If each were checked, most of them would time out.
         let mut checks = tokio::task::JoinSet::new();
         for _ in 0..500 {
             let (passwords, hash) = (passwords.clone(), hash.clone());
             checks.spawn(async move { passwords.check(HERE, "ann", "pass", Some(&hash)).await });
         }
-        assert!(checks.join_all().await.iter().all(|checked| *checked == Ok(true)));
+        assert!(
+            checks
+                .join_all()
+                .await
+                .iter()
+                .all(|checked| *checked == Ok(true))
+        );
     }
 
     #[tokio::test]
@@ -280,15 +340,32 @@ mod tests {
         // The hash of `nacos` in the database that Nacos comes with.
         let hash = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
         let passwords = Passwords::new(&[1; 32], Arc::default());
-        assert_eq!(passwords.check(HERE, "ann", "nacos", Some(hash)).await, Ok(true));
-        assert_eq!(passwords.check(HERE, "ann", "nacos1", Some(hash)).await, Ok(false));
+        assert_eq!(
+            passwords.check(HERE, "ann", "nacos", Some(hash)).await,
+            Ok(true)
+        );
+        assert_eq!(
+            passwords.check(HERE, "ann", "nacos1", Some(hash)).await,
+            Ok(false)
+        );
     }
 
     #[tokio::test]
     async fn a_password_has_a_length_that_both_algorithms_accept() {
         let passwords = Passwords::new(&[1; 32], Arc::default());
-        assert_eq!(passwords.hash(Party::Address(HERE.into()), "").await, Err(PasswordError::Length));
-        assert_eq!(passwords.hash(Party::Address(HERE.into()), &"x".repeat(73)).await, Err(PasswordError::Length));
-        assert!(PasswordHash::new(DUMMY_HASH).is_ok(), "checking it takes as long as any other");
+        assert_eq!(
+            passwords.hash(Party::Address(HERE.into()), "").await,
+            Err(PasswordError::Length)
+        );
+        assert_eq!(
+            passwords
+                .hash(Party::Address(HERE.into()), &"x".repeat(73))
+                .await,
+            Err(PasswordError::Length)
+        );
+        assert!(
+            PasswordHash::new(DUMMY_HASH).is_ok(),
+            "checking it takes as long as any other"
+        );
     }
 }

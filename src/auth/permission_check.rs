@@ -9,8 +9,8 @@ use roster_engine::{
     node::Reply,
 };
 use roster_model::{
-    Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal, Requester, ResourceKind,
-    ServiceKey, limits,
+    Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal,
+    Requester, ResourceKind, ServiceKey, limits,
 };
 use roster_runtime::{Party, Share};
 use serde_json::json;
@@ -20,7 +20,8 @@ use crate::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry};
 /// How the command line names itself in the header `User-Agent`.
 pub const COMMAND_LINE_AGENT: &str = concat!("roster-cli/", env!("CARGO_PKG_VERSION"));
 
-/// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody can change its target.
+/// A value that its sender may read or execute. Only a [`Principal`] can create this, and nobody
+/// can change its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authorized<T> {
     value: T,
@@ -34,12 +35,15 @@ impl<T> Authorized<T> {
 }
 
 impl<T: Protected> Authorized<T> {
-    /// Turns the proof for a service or a config into the proof for a change of it. Panics if the change has another
-    /// target.
+    /// Turns the proof for a service or a config into the proof for a change of it. Panics if the
+    /// change has another target.
     pub fn map<U: Protected>(self, change: impl FnOnce(T) -> U) -> Authorized<U> {
         let target = self.value.target();
         let value = change(self.value);
-        assert!(value.target() == target, "a proof is only valid for its target");
+        assert!(
+            value.target() == target,
+            "a proof is only valid for its target"
+        );
         Authorized { value }
     }
 }
@@ -67,63 +71,89 @@ pub(super) enum PrincipalKind {
     Trusted,
 }
 
-/// The sender of a request. Each decision uses the permissions of that moment, so a principal may be kept for a stream.
+/// The sender of a request. Each decision uses the permissions of that moment, so a principal may
+/// be kept for a stream.
 #[derive(Clone)]
 pub struct Principal {
     pub(super) authorizer: Arc<Authorizer>,
     pub(super) identity: PrincipalKind,
     pub(super) address: IpAddr,
-    /// Whether it is a person with a browser or the command line. This only decides how refusals are reported.
+    /// Whether it is a person with a browser or the command line. This only decides how refusals
+    /// are reported.
     pub(super) is_interactive: bool,
 }
 
 impl Principal {
-    /// Marks the sender as a person if its `User-Agent` is a browser or Roster's command line. That affects only how
-    /// refusals are reported.
+    /// Marks the sender as a person if its `User-Agent` is a browser or Roster's command line. That
+    /// affects only how refusals are reported.
     pub fn with_agent(self, agent: &str) -> Self {
-        Self { is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT), ..self }
+        Self {
+            is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT),
+            ..self
+        }
     }
 
-    /// Whether the sender may perform `action` on at least a part of the services or configs (`kind`) in `namespace`,
-    /// or in any namespace for `None`. This decides what to show or offer; it does not authorize an operation.
+    /// Whether the sender may perform `action` on at least a part of the services or configs
+    /// (`kind`) in `namespace`, or in any namespace for `None`. This decides what to show or offer;
+    /// it does not authorize an operation.
     pub fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
-        let permits = |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
+        let permits =
+            |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
         self.is_admin()
-            || self.session().is_some_and(|session| self.authorizer.rules().permissions_of(&session.user).any(permits))
+            || self.session().is_some_and(|session| {
+                self.authorizer
+                    .rules()
+                    .permissions_of(&session.user)
+                    .any(permits)
+            })
     }
 
-    /// Whether the sender may read at least a part of the services or configs (`kind`) in `namespace`, or in any
-    /// namespace for `None`. For hiding namespaces and pages in which the sender could see nothing.
+    /// Whether the sender may read at least a part of the services or configs (`kind`) in
+    /// `namespace`, or in any namespace for `None`. For hiding namespaces and pages in which the
+    /// sender could see nothing.
     pub fn reads_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         self.may_some(Action::Read, kind, namespace)
     }
 
-    /// Checks that the sender may perform an operation on `value`, and wraps the value as proof. A missing permission
-    /// is recorded for operators. In the mode `observe` it is only recorded, and the result is `Ok`.
-    pub fn authorize<T: Protected>(&self, operation: OperationId, value: T) -> Result<Authorized<T>, AuthError> {
+    /// Checks that the sender may perform an operation on `value`, and wraps the value as proof. A
+    /// missing permission is recorded for operators. In the mode `observe` it is only recorded, and
+    /// the result is `Ok`.
+    pub fn authorize<T: Protected>(
+        &self,
+        operation: OperationId,
+        value: T,
+    ) -> Result<Authorized<T>, AuthError> {
         if let Err(error) = self.decide(operation, &value) {
-            self.authorizer.refuse(error, operation, &value.target(), self)?;
+            self.authorizer
+                .refuse(error, operation, &value.target(), self)?;
         }
         Ok(Authorized { value })
     }
 
-    /// Like [`Principal::authorize`], but returns `None` without the permission, and records nothing. For leaving out
-    /// the parts of a response that the sender may not see.
+    /// Like [`Principal::authorize`], but returns `None` without the permission, and records
+    /// nothing. For leaving out the parts of a response that the sender may not see.
     pub fn filter<T: Protected>(&self, operation: OperationId, value: T) -> Option<Authorized<T>> {
-        (!self.is_restricted() || self.decide(operation, &value).is_ok()).then_some(Authorized { value })
+        (!self.is_restricted() || self.decide(operation, &value).is_ok())
+            .then_some(Authorized { value })
     }
 
-    /// Whether the sender may see a service and subscribe to it. Records no refusal, so it suits filtering lists.
+    /// Whether the sender may see a service and subscribe to it. Records no refusal, so it suits
+    /// filtering lists.
     pub fn may_read(&self, service: &ServiceKey) -> bool {
         self.filter(OperationId::Subscribe, service).is_some()
     }
 
-    /// Whether the sender may do everything: an admin, a cluster node, or anybody while authentication is not enforced.
+    /// Whether the sender may do everything: an admin, a cluster node, or anybody while
+    /// authentication is not enforced.
     pub fn is_admin(&self) -> bool {
-        !self.is_restricted() || self.session().is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
+        !self.is_restricted()
+            || self
+                .session()
+                .is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
     }
 
-    /// Refuses a sender without a login if the operation needs one. This comes before the work of decoding a request.
+    /// Refuses a sender without a login if the operation needs one. This comes before the work of
+    /// decoding a request.
     pub fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
         if self.is_restricted() && self.session().is_none() {
             self.authorize(operation, AccessTarget::Server)?;
@@ -131,12 +161,14 @@ impl Principal {
         Ok(())
     }
 
-    /// Checks an operation on `value` against the sender's current permissions, without recording a refusal. It also
-    /// fails in the mode `observe`; the caller decides whether to enforce that.
+    /// Checks an operation on `value` against the sender's current permissions, without recording a
+    /// refusal. It also fails in the mode `observe`; the caller decides whether to enforce that.
     fn decide(&self, operation: OperationId, value: &impl Protected) -> Result<(), AuthError> {
         let session = match &self.identity {
             PrincipalKind::Trusted => return Ok(()),
-            _ if operation.need() == Need::Nothing && value.target() == AccessTarget::Server => return Ok(()),
+            _ if operation.need() == Need::Nothing && value.target() == AccessTarget::Server => {
+                return Ok(());
+            }
             PrincipalKind::Anonymous(why) => return Err(AuthError::clone(why)),
             PrincipalKind::User(session) => session,
         };
@@ -150,29 +182,40 @@ impl Principal {
         }
     }
 
-    /// Whether the sender's token may be valid with keys of the provider that this node does not have yet.
+    /// Whether the sender's token may be valid with keys of the provider that this node does not
+    /// have yet.
     pub(super) fn needs_keys(&self) -> bool {
         matches!(&self.identity, PrincipalKind::Anonymous(why) if matches!(&**why, AuthError::Oidc(error) if error.needs_keys()))
     }
 
-    /// Whether permissions are enforced for this sender: authentication is on, and the sender is not a cluster node.
+    /// Whether permissions are enforced for this sender: authentication is on, and the sender is
+    /// not a cluster node.
     pub(super) fn is_restricted(&self) -> bool {
         self.authorizer.mode == AuthMode::On && !matches!(self.identity, PrincipalKind::Trusted)
     }
 
-    /// Whether the sender needs a valid session and has none now, for example because its password was changed.
+    /// Whether the sender needs a valid session and has none now, for example because its password
+    /// was changed.
     pub(crate) fn is_revoked(&self) -> bool {
-        self.is_restricted() && self.session().is_none_or(|session| !self.authorizer.rules().is_valid(session))
+        self.is_restricted()
+            && self
+                .session()
+                .is_none_or(|session| !self.authorizer.rules().is_valid(session))
     }
 
     /// Completes when the sender's session is revoked, so that a long-lived stream can end.
     pub async fn revoked(&self) {
         // The sender lives as long as this principal.
-        let _ = self.authorizer.changes.subscribe().wait_for(|()| self.is_revoked()).await;
+        let _ = self
+            .authorizer
+            .changes
+            .subscribe()
+            .wait_for(|()| self.is_revoked())
+            .await;
     }
 
-    /// The session of a logged-in user. `None` both for anonymous and for trusted senders, so do not derive permissions
-    /// from it.
+    /// The session of a logged-in user. `None` both for anonymous and for trusted senders, so do
+    /// not derive permissions from it.
     pub fn session(&self) -> Option<&Session> {
         match &self.identity {
             PrincipalKind::User(session) => Some(session),
@@ -180,8 +223,8 @@ impl Principal {
         }
     }
 
-    /// The name of the logged-in user or external identity, for records. `None` for anonymous senders, for cluster nodes, and while
-    /// authentication is off.
+    /// The name of the logged-in user or external identity, for records. `None` for anonymous
+    /// senders, for cluster nodes, and while authentication is off.
     pub fn user(&self) -> Option<CompactString> {
         self.session().map(|session| session.user.name().clone())
     }
@@ -191,18 +234,20 @@ impl Principal {
         self.address
     }
 
-    /// Which services the sender may see, as a filter for queries: all if permissions are not enforced for the sender,
-    /// none without a login, and otherwise those that its user may read.
+    /// Which services the sender may see, as a filter for queries: all if permissions are not
+    /// enforced for the sender, none without a login, and otherwise those that its user may read.
     pub fn visibility(&self) -> Visibility {
         if self.is_restricted() {
-            self.session().map_or(Visibility::Nothing, |session| Visibility::User(session.user.clone()))
+            self.session().map_or(Visibility::Nothing, |session| {
+                Visibility::User(session.user.clone())
+            })
         } else {
             Visibility::Everything
         }
     }
 
-    /// Whose quotas the sender uses: those of its user if it is logged in and authentication is enforced, and otherwise
-    /// those of its address.
+    /// Whose quotas the sender uses: those of its user if it is logged in and authentication is
+    /// enforced, and otherwise those of its address.
     pub fn party(&self) -> Party {
         match self.visibility() {
             Visibility::Nothing => Party::Anonymous(self.address.into()),
@@ -211,26 +256,31 @@ impl Principal {
         }
     }
 
-    /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails with `Busy` if the
-    /// sender's party has too many. A large config takes several slots, so that one party cannot use up the bytes that
-    /// the leader accepts.
+    /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails
+    /// with `Busy` if the sender's party has too many. A large config takes several slots, so that
+    /// one party cannot use up the bytes that the leader accepts.
     pub fn begin_proposal(&self, proposal: &Proposal) -> Result<Share, GroupError> {
-        let places = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS)).clamp(1, PROPOSALS / 4);
-        self.authorizer.proposals.take(self.party(), places).ok_or(GroupError::Busy)
+        let places = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
+            .clamp(1, PROPOSALS / 4);
+        self.authorizer
+            .proposals
+            .take(self.party(), places)
+            .ok_or(GroupError::Busy)
     }
 
-    /// Commits a change through Raft. The caller must have authorized it. Fails with `Busy` if the sender's party has
-    /// too many proposals in progress.
+    /// Commits a change through Raft. The caller must have authorized it. Fails with `Busy` if the
+    /// sender's party has too many proposals in progress.
     ///
-    /// Publishing or removing a config and deregistering an instance are written to the audit trail, with `agent` as
-    /// the client software, even if they fail or the caller stops waiting.
+    /// Publishing or removing a config and deregistering an instance are written to the audit
+    /// trail, with `agent` as the client software, even if they fail or the caller stops waiting.
     pub async fn propose(
         &self,
         group: &Arc<dyn Consensus>,
         proposal: Proposal,
         agent: &str,
     ) -> Result<Reply, GroupError> {
-        // Large configs of one party wait for each other. Otherwise an import could run out of places.
+        // Large configs of one party wait for each other. Otherwise an import could run out of
+        // places.
         let _turn = if config_bytes(&proposal) > LARGE_CONFIG_BYTES {
             Some(self.authorizer.large_configs.lock(self.party()).await)
         } else {
@@ -245,30 +295,47 @@ impl Principal {
             Proposal::Config(ConfigOperation::Remove { gray, .. }) => {
                 (OperationId::RemoveConfig, json!({"gray": gray}))
             }
-            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => {
-                (OperationId::DeregisterInstance, json!({"ip": ip, "port": port}))
-            }
+            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => (
+                OperationId::DeregisterInstance,
+                json!({"ip": ip, "port": port}),
+            ),
             _ => return group.propose(proposal).await,
         };
         let agent = agent.chars().take(limits::CLIENT_WORDS).collect();
-        let mut entry = AuditEntry { request, agent, ..self.audit_entry(operation, &proposal.target()) };
+        let mut entry = AuditEntry {
+            request,
+            agent,
+            ..self.audit_entry(operation, &proposal.target())
+        };
         if let Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) = &proposal {
-            entry.target = format!("{} {}", entry.target, HostPort { host: ip.clone(), port: *port }).into();
+            entry.target = format!(
+                "{} {}",
+                entry.target,
+                HostPort {
+                    host: ip.clone(),
+                    port: *port
+                }
+            )
+            .into();
         }
         let group = group.clone();
         let trail = self.authorizer.audit.clone();
         let audited = tokio::spawn(async move {
             let _place = place;
             let result = group.propose(proposal).await;
-            let status = result.as_ref().map_or_else(|error| error.status().as_u16(), |_| 200);
+            let status = result
+                .as_ref()
+                .map_or_else(|error| error.status().as_u16(), |_| 200);
             trail.write(vec![AuditEntry { status, ..entry }]).await;
             result
         });
-        audited.await.unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
+        audited
+            .await
+            .unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
     }
 
-    /// Builds an audit entry with the sender and the current time, without writing it. The caller fills in the agent,
-    /// the request, the values and the status.
+    /// Builds an audit entry with the sender and the current time, without writing it. The caller
+    /// fills in the agent, the request, the values and the status.
     pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
         let at = self.authorizer.runtime.clock().now().wall;
         let user = self.user();
@@ -292,20 +359,29 @@ impl Principal {
 
     /// The sender's address and user, for recording who deregistered an instance.
     pub fn requester(&self) -> Requester {
-        Requester { address: self.address, user: self.user() }
+        Requester {
+            address: self.address,
+            user: self.user(),
+        }
     }
 
-    /// Builds the record of who changes a config: the sender's user and address, and the current wall clock time.
+    /// Builds the record of who changes a config: the sender's user and address, and the current
+    /// wall clock time.
     pub fn author(&self) -> ChangedBy {
-        ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
+        ChangedBy::new(
+            self.authorizer.runtime.clock().now().wall,
+            self.user(),
+            self.address,
+        )
     }
 }
 
 /// Configs above this size gain nothing from sharing a write to the disk.
 const LARGE_CONFIG_BYTES: usize = 128 << 10;
 
-/// The size of the config content that a proposal publishes. 0 for all other proposals. It decides how many slots of
-/// the sender's quota the proposal takes, and whether it waits for the sender's other large configs.
+/// The size of the config content that a proposal publishes. 0 for all other proposals. It decides
+/// how many slots of the sender's quota the proposal takes, and whether it waits for the sender's
+/// other large configs.
 fn config_bytes(proposal: &Proposal) -> usize {
     match proposal {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),

@@ -44,18 +44,26 @@ type RefusalKey = (IpAddr, &'static str, String, String);
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<BTreeMap<RefusalKey, Refusal>>);
 
-/// The user who was denied. `None` if the request was refused for another reason than a missing permission.
+/// The user who was denied. `None` if the request was refused for another reason than a missing
+/// permission.
 fn user(why: &AuthError) -> Option<CompactString> {
-    if let AuthError::Denied(user) = why { Some(user.clone()) } else { None }
+    if let AuthError::Denied(user) = why {
+        Some(user.clone())
+    } else {
+        None
+    }
 }
 
-/// Frees one place in the full table: forgets the oldest refusal of the caller that has the most, so that one caller
-/// cannot push out the refusals of others. Returns the address and the user of that caller.
+/// Frees one place in the full table: forgets the oldest refusal of the caller that has the most,
+/// so that one caller cannot push out the refusals of others. Returns the address and the user of
+/// that caller.
 fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
     let mut callers = BTreeMap::new();
     for (kind, refusal) in &*all {
         let age = Reverse((refusal.last_tick, kind));
-        let (count, oldest) = callers.entry((refusal.from, user(&refusal.why))).or_insert((0, age));
+        let (count, oldest) = callers
+            .entry((refusal.from, user(&refusal.why)))
+            .or_insert((0, age));
         *count += 1;
         *oldest = age.max(*oldest);
     }
@@ -65,9 +73,10 @@ fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<
 }
 
 impl Refusals {
-    /// Counts a refused request together with equal earlier ones, for operators and the audit trail. Logs it the first
-    /// time, and then at most once a minute. If the table is full, an old refusal is forgotten, and the new refusals of
-    /// the caller that has filled the table are not logged at first.
+    /// Counts a refused request together with equal earlier ones, for operators and the audit
+    /// trail. Logs it the first time, and then at most once a minute. If the table is full, an old
+    /// refusal is forgotten, and the new refusals of the caller that has filled the table are not
+    /// logged at first.
     pub(super) fn note(
         &self,
         now: Now,
@@ -80,8 +89,9 @@ impl Refusals {
         let target = target.to_string();
         let key = (from, operation.name(), target.clone(), why.to_string());
         let mut all = self.0.lock();
-        let is_flooding =
-            all.len() >= MAX_REFUSALS && !all.contains_key(&key) && make_room(&mut all) == Some((from, user(why)));
+        let is_flooding = all.len() >= MAX_REFUSALS
+            && !all.contains_key(&key)
+            && make_room(&mut all) == Some((from, user(why)));
         let mut is_logged = true;
         let refusal = all.entry(key).or_insert_with(|| {
             is_logged = is_flooding;
@@ -104,7 +114,14 @@ impl Refusals {
         refusal.is_interactive &= is_interactive;
         if !is_logged || now.tick.since(refusal.logged) >= LOG_PAUSE {
             refusal.logged = now.tick;
-            let Refusal { why, operation, target, from, count, .. } = refusal.clone();
+            let Refusal {
+                why,
+                operation,
+                target,
+                from,
+                count,
+                ..
+            } = refusal.clone();
             drop(all);
             // As a text, so that the log escapes what came from the caller.
             let why = why.to_string();
@@ -112,14 +129,19 @@ impl Refusals {
         }
     }
 
-    /// Returns the refusals that are not in the audit trail yet, each with its count since the last call, and marks
-    /// them as audited.
+    /// Returns the refusals that are not in the audit trail yet, each with its count since the last
+    /// call, and marks them as audited.
     pub(super) fn take_unaudited(&self) -> Vec<Refusal> {
         let mut all = self.0.lock();
-        let news = all.values_mut().filter(|refusal| refusal.count > refusal.audited);
+        let news = all
+            .values_mut()
+            .filter(|refusal| refusal.count > refusal.audited);
         let news = news.map(|refusal| {
             let count = refusal.count - std::mem::replace(&mut refusal.audited, refusal.count);
-            Refusal { count, ..refusal.clone() }
+            Refusal {
+                count,
+                ..refusal.clone()
+            }
         });
         news.collect()
     }
@@ -156,7 +178,13 @@ mod tests {
 
     #[test]
     fn repeated_refusals_are_counted_and_their_number_is_bounded() {
-        let (refusals, now) = (Refusals::default(), Now { tick: Tick(5), wall: 7 });
+        let (refusals, now) = (
+            Refusals::default(),
+            Now {
+                tick: Tick(5),
+                wall: 7,
+            },
+        );
         let note = |from: [u8; 4]| {
             refusals.note(
                 now,
@@ -169,10 +197,20 @@ mod tests {
         };
         note([10, 0, 0, 1]);
         note([10, 0, 0, 1]);
-        let counts = |all: Vec<Refusal>| all.iter().map(|refusal| refusal.count).collect::<Vec<_>>();
-        assert_eq!((counts(refusals.all()), counts(refusals.take_unaudited())), (vec![2], vec![2]));
+        let counts =
+            |all: Vec<Refusal>| all.iter().map(|refusal| refusal.count).collect::<Vec<_>>();
+        assert_eq!(
+            (counts(refusals.all()), counts(refusals.take_unaudited())),
+            (vec![2], vec![2])
+        );
         note([10, 0, 0, 1]);
-        assert_eq!((counts(refusals.take_unaudited()), counts(refusals.take_unaudited())), (vec![1], vec![]));
+        assert_eq!(
+            (
+                counts(refusals.take_unaudited()),
+                counts(refusals.take_unaudited())
+            ),
+            (vec![1], vec![])
+        );
         (0..=u8::MAX).for_each(|host| (0..8).for_each(|net| note([10, 1, net, host])));
         assert_eq!(refusals.all().len(), MAX_REFUSALS);
     }
@@ -181,13 +219,29 @@ mod tests {
     fn one_caller_hides_neither_earlier_nor_later_refusals() {
         let refusals = Refusals::default();
         let note = |at: u64, host: u8| {
-            let (now, target) = (Now { tick: Tick(at), wall: at }, AccessTarget::Account(at.to_string().into()));
-            refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, [127, 0, 0, host].into(), false);
+            let (now, target) = (
+                Now {
+                    tick: Tick(at),
+                    wall: at,
+                },
+                AccessTarget::Account(at.to_string().into()),
+            );
+            refusals.note(
+                now,
+                &AuthError::NoLogin,
+                OperationId::Login,
+                &target,
+                [127, 0, 0, host].into(),
+                false,
+            );
         };
         note(0, 1);
         (1..=1_005).for_each(|at| note(at, 2));
         note(2_000, 3);
         let times: Vec<Millis> = refusals.all().iter().map(|refusal| refusal.last).collect();
-        assert_eq!((times[0], times[1], times[MAX_REFUSALS - 1]), (2_000, 1_005, 0));
+        assert_eq!(
+            (times[0], times[1], times[MAX_REFUSALS - 1]),
+            (2_000, 1_005, 0)
+        );
     }
 }

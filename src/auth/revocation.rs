@@ -1,12 +1,13 @@
 //! Applies changes of permissions to connected clients.
 //!
-//! Only requests are checked. What a client published and subscribed to before stays as long as its connection. So the
-//! node closes the connection when its login ended, or its user lost a permission for any of that. The client
-//! reconnects at once, and everything that it may still do comes back.
+//! Only requests are checked. What a client published and subscribed to before stays as long as its
+//! connection. So the node closes the connection when its login ended, or its user lost a
+//! permission for any of that. The client reconnects at once, and everything that it may still do
+//! comes back.
 //!
-//! The SDKs for Go and Rust never repeat some of the requests that were refused, but repeat everything after a
-//! reconnect (see `docs/reference/clients.md` for the recovery times). So their connections are also closed when the
-//! user gets such a permission.
+//! The SDKs for Go and Rust never repeat some of the requests that were refused, but repeat
+//! everything after a reconnect (see `docs/reference/clients.md` for the recovery times). So their
+//! connections are also closed when the user gets such a permission.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -21,28 +22,32 @@ use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
 
 use crate::{AuthMode, Authorizer, Principal};
 
-/// How often the node checks whether the permissions have changed. The cost does not depend on the number of users or
-/// connections.
+/// How often the node checks whether the permissions have changed. The cost does not depend on the
+/// number of users or connections.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Subscriptions with pushes over UDP, each with its login and its last poll. They have no connection that could be
-/// closed.
+/// Subscriptions with pushes over UDP, each with its login and its last poll. They have no
+/// connection that could be closed.
 pub(super) type UdpSubscriptions = Mutex<HashMap<(SocketAddr, ServiceKey), (Session, Tick)>>;
 
 impl Principal {
-    /// Records or renews a subscription with UDP pushes to `address`, so that it can be ended when the user loses the
-    /// permission. Does nothing unless the sender is logged in and authentication is enforced.
+    /// Records or renews a subscription with UDP pushes to `address`, so that it can be ended when
+    /// the user loses the permission. Does nothing unless the sender is logged in and
+    /// authentication is enforced.
     pub fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
         if let Some(session) = self.session().filter(|_| self.is_restricted()) {
-            self.authorizer.udp.lock().insert((address, service.clone()), (session.clone(), now));
+            self.authorizer
+                .udp
+                .lock()
+                .insert((address, service.clone()), (session.clone(), now));
         }
     }
 }
 
 impl Authorizer {
-    /// Polls for changes of users and permissions. Closes the affected connections, ends the affected UDP
-    /// subscriptions, and wakes streams so that they check again. Returns at once unless authentication is enforced,
-    /// and otherwise never.
+    /// Polls for changes of users and permissions. Closes the affected connections, ends the
+    /// affected UDP subscriptions, and wakes streams so that they check again. Returns at once
+    /// unless authentication is enforced, and otherwise never.
     pub async fn follow_changes(self: Arc<Self>, connections: Arc<Connections>) {
         if self.mode != AuthMode::On {
             return;
@@ -55,8 +60,11 @@ impl Authorizer {
             let is_changed = !Arc::ptr_eq(&known, &rules);
             if is_changed {
                 for connection in connections.all() {
-                    let before =
-                        connection.login().rules.as_mut().map(|before| std::mem::replace(before, rules.clone()));
+                    let before = connection
+                        .login()
+                        .rules
+                        .as_mut()
+                        .map(|before| std::mem::replace(before, rules.clone()));
                     if let Some(before) = before {
                         self.review(&connections, &connection, &before);
                     }
@@ -74,9 +82,15 @@ impl Authorizer {
         }
     }
 
-    /// Closes a connection if one of its sessions has become invalid, or if its permissions differ from the earlier
-    /// rules `known` in a way that needs a reconnect. Does nothing unless authentication is enforced.
-    pub fn review(&self, connections: &Connections, connection: &Connection, known: &Arc<AccessRules>) {
+    /// Closes a connection if one of its sessions has become invalid, or if its permissions differ
+    /// from the earlier rules `known` in a way that needs a reconnect. Does nothing unless
+    /// authentication is enforced.
+    pub fn review(
+        &self,
+        connections: &Connections,
+        connection: &Connection,
+        known: &Arc<AccessRules>,
+    ) {
         let rules = self.rules();
         if self.mode != AuthMode::On || Arc::ptr_eq(known, &rules) {
             return;
@@ -89,33 +103,50 @@ impl Authorizer {
         };
         if let Some(Session { user, .. }) = login.sessions.iter().find(is_affected) {
             tracing::info!(connection = %connection.id(), %user, "disconnected a client whose login or permissions changed");
-            let keeps_instances =
-                login.sessions.iter().all(|session| self.may_still_publish(&rules, connection, session));
+            let keeps_instances = login
+                .sessions
+                .iter()
+                .all(|session| self.may_still_publish(&rules, connection, session));
             connections.close(
                 connection,
-                if keeps_instances { CloseReason::Reauthorization } else { CloseReason::PermissionsChanged },
+                if keeps_instances {
+                    CloseReason::Reauthorization
+                } else {
+                    CloseReason::PermissionsChanged
+                },
             );
         }
     }
 
-    /// Whether a session is valid and may register all that the connection publishes. If so, the instances can stay
-    /// while the client reconnects.
-    fn may_still_publish(&self, rules: &AccessRules, connection: &Connection, session: &Session) -> bool {
-        let Ok(Some((client, _))) = self.runtime.reader().client(self.runtime.clock().now(), connection.id()) else {
+    /// Whether a session is valid and may register all that the connection publishes. If so, the
+    /// instances can stay while the client reconnects.
+    fn may_still_publish(
+        &self,
+        rules: &AccessRules,
+        connection: &Connection,
+        session: &Session,
+    ) -> bool {
+        let Ok(Some((client, _))) = self
+            .runtime
+            .reader()
+            .client(self.runtime.clock().now(), connection.id())
+        else {
             return false;
         };
         let mut targets = client.publishes.iter().map(|(service, _)| service.target());
         rules.is_valid(session)
-            && targets.all(|target| rules.allows(&session.user, OperationId::RegisterInstance, &target))
+            && targets
+                .all(|target| rules.allows(&session.user, OperationId::RegisterInstance, &target))
     }
 
-    /// Ends the UDP subscriptions whose session or permission is gone, and forgets subscriptions that are no longer
-    /// polled.
+    /// Ends the UDP subscriptions whose session or permission is gone, and forgets subscriptions
+    /// that are no longer polled.
     fn review_udp(&self, rules: &AccessRules, now: Tick) {
         let mut all = self.udp.lock();
         all.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
         let ended = all.extract_if(|(_, service), (session, _)| {
-            !rules.is_valid(session) || !rules.allows(&session.user, OperationId::Subscribe, &service.target())
+            !rules.is_valid(session)
+                || !rules.allows(&session.user, OperationId::Subscribe, &service.target())
         });
         let ended: Vec<_> = ended.collect();
         drop(all);
@@ -123,12 +154,17 @@ impl Authorizer {
             let client = ClientId::reached_at(address);
             let clusters = CompactString::default();
             // It fails if the subscription has ended already.
-            let _ = self.runtime.handle(Input::Unsubscribe { client, service, clusters });
+            let _ = self.runtime.handle(Input::Unsubscribe {
+                client,
+                service,
+                clusters,
+            });
         }
     }
 
-    /// Whether the client must reconnect for the changed permissions of `user` to take effect: it uses something that
-    /// is now forbidden, or would never retry a refused request that is now allowed. Always true for config listeners.
+    /// Whether the client must reconnect for the changed permissions of `user` to take effect: it
+    /// uses something that is now forbidden, or would never retry a refused request that is now
+    /// allowed. Always true for config listeners.
     fn is_outdated(
         &self,
         rules: &AccessRules,
@@ -136,19 +172,32 @@ impl Authorizer {
         login: &ConnectionLogin,
         user: &Account,
     ) -> bool {
-        // SDKs have a separate connection for configs. They say what they listen to only every few minutes, or after a
-        // reconnect.
+        // SDKs have a separate connection for configs. They say what they listen to only every few
+        // minutes, or after a reconnect.
         if login.listens {
             return true;
         }
         let repeats = !matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
-        if !repeats && login.refused.iter().any(|(operation, target)| rules.allows(user, *operation, target)) {
+        if !repeats
+            && login
+                .refused
+                .iter()
+                .any(|(operation, target)| rules.allows(user, *operation, target))
+        {
             return true;
         }
         let now = self.runtime.clock().now();
-        let Ok(Some((client, _))) = self.runtime.reader().client(now, connection.id()) else { return false };
-        let publishes = client.publishes.iter().map(|(service, _)| (OperationId::RegisterInstance, service));
-        let subscribes = client.subscribes.iter().map(|(service, _)| (OperationId::Subscribe, service));
+        let Ok(Some((client, _))) = self.runtime.reader().client(now, connection.id()) else {
+            return false;
+        };
+        let publishes = client
+            .publishes
+            .iter()
+            .map(|(service, _)| (OperationId::RegisterInstance, service));
+        let subscribes = client
+            .subscribes
+            .iter()
+            .map(|(service, _)| (OperationId::Subscribe, service));
         let mut used = publishes.chain(subscribes);
         used.any(|(operation, service)| !rules.allows(user, operation, &service.target()))
     }

@@ -14,8 +14,9 @@ use crate::jwt_crypto;
 
 /// How long a token is valid, in seconds. Nacos has the same default.
 pub const LIFETIME: u64 = 18_000;
-/// The lifetime that clients are told, in seconds. It is shorter than [`LIFETIME`], so that they log in more often and
-/// recover sooner after a change of the key. `docs/reference/clients.md` describes how SDKs recover with a login.
+/// The lifetime that clients are told, in seconds. It is shorter than [`LIFETIME`], so that they
+/// log in more often and recover sooner after a change of the key. `docs/reference/clients.md`
+/// describes how SDKs recover with a login.
 pub const ANNOUNCED_LIFETIME: u64 = 1_800;
 /// The shortest key that Nacos accepts, in bytes.
 pub const KEY_BYTES: usize = 32;
@@ -54,7 +55,12 @@ struct Claims {
 
 /// Signs a JWT for the user of `session` with the current key. It is valid until `expires`, in
 /// milliseconds since 1970. `nonce` distinguishes it from the user's other tokens.
-pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, expires: Millis) -> Result<String, TokenError> {
+pub(crate) fn issue(
+    keys: &TokenKeys,
+    session: &Session,
+    nonce: u64,
+    expires: Millis,
+) -> Result<String, TokenError> {
     jwt_crypto::install();
     let claims = Claims {
         sub: session.user.name().clone(),
@@ -69,12 +75,16 @@ pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, expires: Mi
         48.. => Algorithm::HS384,
         _ => Algorithm::HS256,
     };
-    jsonwebtoken::encode(&Header::new(algorithm), &claims, &EncodingKey::from_secret(&keys.current))
-        .map_err(|_| TokenError::Invalid)
+    jsonwebtoken::encode(
+        &Header::new(algorithm),
+        &claims,
+        &EncodingKey::from_secret(&keys.current),
+    )
+    .map_err(|_| TokenError::Invalid)
 }
 
-/// Remembers valid tokens, because clients send theirs with each request. A check costs as much as a fifth of a
-/// registration.
+/// Remembers valid tokens, because clients send theirs with each request. A check costs as much as
+/// a fifth of a registration.
 pub(super) struct VerifiedTokens<K>(Mutex<TokenCache<K>>);
 
 /// Valid tokens, each with its session and its end.
@@ -86,13 +96,17 @@ struct TokenCache<K> {
 
 impl<K> Default for VerifiedTokens<K> {
     fn default() -> Self {
-        Self(Mutex::new(TokenCache { keys: None, sessions: HashMap::new() }))
+        Self(Mutex::new(TokenCache {
+            keys: None,
+            sessions: HashMap::new(),
+        }))
     }
 }
 
 impl<K> VerifiedTokens<K> {
-    /// Returns the session of a token and its end, as `check` finds them with `keys`. A valid token is cached until it
-    /// expires or the keys change. The caller must still check whether the session was revoked.
+    /// Returns the session of a token and its end, as `check` finds them with `keys`. A valid token
+    /// is cached until it expires or the keys change. The caller must still check whether the
+    /// session was revoked.
     pub(super) fn verify<E>(
         &self,
         keys: &Arc<K>,
@@ -100,11 +114,19 @@ impl<K> VerifiedTokens<K> {
         now: Millis,
         check: impl FnOnce() -> Result<(Session, Millis), E>,
     ) -> Result<(Session, Millis), E> {
-        let has_keys = |cache: &TokenCache<K>| cache.keys.as_ref().is_some_and(|own| Arc::ptr_eq(own, keys));
+        let has_keys = |cache: &TokenCache<K>| {
+            cache
+                .keys
+                .as_ref()
+                .is_some_and(|own| Arc::ptr_eq(own, keys))
+        };
         {
             let mut cache = self.0.lock();
             if !has_keys(&cache) {
-                *cache = TokenCache { keys: Some(keys.clone()), sessions: HashMap::new() };
+                *cache = TokenCache {
+                    keys: Some(keys.clone()),
+                    sessions: HashMap::new(),
+                };
             }
             if let Some(verified) = cache.sessions.get(token).filter(|(_, until)| *until > now) {
                 return Ok(verified.clone());
@@ -122,11 +144,15 @@ impl<K> VerifiedTokens<K> {
     }
 }
 
-/// Checks the signature and the expiry of a token, with the current key and the earlier keys that are still valid.
-/// Returns its session, and the wall clock time until which this result holds.
+/// Checks the signature and the expiry of a token, with the current key and the earlier keys that
+/// are still valid. Returns its session, and the wall clock time until which this result holds.
 pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Millis), TokenError> {
     jwt_crypto::install();
-    let earlier = keys.previous.iter().filter(|(_, until)| *until > now).map(|(key, until)| (key, *until));
+    let earlier = keys
+        .previous
+        .iter()
+        .filter(|(_, until)| *until > now)
+        .map(|(key, until)| (key, *until));
     let mut validation = Validation::new(Algorithm::HS256);
     validation.algorithms = vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
     // The time is an argument here, and `jsonwebtoken` would read the clock.
@@ -134,12 +160,25 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
     for (key, until) in [(&keys.current, Millis::MAX)].into_iter().chain(earlier) {
         match jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_secret(key), &validation) {
             Ok(token) => {
-                let Claims { sub, exp, pwd: password, sid: nonce, roles } = token.claims;
+                let Claims {
+                    sub,
+                    exp,
+                    pwd: password,
+                    sid: nonce,
+                    roles,
+                } = token.claims;
                 let user = Account::new(sub, roles);
                 let expires = exp.saturating_mul(1_000);
-                let session =
-                    Session { user, password, token: Some((TokenId { expires, nonce }, Session::fingerprint(key))) };
-                return if expires > now { Ok((session, expires.min(until))) } else { Err(TokenError::Expired) };
+                let session = Session {
+                    user,
+                    password,
+                    token: Some((TokenId { expires, nonce }, Session::fingerprint(key))),
+                };
+                return if expires > now {
+                    Ok((session, expires.min(until)))
+                } else {
+                    Err(TokenError::Expired)
+                };
             }
             Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
             Err(_) => return Err(TokenError::Invalid),
@@ -155,14 +194,25 @@ mod tests {
     const NOW: Millis = 1_700_000_000_000;
 
     fn keys(current: &[u8], previous: &[(&[u8], Millis)]) -> Arc<TokenKeys> {
-        let previous = previous.iter().map(|(key, until)| ((*key).into(), *until)).collect();
-        Arc::new(TokenKeys { current: current.into(), previous, ..TokenKeys::default() })
+        let previous = previous
+            .iter()
+            .map(|(key, until)| ((*key).into(), *until))
+            .collect();
+        Arc::new(TokenKeys {
+            current: current.into(),
+            previous,
+            ..TokenKeys::default()
+        })
     }
 
     fn issue(keys: &TokenKeys, user: &str, now: Millis) -> Result<String, TokenError> {
         super::issue(
             keys,
-            &Session { user: Account::Local(user.into()), password: Some(1), token: None },
+            &Session {
+                user: Account::Local(user.into()),
+                password: Some(1),
+                token: None,
+            },
             2,
             now + LIFETIME * 1_000,
         )
@@ -178,17 +228,27 @@ mod tests {
             let keys = keys(&vec![7; length], &[]);
             let token = issue(&keys, "ann", NOW).expect("issued");
             assert_eq!(verify(&keys, &token, NOW).as_deref(), Ok("ann"));
-            assert_eq!(verify(&keys, &token, NOW + LIFETIME * 1_000), Err(TokenError::Expired));
+            assert_eq!(
+                verify(&keys, &token, NOW + LIFETIME * 1_000),
+                Err(TokenError::Expired)
+            );
         }
     }
 
     #[test]
     fn a_token_of_nacos_is_accepted() {
         // Nacos 2.5.1 issued it (`golden/http`, case `auth-login/login--v1-auth-login-form`).
-        let token = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJuYWNvcyIsImV4cCI6MTc5NTI3MTI1M30.BxKRV0LldRAQ1AecadIaKje07ohlcmxGy29G5CjfcA0";
+        let token = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJuYWNvcyIsImV4cCI6MTc5NTI3MTI1M30.\
+                     BxKRV0LldRAQ1AecadIaKje07ohlcmxGy29G5CjfcA0";
         let keys = keys(b"ThisIsMyCustomSecretKey01234567890123456789", &[]);
-        assert_eq!(verify(&keys, token, 1_795_271_252_000).as_deref(), Ok("nacos"));
-        assert_eq!(verify(&keys, token, 1_795_271_253_000), Err(TokenError::Expired));
+        assert_eq!(
+            verify(&keys, token, 1_795_271_252_000).as_deref(),
+            Ok("nacos")
+        );
+        assert_eq!(
+            verify(&keys, token, 1_795_271_253_000),
+            Err(TokenError::Expired)
+        );
     }
 
     #[test]
@@ -230,9 +290,24 @@ mod tests {
         let token = issue(&keys, "ann", NOW).expect("issued");
         let (signed, _) = token.rsplit_once('.').expect("three parts");
         // {"alg":"none"}
-        let none = format!("eyJhbGciOiJub25lIn0.{}.", token.split('.').nth(1).expect("claims"));
-        for broken in ["", "abc", "a.b.c", &format!("{signed}."), &format!("{signed}.AAAA"), &none, &token[1..]] {
-            assert_eq!(verify(&keys, broken, NOW), Err(TokenError::Invalid), "{broken}");
+        let none = format!(
+            "eyJhbGciOiJub25lIn0.{}.",
+            token.split('.').nth(1).expect("claims")
+        );
+        for broken in [
+            "",
+            "abc",
+            "a.b.c",
+            &format!("{signed}."),
+            &format!("{signed}.AAAA"),
+            &none,
+            &token[1..],
+        ] {
+            assert_eq!(
+                verify(&keys, broken, NOW),
+                Err(TokenError::Invalid),
+                "{broken}"
+            );
         }
     }
 }

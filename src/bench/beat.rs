@@ -1,8 +1,8 @@
 //! `roster bench beat`: sends heartbeats for instances that were registered over HTTP.
 //!
-//! By default it sends them as fast as the server answers. With `--hold` each instance beats at the pace of real
-//! clients, and all instances must be healthy at the end. The instances are registered before and deregistered after
-//! the measurement.
+//! By default it sends them as fast as the server answers. With `--hold` each instance beats at the
+//! pace of real clients, and all instances must be healthy at the end. The instances are registered
+//! before and deregistered after the measurement.
 
 use std::{sync::Arc, time::Duration};
 
@@ -51,8 +51,14 @@ impl BeatWorkload {
     fn check(&self) -> Result<()> {
         self.load.check()?;
         ensure!(self.services > 0, "--services must be at least 1");
-        ensure!(self.instances >= self.load.connections, "--instances must be at least --connections");
-        ensure!(!self.hold || self.load.length.count.is_none(), "--hold lasts for a --duration, not a --count");
+        ensure!(
+            self.instances >= self.load.connections,
+            "--instances must be at least --connections"
+        );
+        ensure!(
+            !self.hold || self.load.length.count.is_none(),
+            "--hold lasts for a --duration, not a --count"
+        );
         ensure!(!self.interval.is_zero(), "--interval must be above 0");
         Ok(())
     }
@@ -66,44 +72,91 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
         instance: ClientInstance::new(number, 8080, 1),
     };
     let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
-    write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
-    let ask = if args.full { HttpInstance::full_beat } else { HttpInstance::light_beat };
+    write_all(
+        session,
+        "registering",
+        args.load.callers(session),
+        &all,
+        HttpInstance::register,
+    )
+    .await?;
+    let ask = if args.full {
+        HttpInstance::full_beat
+    } else {
+        HttpInstance::light_beat
+    };
     let step = args.load.connections;
-    let worker = |(next, caller)| BeatWorker { caller, all: Arc::clone(&all), next, step, ask };
-    let workers = args.load.callers(session).into_iter().enumerate().map(worker).collect();
+    let worker = |(next, caller)| BeatWorker {
+        caller,
+        all: Arc::clone(&all),
+        next,
+        step,
+        ask,
+    };
+    let workers = args
+        .load
+        .callers(session)
+        .into_iter()
+        .enumerate()
+        .map(worker)
+        .collect();
     let run = if args.hold {
         hold(session, args, workers).await?
     } else {
         closed_loop::measure(session, &args.load.length, workers).await?
     };
-    write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
+    write_all(
+        session,
+        "taking back",
+        args.load.callers(session),
+        &all,
+        HttpInstance::deregister,
+    )
+    .await?;
     Ok(run)
 }
 
-/// Measures `--hold`: each instance beats once per interval, as with real clients. Afterwards all instances must be
-/// healthy.
-async fn hold(session: &BenchSession, args: &BeatWorkload, workers: Vec<BeatWorker>) -> Result<RunResult> {
+/// Measures `--hold`: each instance beats once per interval, as with real clients. Afterwards all
+/// instances must be healthy.
+async fn hold(
+    session: &BenchSession,
+    args: &BeatWorkload,
+    workers: Vec<BeatWorker>,
+) -> Result<RunResult> {
     session.phase("settling", 0);
     time::sleep(args.settle).await;
     session.phase("beating", 0);
     let meter = session.meter()?;
     let begin = time::Instant::now();
-    let pace = BeatSchedule { begin, end: begin + args.load.length.duration, interval: args.interval };
-    let running: JoinSet<_> = workers.into_iter().map(|worker| pace.keep(worker, Arc::clone(&session.tally))).collect();
+    let pace = BeatSchedule {
+        begin,
+        end: begin + args.load.length.duration,
+        interval: args.interval,
+    };
+    let running: JoinSet<_> = workers
+        .into_iter()
+        .map(|worker| pace.keep(worker, Arc::clone(&session.tally)))
+        .collect();
     let beats: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
     count_lost_instances(session, args).await?;
     let mut run = session.result(beats.len(), &usage).with_latencies(&beats);
     run.count("instances", args.instances as u64);
-    run.figure("beats_per_second", per(beats.len() as f64, usage.elapsed.as_secs_f64()));
+    run.figure(
+        "beats_per_second",
+        per(beats.len() as f64, usage.elapsed.as_secs_f64()),
+    );
     if let Some(cpu) = usage.cpu {
-        run.figure("server_share_of_a_core", per(cpu.as_secs_f64(), usage.elapsed.as_secs_f64()));
+        run.figure(
+            "server_share_of_a_core",
+            per(cpu.as_secs_f64(), usage.elapsed.as_secs_f64()),
+        );
     }
     Ok(run)
 }
 
-/// Queries each service, and counts each instance that is not listed as healthy as lost in the session's tally. Only a
-/// failed query is an error.
+/// Queries each service, and counts each instance that is not listed as healthy as lost in the
+/// session's tally. Only a failed query is an error.
 async fn count_lost_instances(session: &BenchSession, args: &BeatWorkload) -> Result<()> {
     let instances = args.instances;
     let services = args.services;
@@ -121,7 +174,14 @@ async fn count_lost_instances(session: &BenchSession, args: &BeatWorkload) -> Re
             Ok(caller)
         }
     };
-    each(session, "looking", args.load.callers(session), services, check_service).await
+    each(
+        session,
+        "looking",
+        args.load.callers(session),
+        services,
+        check_service,
+    )
+    .await
 }
 
 /// A caller, and the instances that it sends beats for.
@@ -134,7 +194,8 @@ struct BeatWorker {
 }
 
 impl LoopWorker for BeatWorker {
-    /// Sends a heartbeat for the next of this worker's instances. Fails if the server does not know the instance.
+    /// Sends a heartbeat for the next of this worker's instances. Fails if the server does not know
+    /// the instance.
     async fn step(&mut self) -> Result<(), CallError> {
         let ask = (self.ask)(&self.all[self.next % self.all.len()]);
         self.next += self.step;
@@ -156,8 +217,9 @@ impl BeatSchedule {
         self.begin + self.interval.mul_f64(number as f64 / instances as f64)
     }
 
-    /// Sends each heartbeat of `worker` when it is due, until the schedule ends. Returns the latencies, and counts
-    /// failures in `tally`. Latencies are measured from when a beat was due, so a slow server cannot hide its delays.
+    /// Sends each heartbeat of `worker` when it is due, until the schedule ends. Returns the
+    /// latencies, and counts failures in `tally`. Latencies are measured from when a beat was due,
+    /// so a slow server cannot hide its delays.
     async fn keep(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
         let mut own = latencies();
         loop {
@@ -181,9 +243,16 @@ mod tests {
     #[test]
     fn every_instance_beats_once_an_interval() {
         let begin = time::Instant::now();
-        let pace = BeatSchedule { begin, end: begin, interval: Duration::from_secs(5) };
+        let pace = BeatSchedule {
+            begin,
+            end: begin,
+            interval: Duration::from_secs(5),
+        };
         assert_eq!(pace.due(0, 100), begin);
         assert_eq!(pace.due(50, 100), begin + Duration::from_millis(2_500));
-        assert_eq!(pace.due(150, 100), pace.due(50, 100) + Duration::from_secs(5));
+        assert_eq!(
+            pace.due(150, 100),
+            pace.due(50, 100) + Duration::from_secs(5)
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Runs workers that each make one call after the other, until a time or a count is reached.
 //!
-//! Every call is counted, either in the latencies or as a failure. If the server is slow, the workers also send less,
-//! so compare servers by their operations and CPU time and not by the highest percentile alone.
+//! Every call is counted, either in the latencies or as a failure. If the server is slow, the
+//! workers also send less, so compare servers by their operations and CPU time and not by the
+//! highest percentile alone.
 
 use std::{
     sync::{
@@ -51,14 +52,18 @@ pub struct RunLength {
 impl GrpcLoad {
     /// Fails if `--connections` or `--in-flight` is 0.
     pub fn check(&self) -> Result<()> {
-        ensure!(self.connections > 0 && self.in_flight > 0, "--connections and --in-flight must be at least 1");
+        ensure!(
+            self.connections > 0 && self.in_flight > 0,
+            "--connections and --in-flight must be at least 1"
+        );
         Ok(())
     }
 }
 
 /// Makes one call after the other.
 pub(crate) trait LoopWorker: Send + 'static {
-    /// Makes one call to the server and checks the response. The time that this takes is the latency of one operation.
+    /// Makes one call to the server and checks the response. The time that this takes is the
+    /// latency of one operation.
     fn step(&mut self) -> impl Future<Output = Result<(), CallError>> + Send;
 }
 
@@ -72,7 +77,10 @@ struct CallBudget {
 impl CallBudget {
     /// Claims one call. False when the time is over or all calls are claimed.
     fn take(&self) -> bool {
-        if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+        if self
+            .deadline
+            .is_some_and(|deadline| Instant::now() >= deadline)
+        {
             return false;
         }
         let taken = self.taken.fetch_add(1, Relaxed);
@@ -80,9 +88,9 @@ impl CallBudget {
     }
 }
 
-/// Runs all workers concurrently for the duration or the count in `length`, and returns throughput, latencies and
-/// resource usage. Failed calls are counted, and are no error. Each worker first makes one unmeasured call, because the
-/// first call may create things.
+/// Runs all workers concurrently for the duration or the count in `length`, and returns throughput,
+/// latencies and resource usage. Failed calls are counted, and are no error. Each worker first
+/// makes one unmeasured call, because the first call may create things.
 pub(crate) async fn measure<W: LoopWorker>(
     session: &BenchSession,
     length: &RunLength,
@@ -97,7 +105,10 @@ pub(crate) async fn measure<W: LoopWorker>(
     let before = session.tally.counts();
     let meter = session.meter()?;
     let budget = Arc::new(CallBudget {
-        deadline: length.count.is_none().then(|| Instant::now() + length.duration),
+        deadline: length
+            .count
+            .is_none()
+            .then(|| Instant::now() + length.duration),
         operations: length.count,
         taken: AtomicU64::new(0),
     });
@@ -111,13 +122,19 @@ pub(crate) async fn measure<W: LoopWorker>(
     let all: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
-    let mut run = session.result(all.len(), &usage).with_rate().with_latencies(&all);
-    run.figure("reply_bytes", per(counts.reply_bytes as f64, counts.replies as f64));
+    let mut run = session
+        .result(all.len(), &usage)
+        .with_rate()
+        .with_latencies(&all);
+    run.figure(
+        "reply_bytes",
+        per(counts.reply_bytes as f64, counts.replies as f64),
+    );
     Ok(run)
 }
 
-/// Lets one worker make calls until the budget is used up. Returns the latencies of its successful calls, and counts
-/// the failures.
+/// Lets one worker make calls until the budget is used up. Returns the latencies of its successful
+/// calls, and counts the failures.
 async fn repeat(
     mut worker: impl LoopWorker,
     budget: &CallBudget,
@@ -147,13 +164,21 @@ mod tests {
 
     #[test]
     fn a_counted_budget_gives_exactly_its_operations() {
-        let budget = CallBudget { deadline: None, operations: Some(3), taken: AtomicU64::new(0) };
+        let budget = CallBudget {
+            deadline: None,
+            operations: Some(3),
+            taken: AtomicU64::new(0),
+        };
         assert_eq!((0..10).filter(|_| budget.take()).count(), 3);
     }
 
     #[test]
     fn a_passed_deadline_gives_nothing() {
-        let budget = CallBudget { deadline: Some(Instant::now()), operations: None, taken: AtomicU64::new(0) };
+        let budget = CallBudget {
+            deadline: Some(Instant::now()),
+            operations: None,
+            taken: AtomicU64::new(0),
+        };
         assert!(!budget.take());
     }
 }

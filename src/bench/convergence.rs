@@ -1,8 +1,8 @@
-//! `roster bench convergence`: changes an instance at the first node, and measures when subscribers on the other nodes
-//! get the push.
+//! `roster bench convergence`: changes an instance at the first node, and measures when subscribers
+//! on the other nodes get the push.
 //!
-//! It works like `push`. The difference between the results of the two is the time that the change takes from node to
-//! node.
+//! It works like `push`. The difference between the results of the two is the time that the change
+//! takes from node to node.
 
 use std::time::Duration;
 
@@ -33,12 +33,28 @@ pub struct ConvergenceWorkload {
     wait: Duration,
 }
 
-/// Runs the push workload with all subscribers on other nodes than the publisher, so that the latency includes
-/// replication.
+/// Runs the push workload with all subscribers on other nodes than the publisher, so that the
+/// latency includes replication.
 pub async fn run(session: &BenchSession, args: &ConvergenceWorkload) -> Result<RunResult> {
     let others = session.target.size() - 1;
-    ensure!(others > 0, "convergence needs several nodes: --servers a,b,c");
-    let ConvergenceWorkload { subscribers, instances, rounds, pause, wait } = *args;
-    let args = push::PushWorkload { subscribers: subscribers * others, instances, filters: false, rounds, pause, wait };
+    ensure!(
+        others > 0,
+        "convergence needs several nodes: --servers a,b,c"
+    );
+    let ConvergenceWorkload {
+        subscribers,
+        instances,
+        rounds,
+        pause,
+        wait,
+    } = *args;
+    let args = push::PushWorkload {
+        subscribers: subscribers * others,
+        instances,
+        filters: false,
+        rounds,
+        pause,
+        wait,
+    };
     push::run(session, &args, SubscriberNodes::OtherNodes).await
 }

@@ -1,6 +1,8 @@
-//! `roster bench hold`: keeps idle connections open, with or without instances, and measures what they cost the server.
+//! `roster bench hold`: keeps idle connections open, with or without instances, and measures what
+//! they cost the server.
 //!
-//! It reads the server's memory before the connections open, after that, after the registrations, and after `--settle`.
+//! It reads the server's memory before the connections open, after that, after the registrations,
+//! and after `--settle`.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -37,23 +39,39 @@ pub struct HoldWorkload {
     /// Wait this long before memory is measured the last time and the idle time begins
     #[arg(long, default_value = "3s", value_parser = humantime::parse_duration)]
     settle: Duration,
-    /// Query every service once before the idle time, so that lists which the server caches are counted too
+    /// Query every service once before the idle time, so that lists which the server caches are
+    /// counted too
     #[arg(long)]
     read: bool,
 }
 
-/// Opens the connections, registers their instances, and leaves them idle. Reports the server's memory after each step,
-/// and its idle CPU time.
+/// Opens the connections, registers their instances, and leaves them idle. Reports the server's
+/// memory after each step, and its idle CPU time.
 pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResult> {
-    ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
+    ensure!(
+        args.connections > 0 && args.services > 0,
+        "--connections and --services must be at least 1"
+    );
     let batch = args.instances_per_connection.div_ceil(args.services);
-    ensure!(batch <= LARGEST_BATCH, "--services would leave {batch} instances of one connection to one service");
-    let resident = || ProcessStats::of(&session.target.pids).map(|read| read.map(|read| read.resident_bytes));
+    ensure!(
+        batch <= LARGEST_BATCH,
+        "--services would leave {batch} instances of one connection to one service"
+    );
+    let resident =
+        || ProcessStats::of(&session.target.pids).map(|read| read.map(|read| read.resident_bytes));
     let empty = resident()?;
-    let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
+    let clients = session
+        .connect_all(args.connections, |_| ignore_pushes())
+        .await?;
     let connected = resident()?;
     let loading = session.meter()?;
-    let (clients, registering) = publish(session, args.instances_per_connection, args.services, clients).await?;
+    let (clients, registering) = publish(
+        session,
+        args.instances_per_connection,
+        args.services,
+        clients,
+    )
+    .await?;
     let load = loading.read();
     if args.instances_per_connection > 0 {
         spot_check(session, args, &clients).await?;
@@ -61,23 +79,42 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
     session.phase("settling", 0);
     time::sleep(args.settle).await;
     let settled = resident()?;
-    let read = if args.read { read_all(session, args, &clients).await.and_then(|()| resident())? } else { None };
+    let read = if args.read {
+        read_all(session, args, &clients)
+            .await
+            .and_then(|()| resident())?
+    } else {
+        None
+    };
     let idle = hold(session, args).await?;
     let usage = idle.read();
     let mut run = session.result(0, &usage).with_latencies(&registering);
     memory(
         &mut run,
         args,
-        &ResidentMemory { empty, connected, loaded: load.resident_after, settled, read, held: usage.resident_after },
+        &ResidentMemory {
+            empty,
+            connected,
+            loaded: load.resident_after,
+            settled,
+            read,
+            held: usage.resident_after,
+        },
     );
     loading_cost(&mut run, args, &load);
     if let Some(cpu) = usage.cpu {
         let per_second = per(cpu.as_secs_f64() * 1e6, usage.elapsed.as_secs_f64());
         run.figure("idle_cpu_us_per_second", per_second);
-        run.figure("idle_cpu_us_per_connection_second", per_second / args.connections as f64);
+        run.figure(
+            "idle_cpu_us_per_connection_second",
+            per_second / args.connections as f64,
+        );
     }
     let longest_hold = session.metric(0, "roster_lock_hold_seconds_max").await;
-    run.maybe("longest_lock_hold_us", longest_hold.map(|seconds| (seconds * 1e6) as u64));
+    run.maybe(
+        "longest_lock_hold_us",
+        longest_hold.map(|seconds| (seconds * 1e6) as u64),
+    );
     // Keep the connections open until here, because they are what is measured.
     drop(clients);
     Ok(run)
@@ -93,7 +130,8 @@ struct ResidentMemory {
     held: Option<u64>,
 }
 
-/// Adds the memory figures to the result: the totals, and the growth per connection and per instance.
+/// Adds the memory figures to the result: the totals, and the growth per connection and per
+/// instance.
 fn memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
     let mut each = |name: &str, from: Option<u64>, to: Option<u64>, count: usize| {
         if let (Some(from), Some(to), true) = (from, to, count > 0) {
@@ -101,21 +139,52 @@ fn memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
         }
     };
     let instances = args.connections * args.instances_per_connection;
-    each("rss_bytes_per_connection", bytes.empty, bytes.connected, args.connections);
+    each(
+        "rss_bytes_per_connection",
+        bytes.empty,
+        bytes.connected,
+        args.connections,
+    );
     if instances == 0 {
-        each("rss_bytes_per_connection_settled", bytes.empty, bytes.settled, args.connections);
-        each("rss_bytes_per_connection_held", bytes.empty, bytes.held, args.connections);
+        each(
+            "rss_bytes_per_connection_settled",
+            bytes.empty,
+            bytes.settled,
+            args.connections,
+        );
+        each(
+            "rss_bytes_per_connection_held",
+            bytes.empty,
+            bytes.held,
+            args.connections,
+        );
     }
-    each("rss_bytes_per_instance_loaded", bytes.connected, bytes.loaded, instances);
-    each("rss_bytes_per_instance_settled", bytes.connected, bytes.settled, instances);
-    each("rss_bytes_per_instance_read", bytes.connected, bytes.read, instances);
+    each(
+        "rss_bytes_per_instance_loaded",
+        bytes.connected,
+        bytes.loaded,
+        instances,
+    );
+    each(
+        "rss_bytes_per_instance_settled",
+        bytes.connected,
+        bytes.settled,
+        instances,
+    );
+    each(
+        "rss_bytes_per_instance_read",
+        bytes.connected,
+        bytes.read,
+        instances,
+    );
     run.maybe("rss_bytes_empty", bytes.empty);
     run.maybe("rss_bytes_connected", bytes.connected);
     run.maybe("rss_bytes_loaded", bytes.loaded);
     run.maybe("rss_bytes_settled", bytes.settled);
 }
 
-/// Adds the numbers of connections and instances to the result, and the time and CPU that the registrations took.
+/// Adds the numbers of connections and instances to the result, and the time and CPU that the
+/// registrations took.
 fn loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) {
     run.count("connections", args.connections as u64);
     let instances = args.connections * args.instances_per_connection;
@@ -124,9 +193,15 @@ fn loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) 
     }
     run.count("instances", instances as u64);
     run.figure("load_seconds", load.elapsed.as_secs_f64());
-    run.figure("load_instances_per_second", per(instances as f64, load.elapsed.as_secs_f64()));
+    run.figure(
+        "load_instances_per_second",
+        per(instances as f64, load.elapsed.as_secs_f64()),
+    );
     if let Some(cpu) = load.cpu {
-        run.figure("load_cpu_us_per_instance", cpu.as_secs_f64() * 1e6 / instances as f64);
+        run.figure(
+            "load_cpu_us_per_instance",
+            cpu.as_secs_f64() * 1e6 / instances as f64,
+        );
     }
 }
 
@@ -142,8 +217,9 @@ async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMet
     Ok(meter)
 }
 
-/// Has each client register `per_connection` instances, spread over `services` services, with several clients at a
-/// time. Returns the clients, in any order, and the latencies. Fails at the first error.
+/// Has each client register `per_connection` instances, spread over `services` services, with
+/// several clients at a time. Returns the clients, in any order, and the latencies. Fails at the
+/// first error.
 pub(crate) async fn publish(
     session: &BenchSession,
     per_connection: usize,
@@ -155,7 +231,12 @@ pub(crate) async fn publish(
     let mut done = Vec::with_capacity(clients.len());
     let mut all = latencies();
     let running = stream::iter(clients.into_iter().enumerate()).map(|(number, client)| {
-        tokio::spawn(publish_share(client, number, share(number, per_connection, services), Arc::clone(&names)))
+        tokio::spawn(publish_share(
+            client,
+            number,
+            share(number, per_connection, services),
+            Arc::clone(&names),
+        ))
     });
     let mut running = running.buffer_unordered(REGISTERING_CLIENTS);
     while let Some(finished) = running.next().await {
@@ -167,8 +248,8 @@ pub(crate) async fn publish(
     Ok((done, all))
 }
 
-/// The number of instances of a connection, by service. Instance k belongs to service k modulo `services`, and each
-/// connection gets the next `per_connection` instances.
+/// The number of instances of a connection, by service. Instance k belongs to service k modulo
+/// `services`, and each connection gets the next `per_connection` instances.
 fn share(connection: usize, per_connection: usize, services: usize) -> BTreeMap<usize, usize> {
     let mut share = BTreeMap::new();
     for number in connection * per_connection..(connection + 1) * per_connection {
@@ -177,8 +258,8 @@ fn share(connection: usize, per_connection: usize, services: usize) -> BTreeMap<
     share
 }
 
-/// Registers the instances of client `number`, with one call per service. `share` maps an index of `names` to a number
-/// of instances. Returns the client and the latencies.
+/// Registers the instances of client `number`, with one call per service. `share` maps an index of
+/// `names` to a number of instances. Returns the client and the latencies.
 async fn publish_share(
     client: NacosClient,
     number: usize,
@@ -187,8 +268,10 @@ async fn publish_share(
 ) -> Result<(NacosClient, Latencies), CallError> {
     let mut own = latencies();
     for (service, count) in share {
-        let instances: Vec<ClientInstance> =
-            (FIRST_PORT..=u16::MAX).take(count).map(|port| ClientInstance::new(number, port, 1)).collect();
+        let instances: Vec<ClientInstance> = (FIRST_PORT..=u16::MAX)
+            .take(count)
+            .map(|port| ClientInstance::new(number, port, 1))
+            .collect();
         let asked = std::time::Instant::now();
         client.publish(&names[service], &instances).await?;
         record(&mut own, asked.elapsed());
@@ -196,17 +279,26 @@ async fn publish_share(
     Ok((client, own))
 }
 
-/// Waits until the first service lists all its instances, to notice a server that confirms registrations and forgets
-/// them. Fails after the session's timeout.
-async fn spot_check(session: &BenchSession, args: &HoldWorkload, clients: &[NacosClient]) -> Result<()> {
+/// Waits until the first service lists all its instances, to notice a server that confirms
+/// registrations and forgets them. Fails after the session's timeout.
+async fn spot_check(
+    session: &BenchSession,
+    args: &HoldWorkload,
+    clients: &[NacosClient],
+) -> Result<()> {
     let instances = args.connections * args.instances_per_connection;
-    let expected = instances / args.services + usize::from(!instances.is_multiple_of(args.services));
+    let expected =
+        instances / args.services + usize::from(!instances.is_multiple_of(args.services));
     let client = clients.first().context("no client is left to ask")?;
     session.visible(client, &session.service(0), expected).await
 }
 
 /// Queries each service once, so that the lists which the server caches count in its memory.
-async fn read_all(session: &BenchSession, args: &HoldWorkload, clients: &[NacosClient]) -> Result<()> {
+async fn read_all(
+    session: &BenchSession,
+    args: &HoldWorkload,
+    clients: &[NacosClient],
+) -> Result<()> {
     let client = clients.first().context("no client is left to read")?;
     session.phase("reading", args.services as u64);
     for service in 0..args.services {

@@ -1,5 +1,5 @@
-//! `roster bench http-query`: queries one service over HTTP, without subscribing to it. Every response is parsed, and
-//! its instances are counted.
+//! `roster bench http-query`: queries one service over HTTP, without subscribing to it. Every
+//! response is parsed, and its instances are counted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,20 +31,47 @@ pub struct HttpQueryWorkload {
     instances: usize,
 }
 
-/// Registers one service over HTTP, measures queries for it once all nodes list it, and deregisters it.
+/// Registers one service over HTTP, measures queries for it once all nodes list it, and deregisters
+/// it.
 pub async fn run(session: &BenchSession, args: &HttpQueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);
-    let published = |number| HttpInstance { service: service.clone(), instance: ClientInstance::new(number, 8080, 1) };
+    let published = |number| HttpInstance {
+        service: service.clone(),
+        instance: ClientInstance::new(number, 8080, 1),
+    };
     let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
-    write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
-    let reading = |caller| HttpQueryWorker { caller, service: service.clone(), hosts: args.instances };
-    let mut workers: Vec<HttpQueryWorker> = args.load.callers(session).into_iter().map(reading).collect();
+    write_all(
+        session,
+        "registering",
+        args.load.callers(session),
+        &all,
+        HttpInstance::register,
+    )
+    .await?;
+    let reading = |caller| HttpQueryWorker {
+        caller,
+        service: service.clone(),
+        hosts: args.instances,
+    };
+    let mut workers: Vec<HttpQueryWorker> = args
+        .load
+        .callers(session)
+        .into_iter()
+        .map(reading)
+        .collect();
     for worker in workers.iter_mut().take(session.target.size()) {
         worker.visible(session).await?;
     }
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
-    write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
+    write_all(
+        session,
+        "taking back",
+        args.load.callers(session),
+        &all,
+        HttpInstance::deregister,
+    )
+    .await?;
     Ok(run)
 }
 
@@ -55,12 +82,16 @@ struct HttpQueryWorker {
 }
 
 impl HttpQueryWorker {
-    /// Waits until this caller's node has the instances that were registered at other nodes. Fails after the session's
-    /// timeout.
+    /// Waits until this caller's node has the instances that were registered at other nodes. Fails
+    /// after the session's timeout.
     async fn visible(&mut self, session: &BenchSession) -> Result<()> {
         let deadline = time::Instant::now() + session.target.timeout;
         loop {
-            match check_count(&self.service, read(&mut self.caller, &self.service, false).await?, self.hosts) {
+            match check_count(
+                &self.service,
+                read(&mut self.caller, &self.service, false).await?,
+                self.hosts,
+            ) {
                 Err(_) if time::Instant::now() < deadline => time::sleep(POLL).await,
                 checked => return Ok(checked?),
             }
@@ -71,18 +102,29 @@ impl HttpQueryWorker {
 impl LoopWorker for HttpQueryWorker {
     /// Queries the service once. Fails unless the list has the expected number of instances.
     async fn step(&mut self) -> Result<(), CallError> {
-        check_count(&self.service, read(&mut self.caller, &self.service, false).await?, self.hosts)
+        check_count(
+            &self.service,
+            read(&mut self.caller, &self.service, false).await?,
+            self.hosts,
+        )
     }
 }
 
-/// Queries a service over HTTP, and returns the number of listed instances. A malformed list, or that of another
-/// service, is an error.
-pub async fn read(caller: &mut HttpCaller, service: &str, healthy_only: bool) -> Result<usize, CallError> {
+/// Queries a service over HTTP, and returns the number of listed instances. A malformed list, or
+/// that of another service, is an error.
+pub async fn read(
+    caller: &mut HttpCaller,
+    service: &str,
+    healthy_only: bool,
+) -> Result<usize, CallError> {
     let body = caller.call(message::list(service, healthy_only)).await?;
-    let view: ListedService =
-        serde_json::from_slice(&body).map_err(|error| CallError::Wrong(format!("a list cannot be read: {error}")))?;
+    let view: ListedService = serde_json::from_slice(&body)
+        .map_err(|error| CallError::Wrong(format!("a list cannot be read: {error}")))?;
     if view.name != message::grouped(service) {
-        return Err(CallError::Wrong(format!("asked for {service}, got {}", view.name)));
+        return Err(CallError::Wrong(format!(
+            "asked for {service}, got {}",
+            view.name
+        )));
     }
     Ok(view.hosts.len())
 }

@@ -39,21 +39,44 @@ pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<
     args.load.check()?;
     let step = args.load.connections;
     ensure!(args.services > 0, "--services must be at least 1");
-    ensure!(args.instances >= step, "--instances must be at least --connections");
+    ensure!(
+        args.instances >= step,
+        "--instances must be at least --connections"
+    );
     let names = session.services(args.services);
     let published = |number: usize| publication(&names, number, 0);
     let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
     if args.same {
-        write_all(session, "registering", args.load.callers(session), &all, HttpInstance::register).await?;
+        write_all(
+            session,
+            "registering",
+            args.load.callers(session),
+            &all,
+            HttpInstance::register,
+        )
+        .await?;
     }
     let registering = |(first, caller)| HttpRegisterWorker {
         caller,
         cycle: InstanceCycle::new(&names, first, step, args.instances),
         same: args.same,
     };
-    let workers = args.load.callers(session).into_iter().enumerate().map(registering).collect();
+    let workers = args
+        .load
+        .callers(session)
+        .into_iter()
+        .enumerate()
+        .map(registering)
+        .collect();
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
-    write_all(session, "taking back", args.load.callers(session), &all, HttpInstance::deregister).await?;
+    write_all(
+        session,
+        "taking back",
+        args.load.callers(session),
+        &all,
+        HttpInstance::deregister,
+    )
+    .await?;
     Ok(run)
 }
 
@@ -64,8 +87,8 @@ struct HttpRegisterWorker {
 }
 
 impl LoopWorker for HttpRegisterWorker {
-    /// Registers the next instance of this worker's cycle. Its metadata changes with each round, unless `--same` is
-    /// given.
+    /// Registers the next instance of this worker's cycle. Its metadata changes with each round,
+    /// unless `--same` is given.
     async fn step(&mut self) -> Result<(), CallError> {
         let ask = self.cycle.next(!self.same).register();
         self.caller.write(ask).await

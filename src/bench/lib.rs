@@ -1,20 +1,26 @@
-//! `roster bench`, the load generator (feature `load`). It measures any server that speaks the Nacos naming protocol.
+//! `roster bench`, the load generator (feature `load`). It measures any server that speaks the
+//! Nacos naming protocol.
 //!
-//! Take one call of `roster bench register`. [`run`] creates a session for the server, with service names that no
-//! earlier run has used. The workload opens its connections, and creates a worker for each call in flight. The closed
-//! loop lets a worker register an instance, records the latency or counts the failure, and starts the next call at
-//! once. When the time is over, the latencies of all workers are merged and printed, with the CPU time and the memory
-//! of the server if its process id is known.
+//! Take one call of `roster bench register`. [`run`] creates a session for the server, with service
+//! names that no earlier run has used. The workload opens its connections, and creates a worker for
+//! each call in flight. The closed loop lets a worker register an instance, records the latency or
+//! counts the failure, and starts the next call at once. When the time is over, the latencies of
+//! all workers are merged and printed, with the CPU time and the memory of the server if its
+//! process id is known.
 //!
-//! - Each workload is a subcommand with its own file. `register.rs` is the simplest one: start there.
-//! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are answered, and
-//!   `report.rs` prints the results.
-//! - The gRPC client is in `roster_chaos::client`, the HTTP client in `http/`. They share only the protobuf envelope
-//!   with the server, so that they do not repeat its mistakes.
+//! - Each workload is a subcommand with its own file. `register.rs` is the simplest one: start
+//!   there.
+//! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are
+//!   answered, and `report.rs` prints the results.
+//! - The gRPC client is in `roster_chaos::client`, the HTTP client in `http/`. They share only the
+//!   protobuf envelope with the server, so that they do not repeat its mistakes.
 //!
 //! Failed calls, wrong responses and lost pushes are counted, and make the command fail.
 
-#![expect(clippy::disallowed_methods, reason = "a load generator measures real time")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a load generator measures real time"
+)]
 
 mod beat;
 mod closed_loop;
@@ -55,7 +61,8 @@ pub struct BenchArgs {
 enum BenchCommand {
     #[command(flatten)]
     Measure(Workload),
-    /// Overload a temporary cluster in several ways, and check that only the caller who causes it is slowed
+    /// Overload a temporary cluster in several ways, and check that only the caller who causes it
+    /// is slowed
     Overload(overload::OverloadWorkload),
     /// Run some clients of a fleet. `roster bench fleet` starts this command
     #[command(hide = true)]
@@ -64,13 +71,16 @@ enum BenchCommand {
 
 #[derive(clap::Args)]
 struct CommonBenchArgs {
-    /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to compare servers
+    /// host:port of the server (main port). The gRPC port is 1000 higher. Give it several times to
+    /// compare servers
     #[arg(long, global = true, default_value = "127.0.0.1:8848")]
     server: Vec<String>,
-    /// host:port of all nodes of a cluster, separated by commas. The connections are spread over them
+    /// host:port of all nodes of a cluster, separated by commas. The connections are spread over
+    /// them
     #[arg(long, global = true, value_delimiter = ',', conflicts_with = "server")]
     servers: Vec<String>,
-    /// Process id of the server on this machine, to measure its CPU time and memory. Give one for each server
+    /// Process id of the server on this machine, to measure its CPU time and memory. Give one for
+    /// each server
     #[arg(long, global = true)]
     server_pid: Vec<u32>,
     /// Context path of the server's HTTP API. Use / if it has none
@@ -79,7 +89,8 @@ struct CommonBenchArgs {
     /// Longest wait for a connection or a response
     #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
     timeout: Duration,
-    /// Do not announce gzip, like the Go and Rust SDKs. By default gRPC clients announce it, like the Java and Python SDKs
+    /// Do not announce gzip, like the Go and Rust SDKs. By default gRPC clients announce it, like
+    /// the Java and Python SDKs
     #[arg(long, global = true)]
     no_gzip: bool,
     /// Print one JSON object instead of a table
@@ -101,10 +112,11 @@ enum Workload {
     Beat(beat::BeatWorkload),
     /// Change an instance and measure when each subscriber gets the push
     Push(push::PushWorkload),
-    /// Change an instance on the first node of --servers and measure when subscribers on the other nodes get the push
+    /// Change an instance on the first node of --servers and measure when subscribers on the other
+    /// nodes get the push
     Convergence(convergence::ConvergenceWorkload),
-    /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and compare with the speed of
-    /// fdatasync
+    /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and
+    /// compare with the speed of fdatasync
     Persist(persist::PersistWorkload),
     /// Keep idle connections open, with or without instances, and measure what they cost
     Hold(hold::HoldWorkload),
@@ -131,8 +143,9 @@ impl Workload {
         }
     }
 
-    /// Runs this workload against the servers of `session`, or against nodes that it starts itself. Returns one result,
-    /// except that `persist` has one for each number of writers, and `scale` and `fleet` have one for each binary.
+    /// Runs this workload against the servers of `session`, or against nodes that it starts itself.
+    /// Returns one result, except that `persist` has one for each number of writers, and `scale`
+    /// and `fleet` have one for each binary.
     async fn run(&self, session: &BenchSession) -> Result<Vec<RunResult>> {
         let run = match self {
             Self::Persist(args) => return persist::run(session, args).await,
@@ -151,19 +164,23 @@ impl Workload {
     }
 }
 
-/// Runs `roster bench`, and prints the report. The exit code is a failure if a call failed, an answer was wrong,
-/// something was lost, or a check of `overload` did not pass.
+/// Runs `roster bench`, and prints the report. The exit code is a failure if a call failed, an
+/// answer was wrong, something was lost, or a check of `overload` did not pass.
 pub fn run(args: BenchArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }
 
-/// Runs the workload against one target after the other, and prints a common report. `persist` gets a temporary cluster
-/// unless `--servers` is given.
+/// Runs the workload against one target after the other, and prints a common report. `persist` gets
+/// a temporary cluster unless `--servers` is given.
 async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
     let workload = match args.command {
         BenchCommand::Measure(workload) => workload,
-        BenchCommand::Overload(scenario) => return overload::run(&scenario, args.common.json).await,
-        BenchCommand::FleetGenerator => return fleet::generator::serve(&args.common.targets()?[0]).await,
+        BenchCommand::Overload(scenario) => {
+            return overload::run(&scenario, args.common.json).await;
+        }
+        BenchCommand::FleetGenerator => {
+            return fleet::generator::serve(&args.common.targets()?[0]).await;
+        }
     };
     let own = match &workload {
         Workload::Persist(persist) if args.common.servers.is_empty() => {
@@ -198,20 +215,31 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
 impl CommonBenchArgs {
     /// What to measure: one cluster for `--servers`, or else a separate target for each `--server`.
     fn targets(&self) -> Result<Vec<BenchTarget>> {
-        let given = if self.servers.is_empty() { &self.server } else { &self.servers };
+        let given = if self.servers.is_empty() {
+            &self.server
+        } else {
+            &self.servers
+        };
         let servers = given.len();
         let pids = self.server_pid.len();
         ensure!(
             pids == 0 || pids == servers,
-            "there are {servers} servers but {pids} --server-pid. Give one for each server, or none"
+            "there are {servers} servers but {pids} --server-pid. Give one for each server, or \
+             none"
         );
         let target = |servers, pids| {
-            Ok::<_, anyhow::Error>(BenchTarget::parse(servers, pids, self.timeout)?.accepting_gzip(!self.no_gzip))
+            Ok::<_, anyhow::Error>(
+                BenchTarget::parse(servers, pids, self.timeout)?.accepting_gzip(!self.no_gzip),
+            )
         };
         if !self.servers.is_empty() {
             return Ok(vec![target(&self.servers, self.server_pid.clone())?]);
         }
-        let pids = self.server_pid.iter().map(|pid| vec![*pid]).chain(std::iter::repeat(Vec::new()));
+        let pids = self
+            .server_pid
+            .iter()
+            .map(|pid| vec![*pid])
+            .chain(std::iter::repeat(Vec::new()));
         let each = self.server.chunks(1).zip(pids);
         each.map(|(server, pids)| target(server, pids)).collect()
     }

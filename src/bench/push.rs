@@ -1,9 +1,9 @@
 //! `roster bench push`: changes an instance and measures when each subscriber gets the push.
 //!
-//! The time begins when the publisher gets its response, and is measured for every subscriber and every change. The
-//! next change waits until all subscribers have the last one. A subscriber that gets nothing is counted as lost, and
-//! enters the percentiles with the longest wait. Pushes are parsed only after all have arrived, so that parsing does
-//! not delay the measurement.
+//! The time begins when the publisher gets its response, and is measured for every subscriber and
+//! every change. The next change waits until all subscribers have the last one. A subscriber that
+//! gets nothing is counted as lost, and enters the percentiles with the longest wait. Pushes are
+//! parsed only after all have arrived, so that parsing does not delay the measurement.
 
 use std::{
     sync::{
@@ -15,7 +15,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
-use roster_chaos::client::{ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes};
+use roster_chaos::client::{
+    ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes,
+};
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
@@ -28,7 +30,8 @@ use super::{
     session::BenchSession,
 };
 
-/// How long no push may arrive before the first change, because the server also pushes after a new subscription.
+/// How long no push may arrive before the first change, because the server also pushes after a new
+/// subscription.
 const QUIET_BEFORE_START: Duration = Duration::from_secs(1);
 const WAIT_FOR_QUIET: Duration = Duration::from_secs(30);
 
@@ -40,7 +43,8 @@ pub struct PushWorkload {
     /// Number of instances of the service. One of them changes
     #[arg(long, default_value_t = 10)]
     pub instances: usize,
-    /// Each subscriber has a cluster filter of its own. Also measures the registrations of another service meanwhile
+    /// Each subscriber has a cluster filter of its own. Also measures the registrations of another
+    /// service meanwhile
     #[arg(long)]
     pub filters: bool,
     /// Number of changes, one after the other
@@ -64,7 +68,8 @@ pub(crate) enum SubscriberNodes {
 }
 
 impl SubscriberNodes {
-    /// The index of the node that `subscriber` connects to, in a cluster of `nodes` nodes. The publisher is on node 0.
+    /// The index of the node that `subscriber` connects to, in a cluster of `nodes` nodes. The
+    /// publisher is on node 0.
     fn node(self, subscriber: usize, nodes: usize) -> usize {
         match self {
             Self::AllNodes => subscriber % nodes,
@@ -73,16 +78,27 @@ impl SubscriberNodes {
     }
 }
 
-/// Changes one instance `--rounds` times, and reports how long the pushes took to reach the subscribers. `placing`
-/// chooses their nodes.
-pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<RunResult> {
-    ensure!(args.subscribers > 0 && args.instances > 0, "--subscribers and --instances must be at least 1");
+/// Changes one instance `--rounds` times, and reports how long the pushes took to reach the
+/// subscribers. `placing` chooses their nodes.
+pub(crate) async fn run(
+    session: &BenchSession,
+    args: &PushWorkload,
+    placing: SubscriberNodes,
+) -> Result<RunResult> {
+    ensure!(
+        args.subscribers > 0 && args.instances > 0,
+        "--subscribers and --instances must be at least 1"
+    );
     let participants = Participants::connect(session, args, placing).await?;
     session.phase("rounds", args.rounds);
     let before = session.tally.counts();
     let meter = session.meter()?;
-    let mut times =
-        PushLatencies { from_reply: latencies(), from_request: latencies(), last: latencies(), bystander: latencies() };
+    let mut times = PushLatencies {
+        from_reply: latencies(),
+        from_request: latencies(),
+        last: latencies(),
+        bystander: latencies(),
+    };
     for round in 1..=args.rounds {
         time::sleep(args.pause).await;
         participants.round(session, args, round, &mut times).await;
@@ -91,10 +107,18 @@ pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: Su
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
     let expected = args.rounds * args.subscribers as u64;
-    let mut run = session.result(counts.pushes, &usage).with_latencies(&times.from_reply);
+    let mut run = session
+        .result(counts.pushes, &usage)
+        .with_latencies(&times.from_reply);
     run.count("pushes_expected", expected);
-    run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
-    run.figure("wire_bytes_per_push", per(counts.wire_bytes as f64, counts.pushes as f64));
+    run.figure(
+        "push_bytes",
+        per(counts.push_bytes as f64, counts.pushes as f64),
+    );
+    run.figure(
+        "wire_bytes_per_push",
+        per(counts.wire_bytes as f64, counts.pushes as f64),
+    );
     run.percentiles("from_request", &times.from_request);
     run.percentiles("last_subscriber", &times.last);
     run.percentiles("slowest_other_registration", &times.bystander);
@@ -130,7 +154,8 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// The callback of one subscriber. It stores pushes unparsed, and wakes the reader once enough have arrived.
+    /// The callback of one subscriber. It stores pushes unparsed, and wakes the reader once enough
+    /// have arrived.
     pub(crate) fn push_handler(self: &Arc<Self>, subscriber: usize) -> PushCallback {
         let inbox = Arc::clone(self);
         Arc::new(move |push| {
@@ -146,8 +171,8 @@ impl Inbox {
         self.arrived.lock().clear();
     }
 
-    /// Consumes pushes until each client has got one that `is_awaited`, at most until `until`. Returns the arrival time
-    /// for each client, or `None` if it got no such push.
+    /// Consumes pushes until each client has got one that `is_awaited`, at most until `until`.
+    /// Returns the arrival time for each client, or `None` if it got no such push.
     pub(crate) async fn arrivals(
         &self,
         clients: usize,
@@ -171,8 +196,8 @@ impl Inbox {
         arrivals
     }
 
-    /// Waits until the inbox has `wanted` pushes, at most until `until`. Then removes and returns all its pushes, each
-    /// with the index of its subscriber.
+    /// Waits until the inbox has `wanted` pushes, at most until `until`. Then removes and returns
+    /// all its pushes, each with the index of its subscriber.
     async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, ReceivedPush)> {
         self.wait_for(wanted, until).await;
         std::mem::take(&mut *self.arrived.lock())
@@ -182,7 +207,10 @@ impl Inbox {
     async fn wait_for(&self, wanted: usize, until: time::Instant) {
         self.wanted.store(wanted, SeqCst);
         while self.arrived.lock().len() < wanted {
-            if time::timeout_at(until, self.enough.notified()).await.is_err() {
+            if time::timeout_at(until, self.enough.notified())
+                .await
+                .is_err()
+            {
                 break;
             }
         }
@@ -190,22 +218,32 @@ impl Inbox {
 }
 
 impl Participants {
-    /// Registers the instances, connects and subscribes all subscribers, and waits until their initial pushes are over.
-    async fn connect(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<Self> {
+    /// Registers the instances, connects and subscribes all subscribers, and waits until their
+    /// initial pushes are over.
+    async fn connect(
+        session: &BenchSession,
+        args: &PushWorkload,
+        placing: SubscriberNodes,
+    ) -> Result<Self> {
         let target = &session.target;
         let service = session.service(0);
         let inbox = Arc::new(Inbox::default());
         let publisher = session.connect().await?;
         publisher.register(&service, &changed(0)).await?;
         let node = |subscriber| target.node(placing.node(subscriber, target.size()));
-        let subscribers =
-            session.connect_to(args.subscribers, node, |subscriber| inbox.push_handler(subscriber)).await?;
+        let subscribers = session
+            .connect_to(args.subscribers, node, |subscriber| {
+                inbox.push_handler(subscriber)
+            })
+            .await?;
         let mut others = Vec::with_capacity(args.subscribers + 1);
         if args.instances > 1 {
-            // The instance that changes has its own connection, so that the change is not part of a batch.
+            // The instance that changes has its own connection, so that the change is not part of a
+            // batch.
             let filler = session.connect().await?;
-            let rest: Vec<ClientInstance> =
-                (1..args.instances).map(|number| ClientInstance::new(number, 8080, 0)).collect();
+            let rest: Vec<ClientInstance> = (1..args.instances)
+                .map(|number| ClientInstance::new(number, 8080, 0))
+                .collect();
             filler.batch(&service, &rest).await?;
             others.push(filler);
         }
@@ -216,20 +254,44 @@ impl Participants {
         let mut subscribing = JoinSet::new();
         for (number, client) in subscribers.into_iter().enumerate() {
             let service = service.clone();
-            let clusters = if args.filters { format!("DEFAULT,c{number}") } else { String::new() };
-            subscribing.spawn(async move { client.subscribe_to_clusters(&service, &clusters).await.map(|_| client) });
+            let clusters = if args.filters {
+                format!("DEFAULT,c{number}")
+            } else {
+                String::new()
+            };
+            subscribing.spawn(async move {
+                client
+                    .subscribe_to_clusters(&service, &clusters)
+                    .await
+                    .map(|_| client)
+            });
         }
         while let Some(client) = subscribing.join_next().await {
             others.push(client.context("a subscribing task panicked")??);
         }
         quiet(session).await?;
-        let bystander = args.filters.then(|| Bystander::start(session)).transpose()?;
-        Ok(Self { service, publisher, inbox, bystander, _others: others })
+        let bystander = args
+            .filters
+            .then(|| Bystander::start(session))
+            .transpose()?;
+        Ok(Self {
+            service,
+            publisher,
+            inbox,
+            bystander,
+            _others: others,
+        })
     }
 
-    /// Changes the instance once, and adds each subscriber's latency to `times`. A push that does not arrive within
-    /// `--wait` counts as lost.
-    async fn round(&self, session: &BenchSession, args: &PushWorkload, round: u64, times: &mut PushLatencies) {
+    /// Changes the instance once, and adds each subscriber's latency to `times`. A push that does
+    /// not arrive within `--wait` counts as lost.
+    async fn round(
+        &self,
+        session: &BenchSession,
+        args: &PushWorkload,
+        round: u64,
+        times: &mut PushLatencies,
+    ) {
         self.inbox.clear();
         if let Some(bystander) = &self.bystander {
             bystander.reset();
@@ -241,20 +303,32 @@ impl Participants {
         }
         let replied = Instant::now();
         if let Some(bystander) = &self.bystander {
-            self.inbox.wait_for(args.subscribers, (replied + args.wait).into()).await;
+            self.inbox
+                .wait_for(args.subscribers, (replied + args.wait).into())
+                .await;
             record(&mut times.bystander, bystander.slowest(args.wait).await);
         }
-        let is_awaited = |push: &ReceivedPush| shows(session, push, &instance.host(), args.instances);
-        let arrivals = self.inbox.arrivals(args.subscribers, replied + args.wait, &is_awaited).await;
+        let is_awaited =
+            |push: &ReceivedPush| shows(session, push, &instance.host(), args.instances);
+        let arrivals = self
+            .inbox
+            .arrivals(args.subscribers, replied + args.wait, &is_awaited)
+            .await;
         for (subscriber, arrived) in arrivals.iter().enumerate() {
             if arrived.is_none() {
-                session
-                    .tally
-                    .lost(&format!("round {round}: subscriber {subscriber} got no push within {:?}", args.wait));
+                session.tally.lost(&format!(
+                    "round {round}: subscriber {subscriber} got no push within {:?}",
+                    args.wait
+                ));
             }
-            record(&mut times.from_request, arrived.map_or(args.wait, |arrived| arrived - requested));
+            record(
+                &mut times.from_request,
+                arrived.map_or(args.wait, |arrived| arrived - requested),
+            );
         }
-        let each = arrivals.into_iter().map(|arrived| arrived.map_or(args.wait, |arrived| arrived - replied));
+        let each = arrivals
+            .into_iter()
+            .map(|arrived| arrived.map_or(args.wait, |arrived| arrived - replied));
         record(&mut times.last, each.clone().max().unwrap_or_default());
         for time in each {
             record(&mut times.from_reply, time);
@@ -262,8 +336,8 @@ impl Participants {
     }
 }
 
-/// Registers an instance of another service again and again. It has its own thread, so that it does not wait for the
-/// subscribers.
+/// Registers an instance of another service again and again. It has its own thread, so that it does
+/// not wait for the subscribers.
 struct Bystander {
     /// The slowest registration since the last reset.
     slowest: watch::Sender<Duration>,
@@ -278,8 +352,13 @@ impl Bystander {
         let service = session.service(1);
         let slowest = watch::Sender::new(Duration::ZERO);
         let stop = CancellationToken::new();
-        let this = Self { slowest: slowest.clone(), _running: stop.clone().drop_guard() };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let this = Self {
+            slowest: slowest.clone(),
+            _running: stop.clone().drop_guard(),
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
         std::thread::spawn(move || {
             let register = async {
                 let client = NacosClient::connect(&address, tally.clone(), ignore_pushes()).await?;
@@ -303,38 +382,53 @@ impl Bystander {
         self.slowest.send_replace(Duration::ZERO);
     }
 
-    /// The slowest registration since the last reset, including the registration in flight. Returns `wait` if that does
-    /// not end within `wait`.
+    /// The slowest registration since the last reset, including the registration in flight. Returns
+    /// `wait` if that does not end within `wait`.
     async fn slowest(&self, wait: Duration) -> Duration {
         let mut slowest = self.slowest.subscribe();
-        if time::timeout(wait, slowest.changed()).await.is_ok() { *slowest.borrow() } else { wait }
+        if time::timeout(wait, slowest.changed()).await.is_ok() {
+            *slowest.borrow()
+        } else {
+            wait
+        }
     }
 }
 
-/// The instance that changes, in this version. Versions have seven digits, so that all messages have the same size.
+/// The instance that changes, in this version. Versions have seven digits, so that all messages
+/// have the same size.
 fn changed(version: u64) -> ClientInstance {
     ClientInstance::new(0, 8080, 1_000_000 + version)
 }
 
-/// Whether a push contains `change`. Counts a wrong answer if the push is malformed, or has the change but not the
-/// expected number of `instances`.
-fn shows(session: &BenchSession, push: &ReceivedPush, change: &ListedInstance, instances: usize) -> bool {
+/// Whether a push contains `change`. Counts a wrong answer if the push is malformed, or has the
+/// change but not the expected number of `instances`.
+fn shows(
+    session: &BenchSession,
+    push: &ReceivedPush,
+    change: &ListedInstance,
+    instances: usize,
+) -> bool {
     let view = match push.view() {
         Ok(view) => view,
         Err(error) => {
-            session.tally.wrong(&format!("cannot parse a push: {error}"));
+            session
+                .tally
+                .wrong(&format!("cannot parse a push: {error}"));
             return false;
         }
     };
     let shows = view.hosts.contains(change);
     if shows && view.hosts.len() != instances {
-        session.tally.wrong(&format!("a push contains {} of {instances} instances", view.hosts.len()));
+        session.tally.wrong(&format!(
+            "a push contains {} of {instances} instances",
+            view.hosts.len()
+        ));
     }
     shows
 }
 
-/// Waits until no client of the session has got a push for a second, so that the pushes for new subscriptions are not
-/// measured. Fails if pushes still arrive after `WAIT_FOR_QUIET`.
+/// Waits until no client of the session has got a push for a second, so that the pushes for new
+/// subscriptions are not measured. Fails if pushes still arrive after `WAIT_FOR_QUIET`.
 pub(crate) async fn quiet(session: &BenchSession) -> Result<()> {
     let deadline = Instant::now() + WAIT_FOR_QUIET;
     loop {
@@ -343,7 +437,10 @@ pub(crate) async fn quiet(session: &BenchSession) -> Result<()> {
         if session.tally.counts().pushes == before {
             return Ok(());
         }
-        ensure!(Instant::now() < deadline, "without any change, pushes still arrive after {WAIT_FOR_QUIET:?}");
+        ensure!(
+            Instant::now() < deadline,
+            "without any change, pushes still arrive after {WAIT_FOR_QUIET:?}"
+        );
     }
 }
 
@@ -353,7 +450,8 @@ mod tests {
 
     #[test]
     fn subscribers_are_on_all_nodes_or_on_all_but_the_first() {
-        let nodes = |placing: SubscriberNodes| [0, 1, 2, 3].map(|subscriber| placing.node(subscriber, 3));
+        let nodes =
+            |placing: SubscriberNodes| [0, 1, 2, 3].map(|subscriber| placing.node(subscriber, 3));
         assert_eq!(nodes(SubscriberNodes::AllNodes), [0, 1, 2, 0]);
         assert_eq!(nodes(SubscriberNodes::OtherNodes), [1, 2, 1, 2]);
     }

@@ -1,5 +1,5 @@
-//! `roster bench query`: queries one service over gRPC, without subscribing to it. Every response is parsed, and its
-//! instances are counted.
+//! `roster bench query`: queries one service over gRPC, without subscribing to it. Every response
+//! is parsed, and its instances are counted.
 
 use std::{iter::repeat_n, sync::Arc};
 
@@ -21,21 +21,35 @@ pub struct QueryWorkload {
     pub instances: usize,
 }
 
-/// Registers one service, waits until it is visible, and measures gRPC queries for it in a closed loop.
+/// Registers one service, waits until it is visible, and measures gRPC queries for it in a closed
+/// loop.
 pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);
     let publisher = session.connect().await?;
-    let instances: Vec<ClientInstance> =
-        (0..args.instances).map(|number| ClientInstance::new(number, 8080, 1)).collect();
+    let instances: Vec<ClientInstance> = (0..args.instances)
+        .map(|number| ClientInstance::new(number, 8080, 1))
+        .collect();
     publisher.batch(&service, &instances).await?;
-    let clients = session.connect_all(args.load.connections, |_| ignore_pushes()).await?;
+    let clients = session
+        .connect_all(args.load.connections, |_| ignore_pushes())
+        .await?;
     // Check each node, because the readers are spread over them.
-    for client in clients.iter().take(session.target.size()).chain([&publisher]) {
+    for client in clients
+        .iter()
+        .take(session.target.size())
+        .chain([&publisher])
+    {
         session.visible(client, &service, args.instances).await?;
     }
-    let clients = clients.into_iter().flat_map(|client| repeat_n(Arc::new(client), args.load.in_flight));
-    let workers = clients.map(|client| GrpcQueryWorker { client, service: service.clone(), hosts: args.instances });
+    let clients = clients
+        .into_iter()
+        .flat_map(|client| repeat_n(Arc::new(client), args.load.in_flight));
+    let workers = clients.map(|client| GrpcQueryWorker {
+        client,
+        service: service.clone(),
+        hosts: args.instances,
+    });
     closed_loop::measure(session, &args.load.length, workers.collect()).await
 }
 
@@ -48,14 +62,21 @@ struct GrpcQueryWorker {
 impl LoopWorker for GrpcQueryWorker {
     /// Queries the service once. Fails unless the list has the expected number of instances.
     async fn step(&mut self) -> Result<(), CallError> {
-        check_count(&self.service, self.client.query(&self.service).await?.hosts.len(), self.hosts)
+        check_count(
+            &self.service,
+            self.client.query(&self.service).await?.hosts.len(),
+            self.hosts,
+        )
     }
 }
 
-/// Fails with a wrong answer unless a query of `service` has `found` exactly the `expected` number of instances.
+/// Fails with a wrong answer unless a query of `service` has `found` exactly the `expected` number
+/// of instances.
 pub(crate) fn check_count(service: &str, found: usize, expected: usize) -> Result<(), CallError> {
     if found == expected {
         return Ok(());
     }
-    Err(CallError::Wrong(format!("{service} shows {found} of {expected} instances")))
+    Err(CallError::Wrong(format!(
+        "{service} shows {found} of {expected} instances"
+    )))
 }

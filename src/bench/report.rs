@@ -1,5 +1,5 @@
-//! The report of a workload, printed as a table or as JSON. Both contain the same values. A value that was not measured
-//! is missing, not 0.
+//! The report of a workload, printed as a table or as JSON. Both contain the same values. A value
+//! that was not measured is missing, not 0.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -17,13 +17,18 @@ const HOUR_IN_MICROS: u64 = 3_600_000_000;
 
 /// An empty histogram.
 pub fn latencies() -> Latencies {
-    Histogram::new_with_bounds(1, HOUR_IN_MICROS, 3).expect("one microsecond to one hour is a valid range")
+    Histogram::new_with_bounds(1, HOUR_IN_MICROS, 3)
+        .expect("one microsecond to one hour is a valid range")
 }
 
-/// Adds `took` to the histogram, in microseconds. Values outside of one microsecond to one hour count as the nearest
-/// limit.
+/// Adds `took` to the histogram, in microseconds. Values outside of one microsecond to one hour
+/// count as the nearest limit.
 pub fn record(latencies: &mut Latencies, took: Duration) {
-    latencies.saturating_record(u64::try_from(took.as_micros()).unwrap_or(HOUR_IN_MICROS).max(1));
+    latencies.saturating_record(
+        u64::try_from(took.as_micros())
+            .unwrap_or(HOUR_IN_MICROS)
+            .max(1),
+    );
 }
 
 /// The results of a workload, for one server or for several.
@@ -98,8 +103,9 @@ impl Percentiles {
 }
 
 impl RunResult {
-    /// Creates the result of a run with `ops` operations, with the CPU time and memory from `usage`, and the failures
-    /// that `tally` has counted so far. `usage` must cover the same time as `ops`.
+    /// Creates the result of a run with `ops` operations, with the CPU time and memory from
+    /// `usage`, and the failures that `tally` has counted so far. `usage` must cover the same time
+    /// as `ops`.
     pub fn new(server: &str, ops: u64, usage: &ResourceUsage, tally: &CallCounters) -> Self {
         let seconds = usage.elapsed.as_secs_f64();
         let (errors, wrong, lost) = tally.failures();
@@ -133,8 +139,13 @@ impl RunResult {
         run
     }
 
-    /// Adds the failures of another process: its failed calls, wrong answers and losses, and their first texts.
-    pub(crate) fn add_failures(&mut self, (errors, wrong, lost): (u64, u64, u64), notes: &[String]) {
+    /// Adds the failures of another process: its failed calls, wrong answers and losses, and their
+    /// first texts.
+    pub(crate) fn add_failures(
+        &mut self,
+        (errors, wrong, lost): (u64, u64, u64),
+        notes: &[String],
+    ) {
         self.errors += errors;
         self.wrong += wrong;
         self.lost += lost;
@@ -153,7 +164,8 @@ impl RunResult {
         self
     }
 
-    /// Sets the percentiles of the run's main latency from this histogram. An empty histogram leaves them out.
+    /// Sets the percentiles of the run's main latency from this histogram. An empty histogram
+    /// leaves them out.
     pub(crate) fn with_latencies(mut self, latencies: &Latencies) -> Self {
         self.latency_us = Percentiles::of(latencies);
         self
@@ -162,7 +174,9 @@ impl RunResult {
     /// Adds a named value, rounded to three decimals. A value that is not finite is left out.
     pub fn figure(&mut self, name: &str, value: f64) {
         if value.is_finite() {
-            self.figures.0.push((name.to_owned(), rounded(value).into()));
+            self.figures
+                .0
+                .push((name.to_owned(), rounded(value).into()));
         }
     }
 
@@ -178,7 +192,8 @@ impl RunResult {
         }
     }
 
-    /// Adds the median, the 99th percentile and the maximum under the prefix `name`, unless the histogram is empty.
+    /// Adds the median, the 99th percentile and the maximum under the prefix `name`, unless the
+    /// histogram is empty.
     pub(crate) fn percentiles(&mut self, name: &str, latencies: &Latencies) {
         if let Some(percentiles) = Percentiles::of(latencies) {
             self.count(&format!("{name}_p50_us"), percentiles.p50);
@@ -201,7 +216,10 @@ impl RunResult {
             ("wrong".to_owned(), self.wrong as f64),
             ("lost".to_owned(), self.lost as f64),
         ];
-        values.extend(self.ops_per_second.map(|rate| ("ops_per_second".to_owned(), rate)));
+        values.extend(
+            self.ops_per_second
+                .map(|rate| ("ops_per_second".to_owned(), rate)),
+        );
         if let Some(latency) = &self.latency_us {
             let named = [
                 ("p50", latency.p50),
@@ -212,7 +230,12 @@ impl RunResult {
             ];
             values.extend(named.map(|(name, value)| (format!("latency_{name}_us"), value as f64)));
         }
-        values.extend(self.figures.0.iter().filter_map(|(name, value)| Some((name.clone(), value.as_f64()?))));
+        values.extend(
+            self.figures
+                .0
+                .iter()
+                .filter_map(|(name, value)| Some((name.clone(), value.as_f64()?))),
+        );
         values
     }
 }
@@ -220,8 +243,15 @@ impl RunResult {
 impl BenchReport {
     /// Creates the report, and computes the ratios of each later run to the first run.
     pub(crate) fn new(workload: &'static str, runs: Vec<RunResult>) -> Self {
-        let ratios = runs.split_first().map(|(first, rest)| rest.iter().map(|run| ratios(first, run)).collect());
-        Self { workload, runs, ratios: ratios.unwrap_or_default(), goals: &[] }
+        let ratios = runs
+            .split_first()
+            .map(|(first, rest)| rest.iter().map(|run| ratios(first, run)).collect());
+        Self {
+            workload,
+            runs,
+            ratios: ratios.unwrap_or_default(),
+            goals: &[],
+        }
     }
 
     /// Prints the report as JSON, or as a table followed by the first failures of each run.
@@ -241,15 +271,24 @@ impl BenchReport {
 
     /// A failure if any run had a failed call, a wrong answer or a loss. Missed goals do not count.
     pub(crate) fn exit_code(&self) -> ExitCode {
-        if self.runs.iter().any(RunResult::failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        if self.runs.iter().any(RunResult::failed) {
+            ExitCode::FAILURE
+        } else {
+            ExitCode::SUCCESS
+        }
     }
 
-    /// A table with a row for each value, and columns for the runs, their ratios to the first run, and the goals.
+    /// A table with a row for each value, and columns for the runs, their ratios to the first run,
+    /// and the goals.
     fn table(&self) -> Table {
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
         let mut header = vec![self.workload.to_owned()];
-        header.extend(self.runs.iter().map(|run| run.heading.as_ref().unwrap_or(&run.server).clone()));
+        header.extend(
+            self.runs
+                .iter()
+                .map(|run| run.heading.as_ref().unwrap_or(&run.server).clone()),
+        );
         header.extend((2..2 + self.ratios.len()).map(|number| format!("{number} to 1")));
         if !self.goals.is_empty() {
             header.push("required".to_owned());
@@ -263,12 +302,23 @@ impl BenchReport {
             }
         }
         for name in names {
-            let value =
-                |column: &Vec<(String, f64)>| column.iter().find(|(known, _)| known == name).map(|(_, value)| *value);
+            let value = |column: &Vec<(String, f64)>| {
+                column
+                    .iter()
+                    .find(|(known, _)| known == name)
+                    .map(|(_, value)| *value)
+            };
             let mut row = vec![name.clone()];
-            row.extend(columns.iter().map(|column| value(column).map_or_else(String::new, |value| shown(name, value))));
+            row.extend(
+                columns.iter().map(|column| {
+                    value(column).map_or_else(String::new, |value| shown(name, value))
+                }),
+            );
             row.extend(self.ratios.iter().map(|ratios| {
-                ratios.get(name).and_then(Value::as_f64).map_or_else(String::new, |ratio| format!("{ratio:.2}"))
+                ratios
+                    .get(name)
+                    .and_then(Value::as_f64)
+                    .map_or_else(String::new, |ratio| format!("{ratio:.2}"))
             }));
             let goal = self.goals.iter().find(|(known, _)| known == name);
             row.extend(goal.map(|(_, limit)| format!("≤ {}", shown(name, *limit))));
@@ -281,7 +331,8 @@ impl BenchReport {
     }
 }
 
-/// Divides each value of `run` by the same value of `first`. Skips values that are missing or 0 in `first`.
+/// Divides each value of `run` by the same value of `first`. Skips values that are missing or 0 in
+/// `first`.
 fn ratios(first: &RunResult, run: &RunResult) -> Map<String, Value> {
     let base = first.values();
     run.values()
@@ -293,8 +344,8 @@ fn ratios(first: &RunResult, run: &RunResult) -> Map<String, Value> {
         .collect()
 }
 
-/// Formats a value for the table. `name` tells whether it is in microseconds (`_us` at the end) or in bytes (`bytes`).
-/// Such values get a unit that fits their size.
+/// Formats a value for the table. `name` tells whether it is in microseconds (`_us` at the end) or
+/// in bytes (`bytes`). Such values get a unit that fits their size.
 fn shown(name: &str, value: f64) -> String {
     if name.ends_with("_us") {
         return match value {
@@ -310,7 +361,11 @@ fn shown(name: &str, value: f64) -> String {
             _ => format!("{value:.0} B"),
         };
     }
-    if value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.3}") }
+    if value.fract() == 0.0 {
+        format!("{value:.0}")
+    } else {
+        format!("{value:.3}")
+    }
 }
 
 /// `amount / divisor`, or 0 unless the divisor is positive.
@@ -340,7 +395,8 @@ mod tests {
 
     #[test]
     fn rates_and_costs_are_per_operation() {
-        let json = serde_json::to_value(run(1000, Some(50), &CallCounters::default()).with_rate()).unwrap();
+        let json = serde_json::to_value(run(1000, Some(50), &CallCounters::default()).with_rate())
+            .unwrap();
         assert_eq!(json["ops_per_second"], 500.0);
         assert_eq!(json["server_cpu_us_per_op"], 50.0);
         assert!(json.get("server_rss_bytes_before").is_none());
@@ -368,7 +424,10 @@ mod tests {
     #[test]
     fn later_runs_are_compared_with_the_first() {
         let tally = CallCounters::default();
-        let report = BenchReport::new("push", vec![run(1000, Some(50), &tally), run(500, Some(100), &tally)]);
+        let report = BenchReport::new(
+            "push",
+            vec![run(1000, Some(50), &tally), run(500, Some(100), &tally)],
+        );
         assert_eq!(report.ratios[0]["ops"], 0.5);
         assert_eq!(report.ratios[0]["server_cpu_us_per_op"], 4.0);
         assert!(report.ratios[0].get("errors").is_none());
@@ -379,7 +438,10 @@ mod tests {
     fn any_failure_fails_the_process() {
         let tally = CallCounters::default();
         tally.lost("push 3");
-        assert_eq!(BenchReport::new("push", vec![run(1, None, &tally)]).exit_code(), ExitCode::FAILURE);
+        assert_eq!(
+            BenchReport::new("push", vec![run(1, None, &tally)]).exit_code(),
+            ExitCode::FAILURE
+        );
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! `roster bench scale`: measures what a very large registry costs while little changes.
 //!
-//! It starts a temporary node and fills it. Then it measures the costs of one change per second, the time of queries
-//! meanwhile, and the time of queries while all publishers disconnect at once. With `--against` it measures another
-//! binary first and compares the two.
+//! It starts a temporary node and fills it. Then it measures the costs of one change per second,
+//! the time of queries meanwhile, and the time of queries while all publishers disconnect at once.
+//! With `--against` it measures another binary first and compares the two.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -44,7 +44,8 @@ pub struct ScaleWorkload {
     /// Number of services that the instances are spread over
     #[arg(long, default_value_t = 100_000)]
     services: usize,
-    /// How long to measure one change per second without queries. Also how long to query after all publishers disconnected
+    /// How long to measure one change per second without queries. Also how long to query after all
+    /// publishers disconnected
     #[arg(long, default_value = "30s", value_parser = humantime::parse_duration)]
     duration: Duration,
     /// Number of queries during the changes, two at a time
@@ -59,16 +60,24 @@ pub struct ScaleWorkload {
     /// Another Roster binary to measure first and to compare with
     #[arg(long)]
     against: Option<PathBuf>,
-    /// Existing directory for the data of the nodes. It must be on a disk [default: the directory for temporary files]
+    /// Existing directory for the data of the nodes. It must be on a disk [default: the directory
+    /// for temporary files]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
-/// Runs `roster bench scale`: starts a temporary node, fills it with instances, and measures what a few changes cost.
-/// Returns one result for each binary, first that of `--against`. The servers of `session` are not used.
+/// Runs `roster bench scale`: starts a temporary node, fills it with instances, and measures what a
+/// few changes cost. Returns one result for each binary, first that of `--against`. The servers of
+/// `session` are not used.
 pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<RunResult>> {
-    ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
-    ensure!(args.instances_per_connection > 0, "--instances-per-connection must be at least 1");
+    ensure!(
+        args.connections > 0 && args.services > 0,
+        "--connections and --services must be at least 1"
+    );
+    ensure!(
+        args.instances_per_connection > 0,
+        "--instances-per-connection must be at least 1"
+    );
     ensure!(!args.duration.is_zero(), "--duration must be above 0");
     let binary = args.binary.clone().unwrap_or(this_program()?);
     let mut runs = Vec::new();
@@ -80,17 +89,33 @@ pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<Run
             &[],
         )?;
         let (own, publisher) = session.with_node(runs.len(), node).await?;
-        runs.push(measure_node(&own, args, publisher).await?.headed(binary.display().to_string()));
+        runs.push(
+            measure_node(&own, args, publisher)
+                .await?
+                .headed(binary.display().to_string()),
+        );
     }
     Ok(runs)
 }
 
-/// Fills one node, and measures its memory, the cost of one change per second, and the slowest query during the changes
-/// and while all publishers disconnect.
-async fn measure_node(session: &BenchSession, args: &ScaleWorkload, publisher: NacosClient) -> Result<RunResult> {
+/// Fills one node, and measures its memory, the cost of one change per second, and the slowest
+/// query during the changes and while all publishers disconnect.
+async fn measure_node(
+    session: &BenchSession,
+    args: &ScaleWorkload,
+    publisher: NacosClient,
+) -> Result<RunResult> {
     let idle = resident(session, args.settle).await?;
-    let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
-    let (clients, registering) = hold::publish(session, args.instances_per_connection, args.services, clients).await?;
+    let clients = session
+        .connect_all(args.connections, |_| ignore_pushes())
+        .await?;
+    let (clients, registering) = hold::publish(
+        session,
+        args.instances_per_connection,
+        args.services,
+        clients,
+    )
+    .await?;
     let full = resident(session, args.settle).await?;
 
     session.phase("changing", 0);
@@ -104,10 +129,16 @@ async fn measure_node(session: &BenchSession, args: &ScaleWorkload, publisher: N
     beside_changes(&publisher, &changed, quiet).await?;
     let usage = meter.read();
     let written = disk_bytes(session)? - written;
-    let length = RunLength { duration: args.duration, count: Some(args.queries) };
+    let length = RunLength {
+        duration: args.duration,
+        count: Some(args.queries),
+    };
     let beside = beside_changes(&publisher, &changed, slowest_query(session, 1, length)).await?;
 
-    let length = RunLength { duration: args.duration, count: None };
+    let length = RunLength {
+        duration: args.duration,
+        count: None,
+    };
     let loss = async {
         time::sleep(PAUSE).await;
         // On a thread of its own, because it would delay the queries.
@@ -121,8 +152,14 @@ async fn measure_node(session: &BenchSession, args: &ScaleWorkload, publisher: N
     run.count("instances", instances as u64);
     run.count("idle_rss_bytes", idle);
     run.count("load_slowest_registration_us", registering.max());
-    run.figure("rss_bytes_per_instance", (full as f64 - idle as f64) / instances as f64);
-    run.figure("change_cpu_percent", 100.0 * per(usage.cpu.unwrap_or_default().as_secs_f64(), seconds));
+    run.figure(
+        "rss_bytes_per_instance",
+        (full as f64 - idle as f64) / instances as f64,
+    );
+    run.figure(
+        "change_cpu_percent",
+        100.0 * per(usage.cpu.unwrap_or_default().as_secs_f64(), seconds),
+    );
     run.figure("change_disk_bytes_per_second", per(written as f64, seconds));
     run.maybe("change_slowest_query_us", beside);
     run.maybe("loss_slowest_query_us", lost?);
@@ -133,20 +170,33 @@ async fn measure_node(session: &BenchSession, args: &ScaleWorkload, publisher: N
 pub(crate) async fn resident(session: &BenchSession, settle: Duration) -> Result<u64> {
     session.phase("settling", 0);
     time::sleep(settle).await;
-    Ok(ProcessStats::of(&session.target.pids)?.context("the process id of the node is missing")?.resident_bytes)
+    Ok(ProcessStats::of(&session.target.pids)?
+        .context("the process id of the node is missing")?
+        .resident_bytes)
 }
 
 /// The bytes that the server processes have written to disk so far.
 fn disk_bytes(session: &BenchSession) -> Result<u64> {
-    session.target.pids.iter().map(|pid| written_bytes(*pid)).sum()
+    session
+        .target
+        .pids
+        .iter()
+        .map(|pid| written_bytes(*pid))
+        .sum()
 }
 
-/// Awaits `work` while `client` changes an instance of `service` every second. A failed change cancels the work, and is
-/// returned as the error.
-async fn beside_changes<T>(client: &NacosClient, service: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+/// Awaits `work` while `client` changes an instance of `service` every second. A failed change
+/// cancels the work, and is returned as the error.
+async fn beside_changes<T>(
+    client: &NacosClient,
+    service: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let changes = async {
         for version in 1.. {
-            client.register(service, &ClientInstance::new(0, 8080, version)).await?;
+            client
+                .register(service, &ClientInstance::new(0, 8080, version))
+                .await?;
             time::sleep(PAUSE).await;
         }
         Ok::<_, CallError>(())
@@ -157,11 +207,25 @@ async fn beside_changes<T>(client: &NacosClient, service: &str, work: impl Futur
     }
 }
 
-/// Runs the query workload for `length`, and returns its highest latency in microseconds, or `None` if no query
-/// succeeded. Each call needs another `part`, so that it gets a service of its own.
-async fn slowest_query(session: &BenchSession, part: usize, length: RunLength) -> Result<Option<u64>> {
+/// Runs the query workload for `length`, and returns its highest latency in microseconds, or `None`
+/// if no query succeeded. Each call needs another `part`, so that it gets a service of its own.
+async fn slowest_query(
+    session: &BenchSession,
+    part: usize,
+    length: RunLength,
+) -> Result<Option<u64>> {
     let mut own = session.again(part);
     own.tally = session.tally.clone();
-    let args = query::QueryWorkload { load: GrpcLoad { connections: 2, in_flight: 1, length }, instances: 10 };
-    Ok(query::run(&own, &args).await?.latency_us.map(|latencies| latencies.max))
+    let args = query::QueryWorkload {
+        load: GrpcLoad {
+            connections: 2,
+            in_flight: 1,
+            length,
+        },
+        instances: 10,
+    };
+    Ok(query::run(&own, &args)
+        .await?
+        .latency_us
+        .map(|latencies| latencies.max))
 }

@@ -1,5 +1,5 @@
-//! What every workload needs: the servers, the counters, the progress bar and service names. No two runs use the same
-//! service names, so a run never sees the instances of an earlier one.
+//! What every workload needs: the servers, the counters, the progress bar and service names. No two
+//! runs use the same service names, so a run never sees the instances of an earlier one.
 
 use std::{
     io::IsTerminal,
@@ -10,7 +10,9 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
-use roster_chaos::client::{CallCounters, NacosClient, PushCallback, ServerEndpoint, ignore_pushes};
+use roster_chaos::client::{
+    CallCounters, NacosClient, PushCallback, ServerEndpoint, ignore_pushes,
+};
 use roster_model::{ContextPath, GRPC_OFFSET};
 use roster_process::{ResourceMeter, ResourceUsage, login_of_commands};
 use tokio::time;
@@ -25,8 +27,8 @@ const DEFAULT_PORT: u16 = 8848;
 /// Longest wait for a temporary node to start.
 const START: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(50);
-/// How many connections are opened at the same time. With more, the limit would be the kernel's queue for new
-/// connections.
+/// How many connections are opened at the same time. With more, the limit would be the kernel's
+/// queue for new connections.
 const CONNECTING_AT_ONCE: usize = 32;
 
 /// The servers to measure: one server, or the nodes of one cluster.
@@ -51,11 +53,19 @@ pub struct BenchNode {
 impl BenchTarget {
     /// Builds a target from the `host[:port]` of its nodes. Fails if there is no node.
     pub fn parse(servers: &[String], pids: Vec<u32>, timeout: Duration) -> Result<Self> {
-        let nodes: Vec<BenchNode> =
-            servers.iter().map(|server| BenchNode::parse(server, timeout)).collect::<Result<_>>()?;
+        let nodes: Vec<BenchNode> = servers
+            .iter()
+            .map(|server| BenchNode::parse(server, timeout))
+            .collect::<Result<_>>()?;
         ensure!(!nodes.is_empty(), "no server is given");
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
-        Ok(Self { name: names.join(","), nodes, context: ContextPath::default(), timeout, pids })
+        Ok(Self {
+            name: names.join(","),
+            nodes,
+            context: ContextPath::default(),
+            timeout,
+            pids,
+        })
     }
 
     /// Sets whether gRPC clients announce that they can decode gzip. They do by default.
@@ -69,7 +79,10 @@ impl BenchTarget {
     /// A target with the same settings for the nodes of a temporary cluster.
     pub(crate) fn moved_to(&self, cluster: &TemporaryCluster) -> Result<Self> {
         let accepts_gzip = self.node(0).address.accepts_gzip;
-        Ok(Self::parse(&cluster.addresses(), cluster.pids(), self.timeout)?.accepting_gzip(accepts_gzip))
+        Ok(
+            Self::parse(&cluster.addresses(), cluster.pids(), self.timeout)?
+                .accepting_gzip(accepts_gzip),
+        )
     }
 
     /// The number of nodes.
@@ -84,22 +97,34 @@ impl BenchTarget {
 }
 
 impl BenchNode {
-    /// Parses `host[:port]`, where the port is the main port and 8848 by default, and derives the gRPC endpoint from
-    /// it.
+    /// Parses `host[:port]`, where the port is the main port and 8848 by default, and derives the
+    /// gRPC endpoint from it.
     fn parse(server: &str, timeout: Duration) -> Result<Self> {
         let (host, port) = match server.rsplit_once(':') {
-            Some((host, port)) if !host.ends_with(':') => {
-                (host, port.parse().with_context(|| format!("--server {server}: {port} is not a port number"))?)
-            }
+            Some((host, port)) if !host.ends_with(':') => (
+                host,
+                port.parse()
+                    .with_context(|| format!("--server {server}: {port} is not a port number"))?,
+            ),
             _ => (server, DEFAULT_PORT),
         };
         let Some(grpc_port) = port.checked_add(GRPC_OFFSET) else {
-            bail!("--server {server}: the main port must be lower, because the gRPC port is {GRPC_OFFSET} above it");
+            bail!(
+                "--server {server}: the main port must be lower, because the gRPC port is \
+                 {GRPC_OFFSET} above it"
+            );
         };
         ensure!(!host.is_empty(), "--server {server}: the host is missing");
-        let address =
-            ServerEndpoint { uri: format!("http://{host}:{grpc_port}"), timeout, token: None, accepts_gzip: true };
-        Ok(Self { name: format!("{host}:{port}"), address })
+        let address = ServerEndpoint {
+            uri: format!("http://{host}:{grpc_port}"),
+            timeout,
+            token: None,
+            accepts_gzip: true,
+        };
+        Ok(Self {
+            name: format!("{host}:{port}"),
+            address,
+        })
     }
 }
 
@@ -114,28 +139,55 @@ pub struct BenchSession {
 }
 
 impl BenchSession {
-    /// Creates a session with unique service names. Shows a progress bar on a terminal, unless `quiet`.
+    /// Creates a session with unique service names. Shows a progress bar on a terminal, unless
+    /// `quiet`.
     pub fn new(target: BenchTarget, quiet: bool) -> Self {
-        let progress =
-            if quiet || !std::io::stderr().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new(0) };
-        let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis());
+        let progress = if quiet || !std::io::stderr().is_terminal() {
+            ProgressBar::hidden()
+        } else {
+            ProgressBar::new(0)
+        };
+        let millis = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |age| age.as_millis());
         // Milliseconds have eleven digits until the year 2527, so all messages have the same size.
-        Self { target, tally: Arc::default(), progress, id: format!("{millis:011x}"), _node: None }
+        Self {
+            target,
+            tally: Arc::default(),
+            progress,
+            id: format!("{millis:011x}"),
+            _node: None,
+        }
     }
 
-    /// Creates a session for another run against the same servers, with new counters. `run` becomes part of its service
-    /// names, so each run needs another number.
+    /// Creates a session for another run against the same servers, with new counters. `run` becomes
+    /// part of its service names, so each run needs another number.
     pub fn again(&self, run: usize) -> Self {
         let target = self.target.clone();
         let progress = self.progress.clone();
-        Self { target, tally: Arc::default(), progress, id: format!("{}-{run}", self.id), _node: None }
+        Self {
+            target,
+            tally: Arc::default(),
+            progress,
+            id: format!("{}-{run}", self.id),
+            _node: None,
+        }
     }
 
-    /// Creates a session for another run against the temporary `node`, and waits until that node accepts a client.
-    /// Returns the session, which stops the node when it is dropped, and the client. Fails after `START`.
-    pub(crate) async fn with_node(&self, run: usize, node: TemporaryCluster) -> Result<(Self, NacosClient)> {
+    /// Creates a session for another run against the temporary `node`, and waits until that node
+    /// accepts a client. Returns the session, which stops the node when it is dropped, and the
+    /// client. Fails after `START`.
+    pub(crate) async fn with_node(
+        &self,
+        run: usize,
+        node: TemporaryCluster,
+    ) -> Result<(Self, NacosClient)> {
         let target = self.target.moved_to(&node)?;
-        let session = Self { target, _node: Some(node), ..self.again(run) };
+        let session = Self {
+            target,
+            _node: Some(node),
+            ..self.again(run)
+        };
         session.phase("starting", 0);
         let until = time::Instant::now() + START;
         loop {
@@ -149,11 +201,17 @@ impl BenchSession {
         }
     }
 
-    /// Logs in with the credentials from the environment (`ROSTER_LOGIN`, or else `ROSTER_ADMIN_PASSWORD`), and stores
-    /// the token for later connections to all nodes. Does nothing without credentials.
+    /// Logs in with the credentials from the environment (`ROSTER_LOGIN`, or else
+    /// `ROSTER_ADMIN_PASSWORD`), and stores the token for later connections to all nodes. Does
+    /// nothing without credentials.
     pub async fn log_in(&mut self) -> Result<()> {
-        let Some((user, password)) = login_of_commands() else { return Ok(()) };
-        let answer = HttpCaller::new(self, 0).call(message::login(&user, &password)).await.context("cannot log in")?;
+        let Some((user, password)) = login_of_commands() else {
+            return Ok(());
+        };
+        let answer = HttpCaller::new(self, 0)
+            .call(message::login(&user, &password))
+            .await
+            .context("cannot log in")?;
         let token = message::token(&answer)?;
         for node in &mut self.target.nodes {
             node.address.token = Some(token.clone());
@@ -171,11 +229,16 @@ impl BenchSession {
         Arc::new((0..count).map(|number| self.service(number)).collect())
     }
 
-    /// The value of a metric without labels at a node. `None` if the node does not answer, or has no such metric.
+    /// The value of a metric without labels at a node. `None` if the node does not answer, or has
+    /// no such metric.
     pub(crate) async fn metric(&self, node: usize, name: &str) -> Option<f64> {
-        let page = HttpCaller::new(self, node).call(message::metrics()).await.ok()?;
+        let page = HttpCaller::new(self, node)
+            .call(message::metrics())
+            .await
+            .ok()?;
         let page = String::from_utf8_lossy(&page);
-        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+        page.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
     /// Starts to measure the time, and the CPU and memory of the servers.
@@ -183,9 +246,14 @@ impl BenchSession {
         ResourceMeter::start(&self.target.pids)
     }
 
-    /// Restarts the progress bar with the label `name` and a total of `length`, which is 0 if it is unknown.
+    /// Restarts the progress bar with the label `name` and a total of `length`, which is 0 if it is
+    /// unknown.
     pub fn phase(&self, name: &'static str, length: u64) {
-        let template = if length == 0 { "{msg:12} {pos}" } else { "{msg:12} {wide_bar} {pos}/{len}" };
+        let template = if length == 0 {
+            "{msg:12} {pos}"
+        } else {
+            "{msg:12} {wide_bar} {pos}/{len}"
+        };
         if let Ok(style) = ProgressStyle::with_template(template) {
             self.progress.set_style(style);
         }
@@ -196,21 +264,27 @@ impl BenchSession {
 
     /// Connects a client without subscriptions to the first node.
     pub async fn connect(&self) -> Result<NacosClient> {
-        Ok(NacosClient::connect(&self.target.node(0).address, Arc::clone(&self.tally), ignore_pushes()).await?)
+        Ok(NacosClient::connect(
+            &self.target.node(0).address,
+            Arc::clone(&self.tally),
+            ignore_pushes(),
+        )
+        .await?)
     }
 
-    /// Connects `count` gRPC clients, spread over all nodes. `on_push` gives the push callback for each index. Fails if
-    /// any connection fails, because fewer clients would be another workload.
+    /// Connects `count` gRPC clients, spread over all nodes. `on_push` gives the push callback for
+    /// each index. Fails if any connection fails, because fewer clients would be another workload.
     pub(crate) async fn connect_all(
         &self,
         count: usize,
         on_push: impl Fn(usize) -> PushCallback,
     ) -> Result<Vec<NacosClient>> {
-        self.connect_to(count, |index| self.target.node(index), on_push).await
+        self.connect_to(count, |index| self.target.node(index), on_push)
+            .await
     }
 
-    /// Connects `count` gRPC clients, and returns them in the order of their indices. `node` and `on_push` give the
-    /// node and the push callback for each index. Fails if any connection fails.
+    /// Connects `count` gRPC clients, and returns them in the order of their indices. `node` and
+    /// `on_push` give the node and the push callback for each index. Fails if any connection fails.
     pub(crate) async fn connect_to<'a>(
         &self,
         count: usize,
@@ -234,8 +308,8 @@ impl BenchSession {
         Ok(clients)
     }
 
-    /// Waits until a query of `service` returns exactly `hosts` instances, and fails after the session's timeout. The
-    /// Java server answers a registration before queries show it.
+    /// Waits until a query of `service` returns exactly `hosts` instances, and fails after the
+    /// session's timeout. The Java server answers a registration before queries show it.
     pub async fn visible(&self, client: &NacosClient, service: &str, hosts: usize) -> Result<()> {
         let deadline = time::Instant::now() + self.target.timeout;
         loop {
@@ -243,13 +317,16 @@ impl BenchSession {
             if found == hosts {
                 return Ok(());
             }
-            ensure!(time::Instant::now() < deadline, "{service} has {found} of {hosts} instances");
+            ensure!(
+                time::Instant::now() < deadline,
+                "{service} has {found} of {hosts} instances"
+            );
             time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// Creates the result of this run, with `ops` operations and the failures that the session has counted so far.
-    /// `usage` must cover the same time as `ops`.
+    /// Creates the result of this run, with `ops` operations and the failures that the session has
+    /// counted so far. `usage` must cover the same time as `ops`.
     pub(crate) fn result(&self, ops: u64, usage: &ResourceUsage) -> RunResult {
         RunResult::new(&self.target.name, ops, usage, &self.tally)
     }
@@ -279,15 +356,22 @@ mod tests {
 
     #[test]
     fn nodes_are_taken_in_turn() {
-        let target = BenchTarget::parse(&["a".into(), "b:7".into()], Vec::new(), Duration::ZERO).unwrap();
+        let target =
+            BenchTarget::parse(&["a".into(), "b:7".into()], Vec::new(), Duration::ZERO).unwrap();
         assert_eq!((target.name.as_str(), target.size()), ("a:8848,b:7", 2));
-        assert_eq!([0, 1, 2].map(|number| target.node(number).name.as_str()), ["a:8848", "b:7", "a:8848"]);
+        assert_eq!(
+            [0, 1, 2].map(|number| target.node(number).name.as_str()),
+            ["a:8848", "b:7", "a:8848"]
+        );
         assert!(BenchTarget::parse(&[], Vec::new(), Duration::ZERO).is_err());
     }
 
     #[test]
     fn names_of_a_run_are_distinct() {
-        let session = BenchSession::new(BenchTarget::parse(&["h".into()], Vec::new(), Duration::ZERO).unwrap(), true);
+        let session = BenchSession::new(
+            BenchTarget::parse(&["h".into()], Vec::new(), Duration::ZERO).unwrap(),
+            true,
+        );
         assert_ne!(session.service(1), session.service(2));
     }
 }

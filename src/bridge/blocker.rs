@@ -1,4 +1,5 @@
-//! Blockers: the reasons why a step of a migration, or the end of a link, would lose data or callers (decision 63).
+//! Blockers: the reasons why a step of a migration, or the end of a link, would lose data or
+//! callers (decision 63).
 
 use std::fmt;
 
@@ -75,8 +76,8 @@ pub enum BlockerKind {
 }
 
 impl BlockerKind {
-    /// The steps of a migration that a blocker of this kind refuses. `configs_switched` is true after `switch-config`,
-    /// when Roster owns the configs.
+    /// The steps of a migration that a blocker of this kind refuses. `configs_switched` is true
+    /// after `switch-config`, when Roster owns the configs.
     pub fn migration_steps(self, configs_switched: bool) -> &'static [OriginStep] {
         use OriginStep::{Abort, Finish, SwitchConfig};
         match self {
@@ -96,9 +97,13 @@ impl BlockerKind {
         }
     }
 
-    /// Builds a difference of this kind for the report of a bridge. `text` tells the operator what the case is.
+    /// Builds a difference of this kind for the report of a bridge. `text` tells the operator what
+    /// the case is.
     pub(crate) fn because(self, text: impl fmt::Display) -> Difference {
-        Difference { blocker: Some(self), text: text.to_string() }
+        Difference {
+            blocker: Some(self),
+            text: text.to_string(),
+        }
     }
 }
 
@@ -116,9 +121,13 @@ pub struct Blocker {
 }
 
 impl Blocker {
-    /// Builds a blocker that counts `count` cases and names at most `EXAMPLES` of them. Its `steps` are empty, for the
-    /// caller to fill in. None if there are no cases.
-    pub fn new(kind: BlockerKind, count: usize, examples: impl IntoIterator<Item = String>) -> Option<Self> {
+    /// Builds a blocker that counts `count` cases and names at most `EXAMPLES` of them. Its `steps`
+    /// are empty, for the caller to fill in. None if there are no cases.
+    pub fn new(
+        kind: BlockerKind,
+        count: usize,
+        examples: impl IntoIterator<Item = String>,
+    ) -> Option<Self> {
         (count > 0).then(|| Self {
             kind,
             count,
@@ -148,20 +157,29 @@ impl Blocker {
         }
     }
 
-    /// One line for operators: the name of the blocker, the steps that it refuses, and what it means.
+    /// One line for operators: the name of the blocker, the steps that it refuses, and what it
+    /// means.
     pub fn summary(&self, language: Language) -> String {
         let kind = self.kind;
         let meaning = self.meaning(language);
-        let steps = self.steps.iter().map(OriginStep::to_string).collect::<Vec<_>>().join(", ");
+        let steps = self
+            .steps
+            .iter()
+            .map(OriginStep::to_string)
+            .collect::<Vec<_>>()
+            .join(", ");
         phrase!(language, "summary", kind, steps, meaning)
     }
 }
 
-/// The summary, and a line for each example. Control characters in the names that clients have chosen are replaced.
+/// The summary, and a line for each example. Control characters in the names that clients have
+/// chosen are replaced.
 impl fmt::Display for Blocker {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.summary(Language::English))?;
-        self.examples.iter().try_for_each(|example| write!(out, "\n    {}", example.replace(char::is_control, "?")))
+        self.examples
+            .iter()
+            .try_for_each(|example| write!(out, "\n    {}", example.replace(char::is_control, "?")))
     }
 }
 
@@ -176,6 +194,9 @@ pub(crate) struct Difference {
 impl Difference {
     /// A difference that only informs the operator, and blocks no step.
     pub(crate) fn note(text: String) -> Self {
-        Self { blocker: None, text }
+        Self {
+            blocker: None,
+            text,
+        }
     }
 }

@@ -1,18 +1,20 @@
-//! Bridges to other registries, called origins: a Nacos during a migration, a linked site, or Kubernetes.
+//! Bridges to other registries, called origins: a Nacos during a migration, a linked site, or
+//! Kubernetes.
 //!
-//! Suppose an application registers an instance in Nacos during a migration. [`Bridges::run`] has started an import
-//! task on the one node that is responsible for that origin. Nacos pushes the service to the task, which queues the
-//! service (`nacos/follow.rs`) and reads it in full over HTTP (`nacos/session.rs`). The task gives the list to its
-//! `roster_engine::import::Importer`, which works out the writes that the registry needs, and passes these to the
-//! engine (`task.rs`). From there Distro replicates the instance, and subscribers get a push. Persistent data, such as
-//! a config, is proposed to Raft instead. Whatever cannot be copied is recorded as a difference, which `roster migrate
-//! status` shows.
+//! Suppose an application registers an instance in Nacos during a migration. [`Bridges::run`] has
+//! started an import task on the one node that is responsible for that origin. Nacos pushes the
+//! service to the task, which queues the service (`nacos/follow.rs`) and reads it in full over HTTP
+//! (`nacos/session.rs`). The task gives the list to its `roster_engine::import::Importer`, which
+//! works out the writes that the registry needs, and passes these to the engine (`task.rs`). From
+//! there Distro replicates the instance, and subscribers get a push. Persistent data, such as a
+//! config, is proposed to Raft instead. Whatever cannot be copied is recorded as a difference,
+//! which `roster migrate status` shows.
 //!
 //! - `task.rs`: what all bridges share: the importer, retries, and the report for operators.
 //! - `blocker.rs`: what refuses a step that would lose data or callers.
 //! - `remote.rs`: HTTP, gRPC, TLS, login and rate limit towards another server.
-//! - `nacos/`: a migration. `site.rs`: a linked site. `kubernetes/`: Services in both directions (feature
-//!   `kubernetes`).
+//! - `nacos/`: a migration. `site.rs`: a linked site. `kubernetes/`: Services in both directions
+//!   (feature `kubernetes`).
 
 pub mod blocker;
 #[cfg(feature = "kubernetes")]
@@ -41,11 +43,12 @@ roster_model::catalog!("bridge");
 
 /// Pause between two checks of which bridges this node has to run.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The number of nodes that register Roster's instances in Nacos. Nacos lists equal instances once and keeps them while
-/// any of their connections lives, so a second exporter covers the failure of the first.
+/// The number of nodes that register Roster's instances in Nacos. Nacos lists equal instances once
+/// and keeps them while any of their connections lives, so a second exporter covers the failure of
+/// the first.
 const EXPORTERS: usize = 2;
-/// How long the instances from Kubernetes stay when the importing node lacks the setting `kubernetes_namespaces`.
-/// During a rolling update other nodes may have the setting.
+/// How long the instances from Kubernetes stay when the importing node lacks the setting
+/// `kubernetes_namespaces`. During a rolling update other nodes may have the setting.
 const UNSET_GRACE: Duration = Duration::from_secs(300);
 
 /// The bridges that this node runs.
@@ -56,49 +59,91 @@ pub struct Bridges {
 }
 
 impl Bridges {
-    /// Creates the supervisor of this node's bridges. No bridge runs until [`Bridges::run`] is called.
+    /// Creates the supervisor of this node's bridges. No bridge runs until [`Bridges::run`] is
+    /// called.
     pub fn new(connections: Arc<Connections>, group: Arc<dyn Consensus>) -> Arc<Self> {
-        Arc::new(Self { connections, group, running: Mutex::default() })
+        Arc::new(Self {
+            connections,
+            group,
+            running: Mutex::default(),
+        })
     }
 
-    /// The registries from which the cluster imports now (Nacos, sites, Kubernetes), sorted by name. Origins that have
-    /// ended are left out.
+    /// The registries from which the cluster imports now (Nacos, sites, Kubernetes), sorted by
+    /// name. Origins that have ended are left out.
     pub fn origins(&self) -> Vec<Origin> {
         let all = self.connections.runtime().reader().origins();
-        all.values().filter(|origin| origin.settings.is_some()).cloned().collect()
+        all.values()
+            .filter(|origin| origin.settings.is_some())
+            .cloned()
+            .collect()
     }
 
     /// The origin with this name. None if it is unknown or has ended.
     pub fn origin(&self, name: &str) -> Option<Origin> {
-        self.connections.runtime().reader().origins().get(name).filter(|origin| origin.settings.is_some()).cloned()
+        self.connections
+            .runtime()
+            .reader()
+            .origins()
+            .get(name)
+            .filter(|origin| origin.settings.is_some())
+            .cloned()
     }
 
-    /// The names of all sites that are linked or have been, so that the metrics of an unlinked site can be set to 0.
+    /// The names of all sites that are linked or have been, so that the metrics of an unlinked site
+    /// can be set to 0.
     pub fn site_names(&self) -> Vec<CompactString> {
-        self.connections.runtime().reader().origins().keys().filter(|name| Origin::is_site(name)).cloned().collect()
+        self.connections
+            .runtime()
+            .reader()
+            .origins()
+            .keys()
+            .filter(|name| Origin::is_site(name))
+            .cloned()
+            .collect()
     }
 
-    /// Builds the record of a new origin, for the caller to propose. Fails if this node is no member of the Raft group.
+    /// Builds the record of a new origin, for the caller to propose. Fails if this node is no
+    /// member of the Raft group.
     pub fn new_origin(&self, name: &str, settings: OriginSettings) -> Result<Origin, GroupError> {
         let mark = self.mark()?;
-        Ok(Origin { name: name.into(), settings: Some(settings), mark, ..Origin::default() })
+        Ok(Origin {
+            name: name.into(),
+            settings: Some(settings),
+            mark,
+            ..Origin::default()
+        })
     }
 
-    /// The origin label of this cluster, derived from the id of its Raft group. Exports and requests carry the label,
-    /// so that the cluster recognizes them when they come back.
+    /// The origin label of this cluster, derived from the id of its Raft group. Exports and
+    /// requests carry the label, so that the cluster recognizes them when they come back.
     fn mark(&self) -> Result<CompactString, GroupError> {
         let status = self.group.status();
-        Ok(format_compact!("roster-{:08x}", status.member.ok_or(GroupError::Unavailable(status.why))?.group as u32))
+        Ok(format_compact!(
+            "roster-{:08x}",
+            status
+                .member
+                .ok_or(GroupError::Unavailable(status.why))?
+                .group as u32
+        ))
     }
 
-    /// Returns a refusal if a bridge of this cluster has sent the HTTP or gRPC request, and None otherwise. That
-    /// happens when the DNS name or the load balancer of an origin is pointed at this cluster, which would then copy
-    /// itself.
+    /// Returns a refusal if a bridge of this cluster has sent the HTTP or gRPC request, and None
+    /// otherwise. That happens when the DNS name or the load balancer of an origin is pointed at
+    /// this cluster, which would then copy itself.
     pub fn refuse_own_request<B: Default>(&self, headers: &HeaderMap) -> Option<Response<B>> {
-        let after_name = headers.get(USER_AGENT)?.as_bytes().strip_prefix(remote::AGENT.as_bytes())?;
+        let after_name = headers
+            .get(USER_AGENT)?
+            .as_bytes()
+            .strip_prefix(remote::AGENT.as_bytes())?;
         let sent = str::from_utf8(after_name).ok()?.split_whitespace().next()?;
         // An origin from a backup has the mark of the former cluster.
-        let is_own = self.origins().into_iter().map(|origin| origin.mark).chain(self.mark()).any(|mark| mark == sent);
+        let is_own = self
+            .origins()
+            .into_iter()
+            .map(|origin| origin.mark)
+            .chain(self.mark())
+            .any(|mark| mark == sent);
         is_own.then(|| {
             let mut response = tonic::Status::failed_precondition(remote::LOOP).into_http();
             *response.status_mut() = StatusCode::LOOP_DETECTED;
@@ -106,14 +151,18 @@ impl Bridges {
         })
     }
 
-    /// Whether the registry has instances that were imported from this origin. False while this node may lack committed
-    /// data, for example during its start.
+    /// Whether the registry has instances that were imported from this origin. False while this
+    /// node may lack committed data, for example during its start.
     pub fn has_imports(&self, name: &str) -> bool {
-        self.connections.runtime().reader().complete().is_ok_and(|views| views.has_imports(name))
+        self.connections
+            .runtime()
+            .reader()
+            .complete()
+            .is_ok_and(|views| views.has_imports(name))
     }
 
-    /// The reports of the bridge tasks that run on this node, except those whose origin has ended or that are about to
-    /// restart with new settings.
+    /// The reports of the bridge tasks that run on this node, except those whose origin has ended
+    /// or that are about to restart with new settings.
     pub fn reports(&self) -> Vec<BridgeReport> {
         let running = self.running.lock().clone();
         running
@@ -123,23 +172,32 @@ impl Bridges {
             .collect()
     }
 
-    /// Starts and stops bridge tasks as origins and members change, so that this node runs exactly the tasks that it is
-    /// responsible for. Restarts a task that has ended or has outdated settings. Never completes.
+    /// Starts and stops bridge tasks as origins and members change, so that this node runs exactly
+    /// the tasks that it is responsible for. Restarts a task that has ended or has outdated
+    /// settings. Never completes.
     pub fn run(self: Arc<Self>, kubernetes: Option<KubernetesScope>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.group.recovered().await;
             let supervise = async {
                 // Dropping a set aborts its task.
-                let mut tasks: BTreeMap<(CompactString, Direction), (Arc<BridgeTask>, JoinSet<()>)> = BTreeMap::new();
+                let mut tasks: BTreeMap<
+                    (CompactString, Direction),
+                    (Arc<BridgeTask>, JoinSet<()>),
+                > = BTreeMap::new();
                 loop {
                     let wanted = self.wanted();
                     tasks.retain(|key, (task, set)| {
-                        wanted.contains_key(key) && task.is_current() && set.try_join_next().is_none()
+                        wanted.contains_key(key)
+                            && task.is_current()
+                            && set.try_join_next().is_none()
                     });
                     for ((name, direction), origin) in wanted {
                         tasks.entry((name, direction)).or_insert_with(|| {
                             let task = Arc::new(BridgeTask::new(&self, origin, direction));
-                            (task.clone(), JoinSet::from_iter([run_task(task, kubernetes.clone())]))
+                            (
+                                task.clone(),
+                                JoinSet::from_iter([run_task(task, kubernetes.clone())]),
+                            )
                         });
                     }
                     *self.running.lock() = tasks.values().map(|(task, _)| task.clone()).collect();
@@ -150,25 +208,33 @@ impl Bridges {
         })
     }
 
-    /// The tasks that this node should run now. The nodes are ranked for each origin: the first imports, and the first
-    /// [`EXPORTERS`] export. An origin that has ended keeps its import task until its instances are removed.
+    /// The tasks that this node should run now. The nodes are ranked for each origin: the first
+    /// imports, and the first [`EXPORTERS`] export. An origin that has ended keeps its import task
+    /// until its instances are removed.
     fn wanted(&self) -> BTreeMap<(CompactString, Direction), Origin> {
         let runtime = self.connections.runtime();
         let mut wanted = BTreeMap::new();
         for (name, origin) in runtime.reader().origins().iter() {
-            let Some(rank) = runtime.cluster().rank_for(name) else { break };
+            let Some(rank) = runtime.cluster().rank_for(name) else {
+                break;
+            };
             if rank == 0 && (origin.settings.is_some() || self.has_imports(name)) {
                 wanted.insert((name.clone(), Direction::Import), origin.clone());
             }
-            if rank < EXPORTERS && origin.migration().is_some_and(|migration| !migration.read_only) {
+            if rank < EXPORTERS
+                && origin
+                    .migration()
+                    .is_some_and(|migration| !migration.read_only)
+            {
                 wanted.insert((name.clone(), Direction::Export), origin.clone());
             }
         }
         wanted
     }
 
-    /// If the settings enable Kubernetes (`is_set`), proposes it as an origin whenever it is none, and never completes.
-    /// The proposal is repeated because it is refused until the cluster version supports origins.
+    /// If the settings enable Kubernetes (`is_set`), proposes it as an origin whenever it is none,
+    /// and never completes. The proposal is repeated because it is refused until the cluster
+    /// version supports origins.
     async fn announce_kubernetes(&self, is_set: bool) {
         if !is_set {
             return;
@@ -176,7 +242,10 @@ impl Bridges {
         loop {
             if self.origin(Origin::KUBERNETES).is_none()
                 && let Ok(origin) = self.new_origin(Origin::KUBERNETES, OriginSettings::Kubernetes)
-                && let Err(error) = self.group.propose(Proposal::Origin(OriginOperation::Start(Box::new(origin)))).await
+                && let Err(error) = self
+                    .group
+                    .propose(Proposal::Origin(OriginOperation::Start(Box::new(origin))))
+                    .await
             {
                 tracing::debug!(%error, "the bridge to Kubernetes does not start yet; trying again");
             }
@@ -185,21 +254,30 @@ impl Bridges {
     }
 }
 
-/// Runs the bridge that matches the task's origin and direction. An import also publishes whether its data is stale.
+/// Runs the bridge that matches the task's origin and direction. An import also publishes whether
+/// its data is stale.
 async fn run_task(task: Arc<BridgeTask>, kubernetes: Option<KubernetesScope>) {
     let work = async {
         match (&task.origin.settings, kubernetes) {
             (Some(OriginSettings::Nacos(_)), _) if task.direction == Direction::Export => {
                 nacos::export::run(&task).await;
             }
-            (Some(OriginSettings::Nacos(migration)), _) => nacos::follow::run(&task, migration).await,
+            (Some(OriginSettings::Nacos(migration)), _) => {
+                nacos::follow::run(&task, migration).await
+            }
             (Some(OriginSettings::Site(link)), _) => site::run(&task, link).await,
             #[cfg(feature = "kubernetes")]
             (Some(OriginSettings::Kubernetes), Some(scope)) => kubernetes::run(&task, &scope).await,
             (Some(OriginSettings::Kubernetes), _) => {
-                task.fail(&"this node lacks the setting kubernetes_namespaces, so the bridge ends in 5 minutes");
+                task.fail(
+                    &"this node lacks the setting kubernetes_namespaces, so the bridge ends in 5 \
+                      minutes",
+                );
                 sleep(UNSET_GRACE).await;
-                if let Err(error) = task.propose(OriginOperation::End(Origin::KUBERNETES.into())).await {
+                if let Err(error) = task
+                    .propose(OriginOperation::End(Origin::KUBERNETES.into()))
+                    .await
+                {
                     task.fail(&error);
                 }
             }

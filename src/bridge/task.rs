@@ -32,13 +32,16 @@ use crate::{
     remote::BridgeError,
 };
 
-/// Pause between two checks that an origin answers. Most other pauses of the bridges are derived from it.
+/// Pause between two checks that an origin answers. Most other pauses of the bridges are derived
+/// from it.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Imported data is stale when the origin has been silent for this long. A site sends a message every 10 s.
+/// Imported data is stale when the origin has been silent for this long. A site sends a message
+/// every 10 s.
 pub(super) const STALE_MILLIS: Millis = 15_000;
 /// The most differences that a report names.
 pub const NAMED: usize = 100;
-/// After this many logins in a row that get the status 500, the password counts as wrong and retries slow down.
+/// After this many logins in a row that get the status 500, the password counts as wrong and
+/// retries slow down.
 const QUICK_LOGINS: u32 = 60;
 /// Steps of one confirmation. Each compares about 1,000 instances.
 const CONFIRM_STEPS: usize = 256;
@@ -89,8 +92,8 @@ pub struct BridgeReport {
     pub difference_count: usize,
     /// The differences by which a step would lose something.
     pub blockers: Vec<Blocker>,
-    /// Set while Nacos keeps the instances of a connection whose node has ended: when it should drop them, in
-    /// milliseconds since 1970.
+    /// Set while Nacos keeps the instances of a connection whose node has ended: when it should
+    /// drop them, in milliseconds since 1970.
     pub frozen_until: Option<Millis>,
 }
 
@@ -113,7 +116,8 @@ pub struct BridgeTask {
     pub(super) exports: Counter,
 }
 
-/// A gauge that is set to 0 on drop, so that a node which no longer follows an origin reports no old value.
+/// A gauge that is set to 0 on drop, so that a node which no longer follows an origin reports no
+/// old value.
 struct OriginGauge(Gauge);
 
 impl Drop for OriginGauge {
@@ -126,13 +130,28 @@ impl BridgeTask {
     /// Creates the state of a bridge that has not contacted its origin yet.
     pub fn new(bridges: &Bridges, origin: Origin, direction: Direction) -> Self {
         let rules = match &origin.settings {
-            Some(OriginSettings::Nacos(migration)) => {
-                ImportRules { hold: migration.hold, linger: 0, budget: limits::IMPORTS }
-            }
-            Some(OriginSettings::Site(link)) => ImportRules { hold: link.hold, linger: 0, budget: link.budget },
-            // After a change of ports, pods are in no slice for a moment. A deleted slice is back after 1.1 s.
-            Some(OriginSettings::Kubernetes) => ImportRules { hold: 3_000, linger: 3_000, budget: limits::IMPORTS },
-            None => ImportRules { hold: 0, linger: 0, budget: 0 },
+            Some(OriginSettings::Nacos(migration)) => ImportRules {
+                hold: migration.hold,
+                linger: 0,
+                budget: limits::IMPORTS,
+            },
+            Some(OriginSettings::Site(link)) => ImportRules {
+                hold: link.hold,
+                linger: 0,
+                budget: link.budget,
+            },
+            // After a change of ports, pods are in no slice for a moment. A deleted slice is back
+            // after 1.1 s.
+            Some(OriginSettings::Kubernetes) => ImportRules {
+                hold: 3_000,
+                linger: 3_000,
+                budget: limits::IMPORTS,
+            },
+            None => ImportRules {
+                hold: 0,
+                linger: 0,
+                budget: 0,
+            },
         };
         let now = bridges.connections.runtime().clock().now();
         let [imports, exports] = ["import", "export"].map(
@@ -142,8 +161,17 @@ impl BridgeTask {
             connections: bridges.connections.clone(),
             group: bridges.group.clone(),
             importer: Mutex::new(Importer::new(now.tick, &origin.name, &origin.mark, rules)),
-            status: Mutex::new(BridgeReport { origin: origin.name.clone(), direction, ..BridgeReport::default() }),
-            last_contact: Mutex::new((now.tick, origin.stale_since.map_or(0, |since| now.wall.saturating_sub(since)))),
+            status: Mutex::new(BridgeReport {
+                origin: origin.name.clone(),
+                direction,
+                ..BridgeReport::default()
+            }),
+            last_contact: Mutex::new((
+                now.tick,
+                origin
+                    .stale_since
+                    .map_or(0, |since| now.wall.saturating_sub(since)),
+            )),
             differences: Mutex::default(),
             login_failures: AtomicU32::new(0),
             origin,
@@ -167,44 +195,53 @@ impl BridgeTask {
         self.runtime().clock().tick()
     }
 
-    /// Calls `read` with the current record of this task's origin, which may be newer than `self.origin`. None if the
-    /// origin has ended.
+    /// Calls `read` with the current record of this task's origin, which may be newer than
+    /// `self.origin`. None if the origin has ended.
     pub(super) fn latest<T>(&self, read: impl FnOnce(&Origin) -> T) -> Option<T> {
-        self.runtime().reader().origins().get(&self.origin.name).filter(|origin| origin.settings.is_some()).map(read)
+        self.runtime()
+            .reader()
+            .origins()
+            .get(&self.origin.name)
+            .filter(|origin| origin.settings.is_some())
+            .map(read)
     }
 
-    /// Whether the task may keep running: false for an import whose origin has other settings by now, or has ended and
-    /// started again. An export is never restarted for that, because its instances would vanish from Nacos. It picks up
-    /// new settings by itself.
+    /// Whether the task may keep running: false for an import whose origin has other settings by
+    /// now, or has ended and started again. An export is never restarted for that, because its
+    /// instances would vanish from Nacos. It picks up new settings by itself.
     pub(super) fn is_current(&self) -> bool {
-        let is_same = self
-            .latest(|origin| origin.settings == self.origin.settings && origin.incarnation == self.origin.incarnation);
+        let is_same = self.latest(|origin| {
+            origin.settings == self.origin.settings && origin.incarnation == self.origin.incarnation
+        });
         self.direction == Direction::Export || is_same.unwrap_or(self.origin.settings.is_none())
     }
 
     /// Commits an operation on an origin through Raft.
     pub(super) async fn propose(&self, operation: OriginOperation) -> Result<(), GroupError> {
-        self.group.propose(Proposal::Origin(operation)).await.map(drop)
+        self.group
+            .propose(Proposal::Origin(operation))
+            .await
+            .map(drop)
     }
 
-    /// Prepares for a full copy of the origin: resets the importer, forgets all differences, and reports the copy as
-    /// incomplete.
+    /// Prepares for a full copy of the origin: resets the importer, forgets all differences, and
+    /// reports the copy as incomplete.
     pub(super) fn reset(&self) {
         self.importer.lock().reset(self.now());
         self.differences.lock().clear();
         self.status.lock().is_complete = false;
     }
 
-    /// Gives the origin's instances of a service (the whole list, or changes) to the importer, and applies the
-    /// resulting writes to the registry. A refused write is noted for the operator.
+    /// Gives the origin's instances of a service (the whole list, or changes) to the importer, and
+    /// applies the resulting writes to the registry. A refused write is noted for the operator.
     pub(super) async fn import(&self, service: ImportedService) {
         self.importer.lock().update(self.now(), service);
         self.write().await;
     }
 
-    /// Call when the origin has just answered and its full list is imported. Marks the copy as complete, and lets the
-    /// importer compare the registry with the list and repair it, which removes instances that the origin no longer
-    /// has.
+    /// Call when the origin has just answered and its full list is imported. Marks the copy as
+    /// complete, and lets the importer compare the registry with the list and repair it, which
+    /// removes instances that the origin no longer has.
     pub(super) async fn confirm(&self) {
         self.record_contact();
         self.status.lock().is_complete = true;
@@ -219,10 +256,13 @@ impl BridgeTask {
         self.write().await;
     }
 
-    /// Passes the importer's pending writes to the engine. A refused write is noted for the operator.
+    /// Passes the importer's pending writes to the engine. A refused write is noted for the
+    /// operator.
     async fn write(&self) {
         loop {
-            let Some(write) = self.importer.lock().next_write(self.views()) else { return };
+            let Some(write) = self.importer.lock().next_write(self.views()) else {
+                return;
+            };
             match self.runtime().handle(write) {
                 Ok(_) => self.imports.increment(1),
                 Err(error) => self.note("an instance", vec![error.to_string()]),
@@ -231,7 +271,8 @@ impl BridgeTask {
         }
     }
 
-    /// Records that the origin has just answered: the age of the data starts again at 0, and the error is cleared.
+    /// Records that the origin has just answered: the age of the data starts again at 0, and the
+    /// error is cleared.
     pub(super) fn record_contact(&self) {
         *self.last_contact.lock() = (self.now(), 0);
         self.login_failures.store(0, Relaxed);
@@ -240,33 +281,49 @@ impl BridgeTask {
         }
     }
 
-    /// Stores why the origin cannot be followed, for the report. Only the first error of an outage is logged.
+    /// Stores why the origin cannot be followed, for the report. Only the first error of an outage
+    /// is logged.
     pub(super) fn fail(&self, error: &dyn Display) {
-        if self.status.lock().error.replace(error.to_string()).is_none() {
+        if self
+            .status
+            .lock()
+            .error
+            .replace(error.to_string())
+            .is_none()
+        {
             tracing::warn!(origin = %self.origin.name, direction = ?self.direction, %error, "cannot follow an origin; its last list stays");
         }
     }
 
-    /// Records the error, and waits before the next connection. The wait is long after a wrong password, because
-    /// servers lock out clients that seem to guess.
+    /// Records the error, and waits before the next connection. The wait is long after a wrong
+    /// password, because servers lock out clients that seem to guess.
     pub(super) async fn back_off(&self, error: BridgeError) {
         self.fail(&error);
         let is_wrong_password = match error {
             BridgeError::Login(_) => true,
-            // The password has worked when the operator gave it. So the server is probably starting.
-            BridgeError::LoginFailure(_) => self.login_failures.fetch_add(1, Relaxed) >= QUICK_LOGINS,
+            // The password has worked when the operator gave it. So the server is probably
+            // starting.
+            BridgeError::LoginFailure(_) => {
+                self.login_failures.fetch_add(1, Relaxed) >= QUICK_LOGINS
+            }
             _ => false,
         };
-        sleep(if is_wrong_password { 10 * CHECK_INTERVAL } else { CHECK_INTERVAL / 2 }).await;
+        sleep(if is_wrong_password {
+            10 * CHECK_INTERVAL
+        } else {
+            CHECK_INTERVAL / 2
+        })
+        .await;
     }
 
-    /// Replaces the reported differences of one subject by `notes`, which inform the operator and block no step. An
-    /// empty list clears them.
+    /// Replaces the reported differences of one subject by `notes`, which inform the operator and
+    /// block no step. An empty list clears them.
     pub(super) fn note(&self, subject: impl Display, notes: Vec<String>) {
         self.record(subject, notes.into_iter().map(Difference::note).collect());
     }
 
-    /// Replaces the reported differences of one subject, such as a service. An empty list clears them.
+    /// Replaces the reported differences of one subject, such as a service. An empty list clears
+    /// them.
     pub(super) fn record(&self, subject: impl Display, differences: Vec<Difference>) {
         let mut all = self.differences.lock();
         if !differences.is_empty() {
@@ -278,29 +335,39 @@ impl BridgeTask {
 
     /// The differences that [`Self::record`] has last stored for a subject.
     pub(super) fn recorded(&self, subject: impl Display) -> Vec<Difference> {
-        self.differences.lock().get(&subject.to_string()).cloned().unwrap_or_default()
+        self.differences
+            .lock()
+            .get(&subject.to_string())
+            .cloned()
+            .unwrap_or_default()
     }
 
-    /// The time since the origin last answered. It includes the age that stale data had when this task took over.
+    /// The time since the origin last answered. It includes the age that stale data had when this
+    /// task took over.
     fn age(&self) -> Millis {
         let (at, age) = *self.last_contact.lock();
         age + self.now().since(at)
     }
 
-    /// Whether the imported data may be outdated: the bridge has an error, or `age` exceeds [`STALE_MILLIS`].
+    /// Whether the imported data may be outdated: the bridge has an error, or `age` exceeds
+    /// [`STALE_MILLIS`].
     fn is_stale(&self, age: Millis) -> bool {
         self.status.lock().error.is_some() || age > STALE_MILLIS
     }
 
-    /// Up to `limit` of the recorded differences between the origin and Roster, each as `subject: text`, and their
-    /// total number.
+    /// Up to `limit` of the recorded differences between the origin and Roster, each as
+    /// `subject: text`, and their total number.
     pub(super) fn differences(&self, limit: usize) -> (Vec<String>, usize) {
         let all = self.differences.lock();
-        let each = all.iter().flat_map(|(subject, all)| all.iter().map(move |one| format!("{subject}: {}", one.text)));
+        let each = all.iter().flat_map(|(subject, all)| {
+            all.iter()
+                .map(move |one| format!("{subject}: {}", one.text))
+        });
         (each.take(limit).collect(), all.values().map(Vec::len).sum())
     }
 
-    /// Groups the differences that block a step of a migration or link, such as its end, into one blocker per kind.
+    /// Groups the differences that block a step of a migration or link, such as its end, into one
+    /// blocker per kind.
     fn blockers(&self) -> Vec<Blocker> {
         let mut by_kind = BTreeMap::<BlockerKind, Vec<_>>::new();
         let all = self.differences.lock();
@@ -314,17 +381,25 @@ impl BridgeTask {
         by_kind
             .into_iter()
             .filter_map(|(kind, cases)| {
-                Blocker::new(kind, cases.len(), cases.iter().map(|(subject, text)| format!("{subject}: {text}")))
+                Blocker::new(
+                    kind,
+                    cases.len(),
+                    cases
+                        .iter()
+                        .map(|(subject, text)| format!("{subject}: {text}")),
+                )
             })
             .collect()
     }
 
-    /// The current state of the task, for operators. Also updates the note about an exhausted import budget.
+    /// The current state of the task, for operators. Also updates the note about an exhausted
+    /// import budget.
     pub(super) fn report(&self) -> BridgeReport {
         let counts = self.importer.lock().counts();
         let age = self.age();
-        let over = (counts.refused > 0)
-            .then(|| "is used up, so instances are missing; select fewer services, or raise it".to_owned());
+        let over = (counts.refused > 0).then(|| {
+            "is used up, so instances are missing; select fewer services, or raise it".to_owned()
+        });
         self.note("budget", over.into_iter().collect());
         let (differences, difference_count) = self.differences(NAMED);
         let status = self.status.lock().clone();
@@ -345,19 +420,23 @@ impl BridgeTask {
         }
     }
 
-    /// Updates the origin's gauges for age and staleness every second. Tells all nodes through Raft when the origin has
-    /// been silent for [`STALE_MILLIS`], and when it answers again. Never completes.
+    /// Updates the origin's gauges for age and staleness every second. Tells all nodes through Raft
+    /// when the origin has been silent for [`STALE_MILLIS`], and when it answers again. Never
+    /// completes.
     pub(super) async fn publish_staleness(&self) {
         let name = &self.origin.name;
-        let [stale, age] =
-            [names::ORIGIN_STALE, names::ORIGIN_AGE].map(|of| OriginGauge(gauge!(of, "origin" => name.to_string())));
+        let [stale, age] = [names::ORIGIN_STALE, names::ORIGIN_AGE]
+            .map(|of| OriginGauge(gauge!(of, "origin" => name.to_string())));
         loop {
             let millis = self.age();
             stale.0.set(f64::from(self.is_stale(millis)));
             age.0.set(millis as f64 / 1_000.0);
-            let since = (millis > STALE_MILLIS).then(|| self.runtime().clock().now().wall.saturating_sub(millis));
+            let since = (millis > STALE_MILLIS)
+                .then(|| self.runtime().clock().now().wall.saturating_sub(millis));
             if self.latest(|origin| origin.stale_since.is_some()) == Some(since.is_none())
-                && let Err(error) = self.propose(OriginOperation::MarkStale(name.clone(), since)).await
+                && let Err(error) = self
+                    .propose(OriginOperation::MarkStale(name.clone(), since))
+                    .await
             {
                 tracing::debug!(%error, "the other nodes do not know yet whether an origin is stale; trying again");
             }

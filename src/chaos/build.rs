@@ -2,12 +2,13 @@
 
 use std::{env, error::Error, fs, path::Path, process::Command};
 
-/// Builds `shim.so`, the library that makes disks fail and clocks jump, for `shim/mod.rs` to embed. If it cannot be
-/// compiled, the build goes on, because only these faults need it.
+/// Builds `shim.so`, the library that makes disks fail and clocks jump, for `shim/mod.rs` to embed.
+/// If it cannot be compiled, the build goes on, because only these faults need it.
 fn main() {
     println!("cargo:rerun-if-changed=shim");
     let library = Path::new(&env::var_os("OUT_DIR").expect("cargo sets it")).join("shim.so");
-    // An empty file stands for no library. Then `roster chaos` skips the faults of clocks and disks.
+    // An empty file stands for no library. Then `roster chaos` skips the faults of clocks and
+    // disks.
     fs::write(&library, "").expect("OUT_DIR is writable");
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux")
         && let Err(error) = compile_shim(&library)
@@ -16,12 +17,33 @@ fn main() {
     }
 }
 
-/// Compiles `shim/source.rs` for the target into the shared library at `library`. The error has the output of rustc.
+/// Compiles `shim/source.rs` for the target into the shared library at `library`. The error has the
+/// output of rustc.
 fn compile_shim(library: &Path) -> Result<(), Box<dyn Error>> {
     let mut rustc = Command::new(env::var("RUSTC")?);
-    rustc.args(["shim/source.rs", "--crate-type", "cdylib", "--edition", "2024", "--cap-lints", "allow"]);
-    rustc.args(["-Cpanic=abort", "-Cstrip=symbols", "--target", &env::var("TARGET")?, "-o"]).arg(library);
+    rustc.args([
+        "shim/source.rs",
+        "--crate-type",
+        "cdylib",
+        "--edition",
+        "2024",
+        "--cap-lints",
+        "allow",
+    ]);
+    rustc
+        .args([
+            "-Cpanic=abort",
+            "-Cstrip=symbols",
+            "--target",
+            &env::var("TARGET")?,
+            "-o",
+        ])
+        .arg(library);
     rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
     let output = rustc.output()?;
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into())
+    }
 }

@@ -39,8 +39,9 @@ pub(crate) struct PromiseResult {
     pub says: Vec<String>,
 }
 
-/// Waits until all nodes and subscribers have the expected lists, and all nodes have the same Raft state. Returns how
-/// long that took. After a timeout it records the differences as violations, and returns None.
+/// Waits until all nodes and subscribers have the expected lists, and all nodes have the same Raft
+/// state. Returns how long that took. After a timeout it records the differences as violations, and
+/// returns None.
 pub(crate) async fn converge(
     nodes: &ChaosCluster,
     watches: &[Arc<CheckedSubscriber>],
@@ -68,8 +69,8 @@ pub(crate) async fn converge(
     }
 }
 
-/// Queries each expected service at each node. Returns a description of each list that differs from `expected` or
-/// cannot be read.
+/// Queries each expected service at each node. Returns a description of each list that differs from
+/// `expected` or cannot be read.
 async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
     let mut other = Vec::new();
     for node in &nodes.all {
@@ -90,10 +91,14 @@ async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
     other
 }
 
-/// Returns a description of each list that a subscriber holds and that differs from `expected`. The lists of a
-/// subscriber without a connection count as empty.
+/// Returns a description of each list that a subscriber holds and that differs from `expected`. The
+/// lists of a subscriber without a connection count as empty.
 fn pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<String> {
-    let each = watches.iter().flat_map(|watch| expected.iter().map(move |(service, hosts)| (watch, service, hosts)));
+    let each = watches.iter().flat_map(|watch| {
+        expected
+            .iter()
+            .map(move |(service, hosts)| (watch, service, hosts))
+    });
     let other = each.filter_map(|(watch, service, hosts)| {
         let shown = watch.hosts(service).unwrap_or_default();
         (shown != *hosts).then(|| differ(&watch.describe(), service, &shown, hosts))
@@ -101,11 +106,19 @@ fn pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<S
     other.collect()
 }
 
-/// Describes a wrong list of the node or subscriber `who`: its unexpected instances, and its missing instances.
-fn differ(who: &str, service: &str, shown: &[ListedInstance], expected: &[ListedInstance]) -> String {
+/// Describes a wrong list of the node or subscriber `who`: its unexpected instances, and its
+/// missing instances.
+fn differ(
+    who: &str,
+    service: &str,
+    shown: &[ListedInstance],
+    expected: &[ListedInstance],
+) -> String {
     let only = |these: &[ListedInstance], those: &[ListedInstance]| {
         let only = these.iter().filter(|host| !those.contains(host));
-        only.map(|host| format!("{}:{}@{}", host.ip, host.port, host.metadata.version)).collect::<Vec<_>>().join(" ")
+        only.map(|host| format!("{}:{}@{}", host.ip, host.port, host.metadata.version))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     format!(
         "{who} lists {service} with the wrong instances [{}] and without [{}]",
@@ -114,25 +127,31 @@ fn differ(who: &str, service: &str, shown: &[ListedInstance], expected: &[Listed
     )
 }
 
-/// Compares the applied Raft index and the state hash of all nodes. `None` if they agree. Otherwise describes the
-/// difference, or names a node that reports no state.
+/// Compares the applied Raft index and the state hash of all nodes. `None` if they agree. Otherwise
+/// describes the difference, or names a node that reports no state.
 async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     let mut seen = BTreeSet::new();
     for number in 0..nodes.all.len() {
         let cluster = nodes.cluster(number).await;
-        let raft = cluster.map(|cluster| cluster["raft"].clone()).unwrap_or(Value::Null);
+        let raft = cluster
+            .map(|cluster| cluster["raft"].clone())
+            .unwrap_or(Value::Null);
         if raft["hash"].is_null() {
-            return Some(format!("node {} is not a member: {}", number + 1, raft["why"]));
+            return Some(format!(
+                "node {} is not a member: {}",
+                number + 1,
+                raft["why"]
+            ));
         }
         seen.insert((raft["applied"].as_u64(), raft["hash"].to_string()));
     }
     (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
 }
 
-/// Reads the final persistent instances and configs of the open eras at every node, and records a violation for each
-/// history that is not linearizable. Also checks at the first node that, in these eras, each acknowledged
-/// compare-and-set took effect exactly once, and no refused one did. Returns the approximate number of operations of
-/// both checks.
+/// Reads the final persistent instances and configs of the open eras at every node, and records a
+/// violation for each history that is not linearizable. Also checks at the first node that, in
+/// these eras, each acknowledged compare-and-set took effect exactly once, and no refused one did.
+/// Returns the approximate number of operations of both checks.
 pub(crate) async fn histories(
     callers: Arc<PersistentWorkload>,
     nodes: &ChaosCluster,
@@ -142,11 +161,16 @@ pub(crate) async fn histories(
     for node in &nodes.all {
         callers.read_eras(&node.main, first_open..).await?;
     }
-    callers.check_appends(&nodes.all[0].main, first_open..).await?;
+    callers
+        .check_appends(&nodes.all[0].main, first_open..)
+        .await?;
     let appends = callers.appends.count();
     let (asked, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
     for ((kind, era, number), _) in broken {
-        let what = format!("the history of {kind:?} {number} of {} in era {era} is not linearizable", service(era));
+        let what = format!(
+            "the history of {kind:?} {number} of {} in era {era} is not linearizable",
+            service(era)
+        );
         journal.violated(Promise::Linearizable, what);
     }
     Ok(asked.values().sum::<usize>() + appends)
@@ -158,8 +182,10 @@ pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
         let is_broken = |one: &InjectedFault| {
-            matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync | FaultKind::DamagedFile)
-                && one.target == name
+            matches!(
+                one.fault.kind,
+                FaultKind::FullDisk | FaultKind::FailingSync | FaultKind::DamagedFile
+            ) && one.target == name
         };
         let disk_broke = injected.iter().any(is_broken);
         let text = fs::read_to_string(&node.log).unwrap_or_default();
@@ -169,8 +195,8 @@ pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     }
 }
 
-/// Whether a log line is a panic or an error. If a fault broke the node's disk (`disk_broke`), errors of Raft are
-/// expected and do not count.
+/// Whether a log line is a panic or an error. If a fault broke the node's disk (`disk_broke`),
+/// errors of Raft are expected and do not count.
 fn is_alarming(line: &str, disk_broke: bool) -> bool {
     let said: Value = serde_json::from_str(line).unwrap_or_default();
     let from = said["target"].as_str().unwrap_or_default();
@@ -178,23 +204,37 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
     line.contains("panicked at") || (said["level"] == "ERROR" && !expected)
 }
 
-/// Records a violation for each requested kind of fault that has no injection with evidence. So a run cannot pass
-/// because its faults had no effect.
+/// Records a violation for each requested kind of fault that has no injection with evidence. So a
+/// run cannot pass because its faults had no effect.
 pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
     let injected = journal.read().injected;
     for kind in asked {
-        if !injected.iter().any(|one| one.fault.kind == *kind && one.evidence.is_some()) {
+        if !injected
+            .iter()
+            .any(|one| one.fault.kind == *kind && one.evidence.is_some())
+        {
             journal.violated(Promise::Covered, format!("{} did not happen", name(kind)));
         }
     }
 }
 
-/// Returns the verdict on each promise for the report. A promise is kept if none of the `incidents` is about it.
+/// Returns the verdict on each promise for the report. A promise is kept if none of the `incidents`
+/// is about it.
 pub(crate) fn checks(incidents: &[Incident]) -> Vec<PromiseResult> {
     let check = |promise| {
-        let of_it = incidents.iter().filter(|incident| incident.promise == promise);
+        let of_it = incidents
+            .iter()
+            .filter(|incident| incident.promise == promise);
         let says: Vec<String> = of_it.map(Incident::summary).collect();
-        PromiseResult { promise, kept: says.is_empty(), says }
+        PromiseResult {
+            promise,
+            kept: says.is_empty(),
+            says,
+        }
     };
-    Promise::value_variants().iter().copied().map(check).collect()
+    Promise::value_variants()
+        .iter()
+        .copied()
+        .map(check)
+        .collect()
 }

@@ -1,5 +1,5 @@
-//! Callers that append numbers to shared configs with compare-and-set. In the end each config must have all numbers
-//! whose change was acknowledged, and none whose change was refused.
+//! Callers that append numbers to shared configs with compare-and-set. In the end each config must
+//! have all numbers whose change was acknowledged, and none whose change was refused.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,8 @@ use super::{
 
 const PAUSE: Duration = Duration::from_millis(40);
 
-/// By the era of its config and by its number: whether a change was made. Changes with an unknown outcome are not here.
+/// By the era of its config and by its number: whether a change was made. Changes with an unknown
+/// outcome are not here.
 #[derive(Default)]
 pub(crate) struct Appends(Mutex<BTreeMap<usize, BTreeMap<u64, bool>>>);
 
@@ -36,12 +37,16 @@ impl Appends {
 
 /// The path and query of the config that callers append to during an era.
 fn target(era: usize) -> String {
-    format!("/nacos/v2/cs/config?group=chaos-appends&dataId={}", era % NAMES)
+    format!(
+        "/nacos/v2/cs/config?group=chaos-appends&dataId={}",
+        era % NAMES
+    )
 }
 
 impl PersistentWorkload {
-    /// Appends unique numbers to a shared config with compare-and-set until `quiet` is cancelled, and records the
-    /// outcomes. Reads and writes go to random nodes, so the content that was read may be stale.
+    /// Appends unique numbers to a shared config with compare-and-set until `quiet` is cancelled,
+    /// and records the outcomes. Reads and writes go to random nodes, so the content that was read
+    /// may be stale.
     pub(crate) async fn append(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
         while !quiet.is_cancelled() {
             let [from, to] = [(); 2].map(|()| &self.nodes[rng.below(self.nodes.len())]);
@@ -49,34 +54,65 @@ impl PersistentWorkload {
             if let Ok(before) = self.content(from, &target(era)).await {
                 let before = before.unwrap_or_default();
                 let number = self.versions.fetch_add(1, Relaxed);
-                // The first change of an era replaces the numbers of the era that had this config before.
+                // The first change of an era replaces the numbers of the era that had this config
+                // before.
                 let head = format!("era{era}");
-                let kept = if before.split('.').next() == Some(&head) { &before } else { &head };
+                let kept = if before.split('.').next() == Some(&head) {
+                    &before
+                } else {
+                    &head
+                };
                 let form = format!("casMd5={}&content={kept}.{number}", md5_of(&before));
-                let is_made = match self.http.call(Method::POST, to, &target(era), form.into()).await {
+                let is_made = match self
+                    .http
+                    .call(Method::POST, to, &target(era), form.into())
+                    .await
+                {
                     Ok((200, _)) => Some(true),
                     Ok((500 | 503, _)) => Some(false),
                     _ => None,
                 };
-                self.appends.0.lock().entry(era).or_default().extend(is_made.map(|is_made| (number, is_made)));
+                self.appends
+                    .0
+                    .lock()
+                    .entry(era)
+                    .or_default()
+                    .extend(is_made.map(|is_made| (number, is_made)));
             }
             sleep(rng.around(PAUSE)).await;
         }
     }
 
-    /// Reads the configs of these eras at a node. Records a violation unless each acknowledged number occurs exactly
-    /// once, and no refused number occurs.
-    pub(crate) async fn check_appends(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<()> {
-        let all: Vec<_> = self.appends.0.lock().range(eras).map(|(era, changes)| (*era, changes.clone())).collect();
+    /// Reads the configs of these eras at a node. Records a violation unless each acknowledged
+    /// number occurs exactly once, and no refused number occurs.
+    pub(crate) async fn check_appends(
+        &self,
+        node: &str,
+        eras: impl RangeBounds<usize>,
+    ) -> Result<()> {
+        let all: Vec<_> = self
+            .appends
+            .0
+            .lock()
+            .range(eras)
+            .map(|(era, changes)| (*era, changes.clone()))
+            .collect();
         for (era, changes) in &all {
             let target = format!("{}&consistency=strong", target(*era));
-            let content = retry_read(|| self.content(node, &target)).await?.unwrap_or_default();
+            let content = retry_read(|| self.content(node, &target))
+                .await?
+                .unwrap_or_default();
             for (number, is_made) in changes {
-                let count = content.split('.').filter(|part| part.parse() == Ok(*number)).count();
+                let count = content
+                    .split('.')
+                    .filter(|part| part.parse() == Ok(*number))
+                    .count();
                 if count != usize::from(*is_made) {
                     let outcome = if *is_made { "acknowledged" } else { "refused" };
-                    let what =
-                        format!("compare-and-set {number} of config {era} was {outcome}, and is there {count} times");
+                    let what = format!(
+                        "compare-and-set {number} of config {era} was {outcome}, and is there \
+                         {count} times"
+                    );
                     self.journal.violated(Promise::Linearizable, what);
                 }
             }

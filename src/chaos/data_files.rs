@@ -7,18 +7,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The paths of all files below the directory `path`, sorted, or `path` itself if it is a file. Empty files are left
-/// out.
+/// The paths of all files below the directory `path`, sorted, or `path` itself if it is a file.
+/// Empty files are left out.
 pub fn files_below(path: &Path) -> Vec<PathBuf> {
     let mut files = match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().flat_map(|entry| files_below(&entry.path())).collect(),
+        Ok(entries) => entries
+            .flatten()
+            .flat_map(|entry| files_below(&entry.path()))
+            .collect(),
         Err(_) => Vec::from_iter((length(path) > 0).then(|| path.to_owned())),
     };
     files.sort();
     files
 }
 
-/// The length of a file, or of all files below a directory. What is removed meanwhile counts as empty.
+/// The length of a file, or of all files below a directory. What is removed meanwhile counts as
+/// empty.
 pub fn file_bytes(path: &Path) -> u64 {
     files_below(path).iter().map(|file| length(file)).sum()
 }
@@ -43,8 +47,8 @@ pub fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Damages a file by flipping one bit, as a bad disk would. The bit is at `position` modulo the number of bits in the
-/// file. Returns the position of that bit. Fails if the file is empty.
+/// Damages a file by flipping one bit, as a bad disk would. The bit is at `position` modulo the
+/// number of bits in the file. Returns the position of that bit. Fails if the file is empty.
 pub fn flip_bit(path: &Path, position: u64) -> io::Result<u64> {
     let file = File::options().read(true).write(true).open(path)?;
     let bit = position % (length(path) * 8).max(1);

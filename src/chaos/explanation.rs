@@ -42,27 +42,53 @@ struct ExplainedEvent {
 }
 
 impl IncidentExplanation {
-    /// The lines for the report: the answer, and the events of the instance around `at` (seconds since the start). Of
-    /// several updates in a row before `at`, only the last is shown.
+    /// The lines for the report: the answer, and the events of the instance around `at` (seconds
+    /// since the start). Of several updates in a row before `at`, only the last is shown.
     pub(crate) fn lines(&self, at: f64) -> Vec<String> {
-        let mut events: Vec<&ExplainedEvent> = self.events.iter().filter(|event| event.ip.is_some()).collect();
+        let mut events: Vec<&ExplainedEvent> = self
+            .events
+            .iter()
+            .filter(|event| event.ip.is_some())
+            .collect();
         events.sort_by(|a, b| a.at.total_cmp(&b.at));
         let is_repeated = |a: &&ExplainedEvent, b: &&ExplainedEvent| {
             a.event == "changed" && b.event == "changed" && a.nodes == b.nodes
         };
         let (before, after) = events.split_at(events.partition_point(|event| event.at <= at));
-        let before: Vec<&&ExplainedEvent> = before.chunk_by(is_repeated).filter_map(<[_]>::last).collect();
-        let shown = before[before.len().saturating_sub(BEFORE)..].iter().copied().chain(after.iter().take(AFTER));
+        let before: Vec<&&ExplainedEvent> = before
+            .chunk_by(is_repeated)
+            .filter_map(<[_]>::last)
+            .collect();
+        let shown = before[before.len().saturating_sub(BEFORE)..]
+            .iter()
+            .copied()
+            .chain(after.iter().take(AFTER));
         let mut lines = self.answer.clone();
-        lines.extend(shown.map(|event| format!("{:.1} s: {} [{}]", event.at, event.text, event.nodes.join(", "))));
-        lines.extend(self.silent_nodes.iter().map(|node| format!("{node} did not answer.")));
+        lines.extend(shown.map(|event| {
+            format!(
+                "{:.1} s: {} [{}]",
+                event.at,
+                event.text,
+                event.nodes.join(", ")
+            )
+        }));
+        lines.extend(
+            self.silent_nodes
+                .iter()
+                .map(|node| format!("{node} did not answer.")),
+        );
         lines
     }
 }
 
-/// Watches the journal until `end`. For each new incident about an instance, asks the nodes what happened to that
-/// instance, and stores their explanation in the journal. Returns when all these requests have ended.
-pub(crate) async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, end: CancellationToken) {
+/// Watches the journal until `end`. For each new incident about an instance, asks the nodes what
+/// happened to that instance, and stores their explanation in the journal. Returns when all these
+/// requests have ended.
+pub(crate) async fn collect(
+    nodes: Arc<ChaosCluster>,
+    journal: Arc<RunJournal>,
+    end: CancellationToken,
+) {
     let mut asking = JoinSet::new();
     let mut next = 0;
     let mut goes_on = true;
@@ -78,16 +104,23 @@ pub(crate) async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, 
     asking.join_all().await;
 }
 
-/// Asks the nodes in turn to explain the instance of an incident, until a response covers all nodes or the attempts are
-/// used up. Stores the most complete response in the journal.
-async fn explain(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, incident: usize, sighting: Sighting) {
+/// Asks the nodes in turn to explain the instance of an incident, until a response covers all nodes
+/// or the attempts are used up. Stores the most complete response in the journal.
+async fn explain(
+    nodes: Arc<ChaosCluster>,
+    journal: Arc<RunJournal>,
+    incident: usize,
+    sighting: Sighting,
+) {
     let (service, ip, port) = sighting.instance;
     let target = format!("/roster/v1/explain?service={service}&ip={ip}&port={port}&limit={ASKED}");
     let mut silent = nodes.all.len();
     for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;
         let explanation = ask(&nodes, &journal, &node.main, &target).await;
-        if let Some(explanation) = explanation.filter(|explanation| explanation.silent_nodes.len() < silent) {
+        if let Some(explanation) =
+            explanation.filter(|explanation| explanation.silent_nodes.len() < silent)
+        {
             silent = explanation.silent_nodes.len();
             journal.explained(incident, explanation);
         }
@@ -97,12 +130,18 @@ async fn explain(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, incident: u
     }
 }
 
-/// Requests an explanation from the node at `main`, and converts addresses to `node N` and times to seconds since the
-/// start, as in the rest of the report. None if the request fails.
-async fn ask(nodes: &ChaosCluster, journal: &RunJournal, main: &str, target: &str) -> Option<IncidentExplanation> {
+/// Requests an explanation from the node at `main`, and converts addresses to `node N` and times to
+/// seconds since the start, as in the rest of the report. None if the request fails.
+async fn ask(
+    nodes: &ChaosCluster,
+    journal: &RunJournal,
+    main: &str,
+    target: &str,
+) -> Option<IncidentExplanation> {
     let text = nodes.http.get(main, target).await?.to_string();
-    let text =
-        nodes.all.iter().fold(text, |text, node| text.replace(&node.advertised, &format!("node {}", node.number + 1)));
+    let text = nodes.all.iter().fold(text, |text, node| {
+        text.replace(&node.advertised, &format!("node {}", node.number + 1))
+    });
     let mut explanation: IncidentExplanation = serde_json::from_str(&text).ok()?;
     for event in &mut explanation.events {
         event.at = journal.seconds_at(event.at);
@@ -124,8 +163,10 @@ mod tests {
             json!({"at": at, "ip": "127.0.0.1", "event": kind, "text": kind, "nodes": ["node 1"]})
         };
         let events: Vec<_> = (0..40).map(event).collect();
-        let explanation = json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
-        let explanation: IncidentExplanation = serde_json::from_value(explanation).expect("a response");
+        let explanation =
+            json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
+        let explanation: IncidentExplanation =
+            serde_json::from_value(explanation).expect("a response");
         let lines = [
             "It is missing.",
             "9.0 s: changed [node 1]",

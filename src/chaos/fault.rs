@@ -1,7 +1,7 @@
 //! The faults that can be injected.
 //!
-//! Faults of one group happen one after the other. The groups run at the same time, so a node may be killed while the
-//! network is cut.
+//! Faults of one group happen one after the other. The groups run at the same time, so a node may
+//! be killed while the network is cut.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -33,7 +33,8 @@ pub(crate) enum FaultKind {
     KillMajority,
     /// Kill all nodes at once, and start them again.
     KillAll,
-    /// Kill all non-voters and one voter, check that writes go on, and start them again. Needs --non-voters.
+    /// Kill all non-voters and one voter, check that writes go on, and start them again. Needs
+    /// --non-voters.
     KillNonVoters,
     /// Stop a node with SIGTERM, and start it again.
     Terminate,
@@ -57,7 +58,8 @@ pub(crate) enum FaultKind {
     FullDisk,
     /// Let fsync fail for the log of a node.
     FailingSync,
-    /// Stop a follower, and flip a bit in one of its Raft files. It must have all data or report the damage.
+    /// Stop a follower, and flip a bit in one of its Raft files. It must have all data or report
+    /// the damage.
     DamagedFile,
     /// Give a follower an older copy of its data directory. It must come back as a new member.
     RolledBackDisk,
@@ -137,25 +139,41 @@ impl FaultKind {
             | Self::Loss
             | Self::BandwidthLimit
             | Self::SlowLink => FaultGroup::Network,
-            Self::ConnectionStorm | Self::SlowSubscriber | Self::Flood | Self::HostileClient => FaultGroup::Clients,
+            Self::ConnectionStorm | Self::SlowSubscriber | Self::Flood | Self::HostileClient => {
+                FaultGroup::Clients
+            }
         }
     }
 
     /// How often the fault is injected, compared with the rarest faults of its group.
     pub(crate) fn frequency(self) -> usize {
         match self {
-            Self::KillFollower | Self::KillLeader | Self::Terminate | Self::Pause | Self::Upgrade | Self::Rollback => 3,
-            Self::CutOff | Self::OneWay | Self::ConnectionStorm | Self::EmptiedDisk | Self::SlowRestart => 2,
+            Self::KillFollower
+            | Self::KillLeader
+            | Self::Terminate
+            | Self::Pause
+            | Self::Upgrade
+            | Self::Rollback => 3,
+            Self::CutOff
+            | Self::OneWay
+            | Self::ConnectionStorm
+            | Self::EmptiedDisk
+            | Self::SlowRestart => 2,
             _ => 1,
         }
     }
 
-    /// Whether the fault is aimed at a chosen node, which its entry in `--schedule` must then name. False for faults
-    /// that hit all nodes.
+    /// Whether the fault is aimed at a chosen node, which its entry in `--schedule` must then name.
+    /// False for faults that hit all nodes.
     pub(crate) fn has_node(self) -> bool {
         !matches!(
             self,
-            Self::KillAll | Self::ProxyReset | Self::MoveClients | Self::Delay | Self::Loss | Self::BandwidthLimit
+            Self::KillAll
+                | Self::ProxyReset
+                | Self::MoveClients
+                | Self::Delay
+                | Self::Loss
+                | Self::BandwidthLimit
         )
     }
 
@@ -164,7 +182,8 @@ impl FaultKind {
         matches!(self, Self::DamagedFile | Self::RolledBackDisk)
     }
 
-    /// Whether the fault shows that leases cover the time that the Java SDK needs to register again.
+    /// Whether the fault shows that leases cover the time that the Java SDK needs to register
+    /// again.
     pub(crate) fn tests_leases(self) -> bool {
         matches!(self, Self::Freeze | Self::ProxyReset | Self::MoveClients)
     }
@@ -187,5 +206,6 @@ impl FaultKind {
 
 /// The name on the command line and in reports.
 pub(crate) fn name(of: &impl ValueEnum) -> String {
-    of.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
+    of.to_possible_value()
+        .map_or_else(String::new, |value| value.get_name().to_owned())
 }

@@ -8,7 +8,8 @@ use reqwest::{Client, Method, header::CONTENT_TYPE};
 use roster_net::http::plaintext_client_builder;
 use serde_json::Value;
 
-/// Longer than a node waits for a majority. With a shorter timeout, the outcome of most writes would be unknown.
+/// Longer than a node waits for a majority. With a shorter timeout, the outcome of most writes
+/// would be unknown.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -16,14 +17,30 @@ pub(crate) struct HttpClient(Client);
 
 impl HttpClient {
     pub(crate) fn new() -> Result<Self> {
-        Ok(Self(plaintext_client_builder().timeout(DEADLINE).pool_idle_timeout(Duration::from_secs(5)).build()?))
+        Ok(Self(
+            plaintext_client_builder()
+                .timeout(DEADLINE)
+                .pool_idle_timeout(Duration::from_secs(5))
+                .build()?,
+        ))
     }
 
-    /// Sends a request and returns the status and the body. The body of the request is a form or a JSON object.
-    pub(crate) async fn call(&self, method: Method, node: &str, target: &str, body: Bytes) -> Result<(u16, Bytes)> {
+    /// Sends a request and returns the status and the body. The body of the request is a form or a
+    /// JSON object.
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        node: &str,
+        target: &str,
+        body: Bytes,
+    ) -> Result<(u16, Bytes)> {
         let mut request = self.0.request(method, format!("http://{node}{target}"));
         if !body.is_empty() {
-            let kind = if body.starts_with(b"{") { "application/json" } else { "application/x-www-form-urlencoded" };
+            let kind = if body.starts_with(b"{") {
+                "application/json"
+            } else {
+                "application/x-www-form-urlencoded"
+            };
             request = request.header(CONTENT_TYPE, kind).body(body);
         }
         let response = request.send().await?;
@@ -32,7 +49,14 @@ impl HttpClient {
 
     /// Sends a GET request. Returns the JSON body if the status is 200.
     pub(crate) async fn get(&self, node: &str, target: &str) -> Option<Value> {
-        let (status, body) = self.call(Method::GET, node, target, Bytes::new()).await.ok()?;
-        if status == 200 { serde_json::from_slice(&body).ok() } else { None }
+        let (status, body) = self
+            .call(Method::GET, node, target, Bytes::new())
+            .await
+            .ok()?;
+        if status == 200 {
+            serde_json::from_slice(&body).ok()
+        } else {
+            None
+        }
     }
 }

@@ -15,7 +15,8 @@ use super::{
 
 /// A violation after so many seconds without one begins a new incident.
 const GAP: f64 = 2.0;
-/// How many violations of each incident are recorded. The first few are enough, and there may be thousands.
+/// How many violations of each incident are recorded. The first few are enough, and there may be
+/// thousands.
 const KEPT: usize = 20;
 /// Faults of so many seconds before an incident may have caused it.
 const WINDOW: f64 = 15.0;
@@ -54,11 +55,22 @@ pub(crate) struct Incident {
     pub explanation: Option<IncidentExplanation>,
 }
 
-/// Adds a violation to the latest incident of the same promise, if the last violation of that incident is less than
-/// `GAP` seconds old. Otherwise begins a new incident.
-pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sighting }: Violation) {
+/// Adds a violation to the latest incident of the same promise, if the last violation of that
+/// incident is less than `GAP` seconds old. Otherwise begins a new incident.
+pub(crate) fn record(
+    incidents: &mut Vec<Incident>,
+    Violation {
+        promise,
+        at,
+        what,
+        sighting,
+    }: Violation,
+) {
     let node = sighting.as_ref().map(|sighting| sighting.node + 1);
-    if let Some(known) = incidents.iter_mut().rfind(|known| known.promise == promise && at - known.until < GAP) {
+    if let Some(known) = incidents
+        .iter_mut()
+        .rfind(|known| known.promise == promise && at - known.until < GAP)
+    {
         known.until = known.until.max(at);
         known.count += 1;
         known.nodes.extend(node);
@@ -82,38 +94,63 @@ pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, wha
 }
 
 impl Incident {
-    /// Describes the incident by its first violation and the number of further ones. Logged errors and missing faults
-    /// get a line each: they are found together, but have different causes.
+    /// Describes the incident by its first violation and the number of further ones. Logged errors
+    /// and missing faults get a line each: they are found together, but have different causes.
     pub(crate) fn summary(&self) -> String {
-        let shown = if matches!(self.promise, Promise::Healthy | Promise::Covered) { self.violations.len() } else { 1 };
-        let first = format!("{:.1} s: {}", self.from, self.violations[..shown].join("\n"));
+        let shown = if matches!(self.promise, Promise::Healthy | Promise::Covered) {
+            self.violations.len()
+        } else {
+            1
+        };
+        let first = format!(
+            "{:.1} s: {}",
+            self.from,
+            self.violations[..shown].join("\n")
+        );
         if self.count == shown {
             return first;
         }
         let nodes: Vec<String> = self.nodes.iter().map(usize::to_string).collect();
-        let nodes = if nodes.len() > 1 { format!(", at nodes {}", nodes.join(", ")) } else { String::new() };
-        format!("{first}; {} more until {:.1} s{nodes}", self.count - shown, self.until)
+        let nodes = if nodes.len() > 1 {
+            format!(", at nodes {}", nodes.join(", "))
+        } else {
+            String::new()
+        };
+        format!(
+            "{first}; {} more until {:.1} s{nodes}",
+            self.count - shown,
+            self.until
+        )
     }
 
-    /// The faults shortly before the incident, which may have caused it. Empty if the promise is checked at the end of
-    /// the run, because then the time says nothing about the cause.
+    /// The faults shortly before the incident, which may have caused it. Empty if the promise is
+    /// checked at the end of the run, because then the time says nothing about the cause.
     pub(crate) fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
-        if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers)
-        {
+        if !matches!(
+            self.promise,
+            Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers
+        ) {
             return Vec::new();
         }
         let earlier = || injected.iter().filter(|one| one.from <= self.from);
         // A lease may end long after the last fault. Then the window ends with that fault.
-        let end = earlier().map(|one| one.until).fold(0.0, f64::max).min(self.from);
+        let end = earlier()
+            .map(|one| one.until)
+            .fold(0.0, f64::max)
+            .min(self.from);
         earlier().filter(|one| one.until >= end - WINDOW).collect()
     }
 }
 
-/// The value of `--schedule` that repeats the faults in `window`, with times that count from the first fault. The
-/// faults must be sorted by their start.
+/// The value of `--schedule` that repeats the faults in `window`, with times that count from the
+/// first fault. The faults must be sorted by their start.
 pub(crate) fn schedule(window: &[&InjectedFault]) -> String {
     let each = window.iter().map(|one| {
-        ScheduledFault { fault: one.fault, at: Duration::from_secs_f64(one.from - window[0].from) }.to_string()
+        ScheduledFault {
+            fault: one.fault,
+            at: Duration::from_secs_f64(one.from - window[0].from),
+        }
+        .to_string()
     });
     each.collect::<Vec<_>>().join(",")
 }
@@ -126,26 +163,48 @@ mod tests {
     fn incidents(violations: impl IntoIterator<Item = (Promise, f64)>) -> Vec<Incident> {
         let mut all = Vec::new();
         for (number, (promise, at)) in violations.into_iter().enumerate() {
-            let sighting = Some(Sighting { node: number % 2, instance: ServiceAndAddress::default() });
-            record(&mut all, Violation { promise, at, what: format!("wrong {number}"), sighting });
+            let sighting = Some(Sighting {
+                node: number % 2,
+                instance: ServiceAndAddress::default(),
+            });
+            record(
+                &mut all,
+                Violation {
+                    promise,
+                    at,
+                    what: format!("wrong {number}"),
+                    sighting,
+                },
+            );
         }
         all
     }
 
     #[test]
     fn many_violations_are_one_line_and_hide_no_later_incident() {
-        let later = [(Promise::NothingVanishes, 10.1), (Promise::NeverBack, 10.2), (Promise::NeverBack, 13.0)];
+        let later = [
+            (Promise::NothingVanishes, 10.1),
+            (Promise::NeverBack, 10.2),
+            (Promise::NeverBack, 13.0),
+        ];
         let all = incidents([(Promise::NeverBack, 10.0); 100].into_iter().chain(later));
         assert_eq!(
             all.iter().map(Incident::summary).collect::<Vec<_>>(),
-            ["10.0 s: wrong 0; 100 more until 10.2 s, at nodes 1, 2", "10.1 s: wrong 100", "13.0 s: wrong 102"]
+            [
+                "10.0 s: wrong 0; 100 more until 10.2 s, at nodes 1, 2",
+                "10.1 s: wrong 100",
+                "13.0 s: wrong 102"
+            ]
         );
         assert_eq!(all[0].violations.len(), KEPT);
     }
 
     #[test]
     fn each_logged_error_is_shown() {
-        assert_eq!(incidents([(Promise::Healthy, 1.0); 2])[0].summary(), "1.0 s: wrong 0\nwrong 1");
+        assert_eq!(
+            incidents([(Promise::Healthy, 1.0); 2])[0].summary(),
+            "1.0 s: wrong 0\nwrong 1"
+        );
     }
 
     #[test]
@@ -157,15 +216,29 @@ mod tests {
             (FaultKind::OneWay, 0, 100.1, 108.1),
         ];
         let injected = injected.map(|(kind, node, from, until)| InjectedFault {
-            fault: TargetedFault { kind, node, jump: 0 },
+            fault: TargetedFault {
+                kind,
+                node,
+                jump: 0,
+            },
             from,
             until,
             target: String::new(),
             evidence: None,
         });
-        let all = incidents([(Promise::NeverBack, 100.0), (Promise::Linearizable, 100.0), (Promise::NeverBack, 140.0)]);
-        assert_eq!(schedule(&all[0].window(&injected)), "cut-off:3@0s,kill-leader:2@19.3s");
+        let all = incidents([
+            (Promise::NeverBack, 100.0),
+            (Promise::Linearizable, 100.0),
+            (Promise::NeverBack, 140.0),
+        ]);
+        assert_eq!(
+            schedule(&all[0].window(&injected)),
+            "cut-off:3@0s,kill-leader:2@19.3s"
+        );
         assert!(all[1].window(&injected).is_empty());
-        assert_eq!(schedule(&all[2].window(&injected)), "kill-leader:2@0s,one-way:1@0.3s");
+        assert_eq!(
+            schedule(&all[2].window(&injected)),
+            "kill-leader:2@0s,one-way:1@0.3s"
+        );
     }
 }

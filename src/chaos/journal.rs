@@ -18,7 +18,8 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Promise {
-    /// No acknowledged persistent write or compare-and-set is lost; writes and strong reads are linearizable.
+    /// No acknowledged persistent write or compare-and-set is lost; writes and strong reads are
+    /// linearizable.
     Linearizable,
     /// In the end all nodes list exactly the registered instances, and have one Raft state.
     OneView,
@@ -58,10 +59,12 @@ pub(crate) struct RunSample {
     pub at: f64,
     /// Number of nodes that are ready.
     pub ready: usize,
-    /// Persistent writes and reads since the last sample: how many were answered, and how many failed.
+    /// Persistent writes and reads since the last sample: how many were answered, and how many
+    /// failed.
     pub answered: u64,
     pub failed: u64,
-    /// Age in milliseconds of the oldest acknowledged change that a connected subscriber does not have.
+    /// Age in milliseconds of the oldest acknowledged change that a connected subscriber does not
+    /// have.
     pub lag: u64,
     /// The slowest push since the last sample, in milliseconds.
     pub push: u64,
@@ -89,9 +92,14 @@ pub(crate) struct RunJournal {
 }
 
 impl RunJournal {
-    /// Creates an empty journal, and starts the clock of the run: all recorded times count from now.
+    /// Creates an empty journal, and starts the clock of the run: all recorded times count from
+    /// now.
     pub(crate) fn begin(progress: ProgressDisplay) -> Self {
-        Self { began: Instant::now(), records: Mutex::default(), progress }
+        Self {
+            began: Instant::now(),
+            records: Mutex::default(),
+            progress,
+        }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
@@ -105,7 +113,10 @@ impl RunJournal {
 
     /// Converts milliseconds since 1970 to seconds since the start.
     pub(crate) fn seconds_at(&self, millis: f64) -> f64 {
-        let began = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.elapsed());
+        let began = UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .saturating_sub(self.elapsed());
         (millis - began.as_millis() as f64) / 1_000.0
     }
 
@@ -116,36 +127,50 @@ impl RunJournal {
 
     /// Records a fault that is over, and prints a line about it.
     pub(crate) fn injected(&self, injected: InjectedFault) {
-        let evidence = injected.evidence.as_deref().unwrap_or("it did not take effect");
-        let line = format_args!("{:<17}{}: {evidence}", name(&injected.fault.kind), injected.target);
+        let evidence = injected
+            .evidence
+            .as_deref()
+            .unwrap_or("it did not take effect");
+        let line = format_args!(
+            "{:<17}{}: {evidence}",
+            name(&injected.fault.kind),
+            injected.target
+        );
         self.progress.line(injected.until, line);
         self.records.lock().injected.push(injected);
     }
 
-    /// Records that `promise` was broken just now, which makes the run fail. `what` describes the violation for the
-    /// report.
+    /// Records that `promise` was broken just now, which makes the run fail. `what` describes the
+    /// violation for the report.
     pub(crate) fn violated(&self, promise: Promise, what: String) {
         self.record(promise, what, None);
     }
 
-    /// Records that a list which a subscriber got breaks `promise`. `sighting` names the wrong instance and the node
-    /// that sent the list, so that the nodes can be asked for an explanation.
+    /// Records that a list which a subscriber got breaks `promise`. `sighting` names the wrong
+    /// instance and the node that sent the list, so that the nodes can be asked for an explanation.
     pub(crate) fn sighted(&self, promise: Promise, what: String, sighting: Sighting) {
         self.record(promise, what, Some(sighting));
     }
 
     /// Adds a violation with the current time to its incident.
     fn record(&self, promise: Promise, what: String, sighting: Option<Sighting>) {
-        let violation = Violation { promise, at: self.seconds(), what, sighting };
+        let violation = Violation {
+            promise,
+            at: self.seconds(),
+            what,
+            sighting,
+        };
         incident::record(&mut self.records.lock().incidents, violation);
     }
 
-    /// Returns a copy of the incident with the index `number`. `None` if there are not so many incidents yet.
+    /// Returns a copy of the incident with the index `number`. `None` if there are not so many
+    /// incidents yet.
     pub(crate) fn incident(&self, number: usize) -> Option<Incident> {
         self.records.lock().incidents.get(number).cloned()
     }
 
-    /// Attaches the nodes' explanation to the incident with this index, in place of an earlier explanation.
+    /// Attaches the nodes' explanation to the incident with this index, in place of an earlier
+    /// explanation.
     pub(crate) fn explained(&self, incident: usize, explanation: IncidentExplanation) {
         self.records.lock().incidents[incident].explanation = Some(explanation);
     }

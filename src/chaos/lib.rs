@@ -1,24 +1,30 @@
-//! `roster chaos`: runs a real cluster with real load, injects faults, and checks that nothing was lost.
+//! `roster chaos`: runs a real cluster with real load, injects faults, and checks that nothing was
+//! lost.
 //!
-//! Follow one registration. A client of the workload registers an instance whose version is the current time, and notes
-//! the acknowledgement. An injector then kills the client's node. The client connects to the next node and registers
-//! again, as an SDK would. Meanwhile subscribers check each push: a list that lacks the instance, or goes back to an
-//! older version, is recorded as a violation. After the last fault is repaired, all nodes and subscribers must list
-//! exactly what the clients have registered. The report groups violations into incidents, and prints the schedule that
-//! repeats the faults before them.
+//! Follow one registration. A client of the workload registers an instance whose version is the
+//! current time, and notes the acknowledgement. An injector then kills the client's node. The
+//! client connects to the next node and registers again, as an SDK would. Meanwhile subscribers
+//! check each push: a list that lacks the instance, or goes back to an older version, is recorded
+//! as a violation. After the last fault is repaired, all nodes and subscribers must list exactly
+//! what the clients have registered. The report groups violations into incidents, and prints the
+//! schedule that repeats the faults before them.
 //!
-//! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. `client/` is their Nacos client.
-//! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between the nodes
-//!   (`proxy.rs`), and with a preloaded library (`shim/`). None of it needs privileges. `platform.rs` tests what works
-//!   on this machine.
-//! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and `checker.rs` the
-//!   final state.
+//! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. `client/` is their
+//!   Nacos client.
+//! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between
+//!   the nodes (`proxy.rs`), and with a preloaded library (`shim/`). None of it needs privileges.
+//!   `platform.rs` tests what works on this machine.
+//! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and
+//!   `checker.rs` the final state.
 //! - `journal.rs` records what happens. `progress.rs`, `report.rs` and `timeline.rs` show it.
 //!
-//! A run passes if each `journal::Promise` was kept and each requested fault really happened. The same seed requests
-//! the same faults in the same order. Start at `break_cluster` below.
+//! A run passes if each `journal::Promise` was kept and each requested fault really happened. The
+//! same seed requests the same faults in the same order. Start at `break_cluster` below.
 
-#![expect(clippy::disallowed_methods, reason = "real processes are measured in real time")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "real processes are measured in real time"
+)]
 
 mod beats;
 mod checker;
@@ -80,14 +86,17 @@ use self::{
 };
 use crate::random::SeededRng;
 
-/// How long the cluster runs before the first fault. Nodes need this time to save what clients published.
+/// How long the cluster runs before the first fault. Nodes need this time to save what clients
+/// published.
 const WARM_UP: Duration = Duration::from_secs(7);
-/// How long clients go on after the last fault of a schedule. Nodes need this time to connect again.
+/// How long clients go on after the last fault of a schedule. Nodes need this time to connect
+/// again.
 const RECOVERY: Duration = Duration::from_secs(3);
 /// Mean pause between two faults of a group.
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost
+/// Run a cluster on this machine, inject faults while clients use it, and check that nothing is
+/// lost
 #[derive(clap::Args)]
 pub struct ChaosArgs {
     /// Number of nodes that vote
@@ -105,10 +114,12 @@ pub struct ChaosArgs {
     /// Faults to inject, separated by commas [default: all that work on this machine]
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<FaultKind>,
-    /// Inject only these faults, each as FAULT:NODE@TIME, such as cut-off:3@0s,pause:1@2.5s. A failed run prints its schedule
+    /// Inject only these faults, each as FAULT:NODE@TIME, such as cut-off:3@0s,pause:1@2.5s. A
+    /// failed run prints its schedule
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["faults", "duration"])]
     schedule: Vec<ScheduledFault>,
-    /// Start the nodes with this binary of an earlier release, and upgrade them and roll them back. At the end all are upgraded
+    /// Start the nodes with this binary of an earlier release, and upgrade them and roll them back.
+    /// At the end all are upgraded
     #[arg(long, value_name = "BINARY")]
     previous: Option<PathBuf>,
     /// Directory for the report, the timeline picture, and the logs of a failed run
@@ -121,16 +132,27 @@ pub struct ChaosArgs {
 
 impl ChaosArgs {
     fn size(&self) -> ClusterSize {
-        ClusterSize { voters: self.nodes.into(), non_voters: self.non_voters.into() }
+        ClusterSize {
+            voters: self.nodes.into(),
+            non_voters: self.non_voters.into(),
+        }
     }
 
-    /// The planned length of the run without the final checks, for the progress bar: the warm-up, and then `--duration`
-    /// or the time that `--schedule` needs. The run takes longer if faults start late.
+    /// The planned length of the run without the final checks, for the progress bar: the warm-up,
+    /// and then `--duration` or the time that `--schedule` needs. The run takes longer if faults
+    /// start late.
     fn planned(&self) -> Duration {
-        WARM_UP + self.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(self.duration)
+        WARM_UP
+            + self
+                .schedule
+                .iter()
+                .map(|one| one.at + RECOVERY)
+                .max()
+                .unwrap_or(self.duration)
     }
 
-    /// The kinds of faults that `--faults` or `--schedule` name, each once. Empty if neither is given.
+    /// The kinds of faults that `--faults` or `--schedule` name, each once. Empty if neither is
+    /// given.
     fn requested(&self) -> Vec<FaultKind> {
         let mut kinds = self.faults.clone();
         kinds.extend(self.schedule.iter().map(|one| one.fault.kind));
@@ -140,14 +162,14 @@ impl ChaosArgs {
     }
 }
 
-/// Runs `roster chaos`: starts a cluster, injects faults, and prints a report. The exit code is a failure if a promise
-/// was broken.
+/// Runs `roster chaos`: starts a cluster, injects faults, and prints a report. The exit code is a
+/// failure if a promise was broken.
 pub fn run(args: ChaosArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }
 
-/// Prepares the directory, selects the faults that work here, does the run, and prints the report. The data of the
-/// nodes is removed if the run passes.
+/// Prepares the directory, selects the faults that work here, does the run, and prints the report.
+/// The data of the nodes is removed if the run passes.
 async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     let count = args.size().nodes();
     for one in &args.schedule {
@@ -170,13 +192,21 @@ async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     );
     fs::create_dir(&data)?;
     // The preloaded library recognizes the files of a node by their real path.
-    let platform = Platform::test(&data.canonicalize()?, args.previous.clone(), args.non_voters > 0);
-    let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
+    let platform = Platform::test(
+        &data.canonicalize()?,
+        args.previous.clone(),
+        args.non_voters > 0,
+    );
+    let (kinds, skipped) = platform
+        .select(args.requested())
+        .inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
     for what in &skipped {
         say(format_args!("skipped: {what}"));
     }
     let seconds = args.planned().as_secs() + 10;
-    say(format_args!("starting {count} nodes and their clients; this takes about {seconds} s"));
+    say(format_args!(
+        "starting {count} nodes and their clients; this takes about {seconds} s"
+    ));
     let report = break_cluster(&args, &platform, &kinds, skipped).await?;
     report.print(args.json)?;
     report.write(&dir)?;
@@ -184,13 +214,16 @@ async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     if report.result == PASSED {
         fs::remove_dir_all(temporary)?;
     } else {
-        say(format_args!("the report, all faults, and the data and logs of the nodes are in {}", dir.display()));
+        say(format_args!(
+            "the report, all faults, and the data and logs of the nodes are in {}",
+            dir.display()
+        ));
     }
     Ok(report.exit_code())
 }
 
-/// Does one run: starts nodes and clients, injects faults of these `kinds`, checks all promises, and builds the report.
-/// A broken promise is part of the report, not an error.
+/// Does one run: starts nodes and clients, injects faults of these `kinds`, checks all promises,
+/// and builds the report. A broken promise is part of the report, not an error.
 async fn break_cluster(
     args: &ChaosArgs,
     platform: &Platform,
@@ -199,9 +232,14 @@ async fn break_cluster(
 ) -> Result<ChaosReport> {
     let nodes = Arc::new(ChaosCluster::start(args.size(), platform).await?);
     let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
-    // Earlier releases lose the instances of slow clients. They get those only with the faults that show it.
+    // Earlier releases lose the instances of slow clients. They get those only with the faults that
+    // show it.
     let has_slow_clients = args.previous.is_none() || kinds.iter().any(|kind| kind.tests_leases());
-    let behavior = if has_slow_clients { sdk::ReconnectBehavior::Java } else { sdk::ReconnectBehavior::Eager };
+    let behavior = if has_slow_clients {
+        sdk::ReconnectBehavior::Java
+    } else {
+        sdk::ReconnectBehavior::Eager
+    };
     let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed, behavior).await?;
     let end = CancellationToken::new();
     let sampler = Sampler {
@@ -212,28 +250,48 @@ async fn break_cluster(
         callers: load.callers.clone(),
     };
     let sampling = tokio::spawn(sampler.run(end.clone()));
-    let explaining = tokio::spawn(explanation::collect(nodes.clone(), journal.clone(), end.clone()));
+    let explaining = tokio::spawn(explanation::collect(
+        nodes.clone(),
+        journal.clone(),
+        end.clone(),
+    ));
     sleep(WARM_UP).await;
     load.shared.steady.lock().is_known = true;
     let outcome = async {
         inject_all(args, kinds, &nodes, &journal, &load).await?;
         nodes.all_ready().await?;
-        journal.progress.line(journal.seconds(), format_args!("all faults are repaired; checking"));
+        journal.progress.line(
+            journal.seconds(),
+            format_args!("all faults are repaired; checking"),
+        );
         let (expected, held) = load.quiet().await?;
         let converged = checker::converge(&nodes, &load.watches, &expected, &journal).await;
-        anyhow::Ok((held, converged, checker::histories(load.callers.clone(), &nodes, &journal).await?))
+        anyhow::Ok((
+            held,
+            converged,
+            checker::histories(load.callers.clone(), &nodes, &journal).await?,
+        ))
     };
     let (held, converged, checked) = outcome.await.unwrap_or_else(|error| {
-        journal.violated(Promise::Recovers, format!("the run ended early, without the final checks: {error:#}"));
+        journal.violated(
+            Promise::Recovers,
+            format!("the run ended early, without the final checks: {error:#}"),
+        );
         Default::default()
     });
     end.cancel();
     sampling.await.context("the sampler task panicked")?;
-    explaining.await.context("the task that explains incidents panicked")?;
+    explaining
+        .await
+        .context("the task that explains incidents panicked")?;
     journal.progress.clear();
     checker::logs(&nodes, &journal);
     checker::coverage(kinds, &journal);
-    let journal::RunRecords { injected, incidents, samples } = journal.read();
+    let journal::RunRecords {
+        injected,
+        incidents,
+        samples,
+    } = journal.read();
     let mut checks = checker::checks(&incidents);
     checks.retain(|check| check.promise != Promise::Bounded || platform.measures_processes);
     let operations = RunStatistics {
@@ -245,7 +303,11 @@ async fn break_cluster(
         ..RunStatistics::peaks(&samples)
     };
     Ok(ChaosReport {
-        result: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
+        result: if checks.iter().all(|check| check.kept) {
+            PASSED
+        } else {
+            FAILED
+        },
         seed: args.seed,
         nodes: nodes.all.len(),
         non_voters: nodes.size.non_voters,
@@ -260,9 +322,9 @@ async fn break_cluster(
     })
 }
 
-/// Injects the faults of `--schedule`. Without a schedule, injects random faults of these `kinds` for `--duration`, and
-/// each kind at least once. The groups of faults run at the same time. With `--previous`, it upgrades all nodes at the
-/// end.
+/// Injects the faults of `--schedule`. Without a schedule, injects random faults of these `kinds`
+/// for `--duration`, and each kind at least once. The groups of faults run at the same time. With
+/// `--previous`, it upgrades all nodes at the end.
 async fn inject_all(
     args: &ChaosArgs,
     kinds: &[FaultKind],
@@ -283,9 +345,17 @@ async fn inject_all(
         let injector = injector(number);
         if args.schedule.is_empty() {
             let kinds = kinds.iter().copied().filter(|kind| kind.group() == group);
-            groups.spawn(inject_random(injector, kinds.collect(), start + args.duration));
+            groups.spawn(inject_random(
+                injector,
+                kinds.collect(),
+                start + args.duration,
+            ));
         } else {
-            let faults = args.schedule.iter().copied().filter(|one| one.fault.kind.group() == group);
+            let faults = args
+                .schedule
+                .iter()
+                .copied()
+                .filter(|one| one.fault.kind.group() == group);
             groups.spawn(inject_scheduled(injector, faults.collect(), start));
         }
     }
@@ -298,9 +368,14 @@ async fn inject_all(
     Ok(())
 }
 
-/// Injects the scheduled faults of one group, each at its time after `start`, and then waits for `RECOVERY`. A fault
-/// starts late if the fault before it is not repaired yet. A fault of clients also waits until its node is ready.
-async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault>, start: Instant) -> Result<()> {
+/// Injects the scheduled faults of one group, each at its time after `start`, and then waits for
+/// `RECOVERY`. A fault starts late if the fault before it is not repaired yet. A fault of clients
+/// also waits until its node is ready.
+async fn inject_scheduled(
+    mut injector: Injector,
+    mut faults: Vec<ScheduledFault>,
+    start: Instant,
+) -> Result<()> {
     faults.sort_by_key(|one| one.at);
     for ScheduledFault { fault, at } in faults {
         sleep_until(start + at).await;
@@ -313,23 +388,35 @@ async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault
     Ok(())
 }
 
-/// Injects faults of one group in a seeded random order: each kind once, even if that takes longer than `until`, and
-/// then by their frequency.
-async fn inject_random(mut injector: Injector, kinds: Vec<FaultKind>, until: Instant) -> Result<()> {
+/// Injects faults of one group in a seeded random order: each kind once, even if that takes longer
+/// than `until`, and then by their frequency.
+async fn inject_random(
+    mut injector: Injector,
+    kinds: Vec<FaultKind>,
+    until: Instant,
+) -> Result<()> {
     // Inject each fault once, then repeat them according to their frequency.
     let mut round = kinds.clone();
     let mut count = 0;
     while !kinds.is_empty() && (count < kinds.len() || Instant::now() < until) {
         count += 1;
         if round.is_empty() {
-            round = kinds.iter().flat_map(|kind| iter::repeat_n(*kind, kind.frequency())).collect();
+            round = kinds
+                .iter()
+                .flat_map(|kind| iter::repeat_n(*kind, kind.frequency()))
+                .collect();
         }
         let kind = round.swap_remove(injector.rng.below(round.len()));
         let fault = injector.draw(kind).await?;
         injector.inject(fault).await?;
         let pause = PAUSE.mul_f64(0.3 + injector.rng.below(140) as f64 / 100.0);
         let next = Instant::now() + pause;
-        sleep_until(if count < kinds.len() { next } else { next.min(until) }).await;
+        sleep_until(if count < kinds.len() {
+            next
+        } else {
+            next.min(until)
+        })
+        .await;
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! Records what callers asked and were told, and checks that it is linearizable: there must be one order of all
-//! operations that explains every answer.
+//! Records what callers asked and were told, and checks that it is linearizable: there must be one
+//! order of all operations that explains every answer.
 //!
-//! Each register (for example a persistent instance) is checked on its own. If the outcome of a write is unknown, it
-//! may take effect at any later time. A read without an answer is ignored.
+//! Each register (for example a persistent instance) is checked on its own. If the outcome of a
+//! write is unknown, it may take effect at any later time. A read without an answer is ignored.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,8 +40,8 @@ impl Specification for RegisterModel {
         None
     }
 
-    /// Returns whether `operation` is possible in `state`, and the state after it. Only a read can be impossible: it
-    /// must have seen the current value.
+    /// Returns whether `operation` is possible in `state`, and the state after it. Only a read can
+    /// be impossible: it must have seen the current value.
     fn apply(operation: &RegisterOperation, state: &Self::State) -> (bool, Self::State) {
         match operation {
             RegisterOperation::Put(version) => (true, Some(*version)),
@@ -62,34 +62,48 @@ pub struct Histories<K> {
 
 impl<K> Default for Histories<K> {
     fn default() -> Self {
-        Self { actions: Mutex::default(), callers: AtomicUsize::new(0) }
+        Self {
+            actions: Mutex::default(),
+            callers: AtomicUsize::new(0),
+        }
     }
 }
 
 impl<K: Copy + Ord> Histories<K> {
-    /// Allocates the id of a new caller. A caller whose call gets no answer cannot make another one, so take a new id
-    /// then.
+    /// Allocates the id of a new caller. A caller whose call gets no answer cannot make another
+    /// one, so take a new id then.
     pub fn caller(&self) -> usize {
         self.callers.fetch_add(1, Relaxed)
     }
 
-    /// Records that `caller` starts `operation` on the register `key`. Call this before the request is sent, because
-    /// the check relies on the order of the records.
+    /// Records that `caller` starts `operation` on the register `key`. Call this before the request
+    /// is sent, because the check relies on the order of the records.
     pub fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
-        self.actions.lock().entry(key).or_default().push((caller, Action::Call(operation)));
+        self.actions
+            .lock()
+            .entry(key)
+            .or_default()
+            .push((caller, Action::Call(operation)));
     }
 
     /// Records the answer to the last call of a caller.
     pub fn answered(&self, key: K, caller: usize, operation: RegisterOperation) {
-        self.actions.lock().entry(key).or_default().push((caller, Action::Response(operation)));
+        self.actions
+            .lock()
+            .entry(key)
+            .or_default()
+            .push((caller, Action::Response(operation)));
     }
 
-    /// Removes the last call of a caller. To be used when it certainly had no effect. Panics if the caller has made no
-    /// call on this register.
+    /// Removes the last call of a caller. To be used when it certainly had no effect. Panics if the
+    /// caller has made no call on this register.
     pub fn take_back(&self, key: K, caller: usize) {
         let mut all = self.actions.lock();
         let actions = all.entry(key).or_default();
-        let call = actions.iter().rposition(|(known, _)| *known == caller).expect("the caller made a call");
+        let call = actions
+            .iter()
+            .rposition(|(known, _)| *known == caller)
+            .expect("the caller made a call");
         actions.remove(call);
     }
 
@@ -98,25 +112,38 @@ impl<K: Copy + Ord> Histories<K> {
         self.actions.lock().keys().copied().collect()
     }
 
-    /// Checks the history of each register for linearizability. Returns the approximate number of operations of each
-    /// register, and the registers that fail the check, each with its history as text. This may block the thread for a
-    /// long time.
+    /// Checks the history of each register for linearizability. Returns the approximate number of
+    /// operations of each register, and the registers that fail the check, each with its history as
+    /// text. This may block the thread for a long time.
     pub fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
         let all = self.actions.lock().clone();
-        let counts = all.iter().map(|(key, actions)| (*key, actions.len() / 2)).collect();
-        let broken = all.into_iter().filter(|(_, actions)| !is_linearizable(actions));
-        (counts, broken.map(|(key, actions)| (key, format!("{actions:?}"))).collect())
+        let counts = all
+            .iter()
+            .map(|(key, actions)| (*key, actions.len() / 2))
+            .collect();
+        let broken = all
+            .into_iter()
+            .filter(|(_, actions)| !is_linearizable(actions));
+        (
+            counts,
+            broken
+                .map(|(key, actions)| (key, format!("{actions:?}")))
+                .collect(),
+        )
     }
 }
 
-/// Whether some order of the operations, consistent with their real-time order, explains all answers of one register.
+/// Whether some order of the operations, consistent with their real-time order, explains all
+/// answers of one register.
 fn is_linearizable(actions: &RegisterHistory) -> bool {
     let actions = completed(actions.clone());
-    actions.is_empty() || WGLChecker::<RegisterModel>::is_linearizable(History::from_actions(actions))
+    actions.is_empty()
+        || WGLChecker::<RegisterModel>::is_linearizable(History::from_actions(actions))
 }
 
-/// Prepares a history for the checker, which needs an answer to every call. A write without an answer is answered at
-/// the end, because it may take effect at any later time. A read without an answer is removed.
+/// Prepares a history for the checker, which needs an answer to every call. A write without an
+/// answer is answered at the end, because it may take effect at any later time. A read without an
+/// answer is removed.
 fn completed(mut actions: RegisterHistory) -> RegisterHistory {
     let mut unanswered: BTreeMap<usize, usize> = BTreeMap::new();
     for (index, (caller, action)) in actions.iter().enumerate() {
@@ -129,7 +156,10 @@ fn completed(mut actions: RegisterHistory) -> RegisterHistory {
     let indices = BTreeSet::from_iter(unanswered.into_values());
     for index in indices.into_iter().rev() {
         match actions[index] {
-            (caller, Action::Call(write @ (RegisterOperation::Put(_) | RegisterOperation::Delete))) => {
+            (
+                caller,
+                Action::Call(write @ (RegisterOperation::Put(_) | RegisterOperation::Delete)),
+            ) => {
                 actions.push((caller, Action::Response(write)));
             }
             _ => drop(actions.remove(index)),
@@ -144,12 +174,21 @@ mod tests {
 
     #[test]
     fn a_lost_write_is_found_and_an_unknown_outcome_is_allowed() {
-        let check = |actions: &[(usize, Action<RegisterOperation>)]| is_linearizable(&actions.to_vec());
-        let whole = |caller, operation| [(caller, Action::Call(operation)), (caller, Action::Response(operation))];
+        let check =
+            |actions: &[(usize, Action<RegisterOperation>)]| is_linearizable(&actions.to_vec());
+        let whole = |caller, operation| {
+            [
+                (caller, Action::Call(operation)),
+                (caller, Action::Response(operation)),
+            ]
+        };
         let acknowledged = whole(0, RegisterOperation::Put(1));
         let lost = whole(1, RegisterOperation::Read(None));
         let found = whole(1, RegisterOperation::Read(Some(1)));
-        assert!(!check(&[&acknowledged[..], &lost].concat()), "an acknowledged write must be visible");
+        assert!(
+            !check(&[&acknowledged[..], &lost].concat()),
+            "an acknowledged write must be visible"
+        );
         assert!(check(&[&acknowledged[..], &found].concat()));
         let open = [(0, Action::Call(RegisterOperation::Put(1)))];
         assert!(
@@ -157,9 +196,15 @@ mod tests {
             "either outcome is possible"
         );
         let silent = [(0, Action::Call(RegisterOperation::Read(None)))];
-        assert!(!check(&[&acknowledged[..], &silent, &lost].concat()), "a read without an answer changes nothing");
+        assert!(
+            !check(&[&acknowledged[..], &silent, &lost].concat()),
+            "a read without an answer changes nothing"
+        );
         let again = whole(2, RegisterOperation::Read(None));
-        assert!(!check(&[&open[..], &found, &again].concat()), "a write that was read stays");
+        assert!(
+            !check(&[&open[..], &found, &again].concat()),
+            "a write that was read stays"
+        );
         assert!(check(&silent));
     }
 }

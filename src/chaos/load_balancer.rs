@@ -1,4 +1,5 @@
-//! A TCP proxy between clients and nodes. It has a port for each node, so clients still choose their node.
+//! A TCP proxy between clients and nodes. It has a port for each node, so clients still choose
+//! their node.
 
 use std::{io, sync::Arc};
 
@@ -30,18 +31,25 @@ impl LoadBalancer {
             let listener = TcpListener::bind("127.0.0.1:0").await?;
             let address = node.uri.trim_start_matches("http://").to_owned();
             let resets = resets.clone();
-            endpoints.push(ServerEndpoint { uri: format!("http://{}", listener.local_addr()?), ..node });
+            endpoints.push(ServerEndpoint {
+                uri: format!("http://{}", listener.local_addr()?),
+                ..node
+            });
             listeners.spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {
                     tokio::spawn(forward(client, address.clone(), resets.subscribe()));
                 }
             });
         }
-        Ok(Self { endpoints: Arc::new(endpoints), resets, _listeners: listeners })
+        Ok(Self {
+            endpoints: Arc::new(endpoints),
+            resets,
+            _listeners: listeners,
+        })
     }
 
-    /// Ends all connections between clients and nodes, as a restart of the proxy would, and returns their number. New
-    /// connections are still accepted.
+    /// Ends all connections between clients and nodes, as a restart of the proxy would, and returns
+    /// their number. New connections are still accepted.
     pub(crate) fn reset(&self) -> usize {
         let connections = self.resets.receiver_count();
         self.resets.send_replace(());
@@ -49,8 +57,13 @@ impl LoadBalancer {
     }
 }
 
-/// Copies bytes between a client and a node in both directions, until the connection ends or `reset` fires.
-async fn forward(mut client: TcpStream, node: String, mut reset: watch::Receiver<()>) -> io::Result<()> {
+/// Copies bytes between a client and a node in both directions, until the connection ends or
+/// `reset` fires.
+async fn forward(
+    mut client: TcpStream,
+    node: String,
+    mut reset: watch::Receiver<()>,
+) -> io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     client.set_nodelay(true)?;
     node.set_nodelay(true)?;

@@ -75,22 +75,31 @@ pub(crate) struct ChaosCluster {
 }
 
 impl ChaosCluster {
-    /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded library if these work
-    /// here.
+    /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded
+    /// library if these work here.
     pub(crate) async fn start(size: ClusterSize, platform: &Platform) -> Result<Self> {
         let count = size.nodes();
         let ports = free_ports(count)?;
         let links = ProxyLinks::new(count);
         let library = platform.library.as_ref().ok();
         let has_proxy = platform.proxy.is_ok();
-        let host = |number: usize| if has_proxy { ProxyLinks::host(number) } else { Ipv4Addr::LOCALHOST.into() };
+        let host = |number: usize| {
+            if has_proxy {
+                ProxyLinks::host(number)
+            } else {
+                Ipv4Addr::LOCALHOST.into()
+            }
+        };
         let known = |number: usize| format!("{}:{}", host(number), ports[number]);
         let peers = (0..size.voters).map(known).collect::<Vec<_>>().join(",");
         let mut all = Vec::new();
         for (number, port) in ports.iter().copied().enumerate() {
             let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
             if has_proxy {
-                links.serve(number, real.port(), real).await.context("cannot listen for connections between nodes")?;
+                links
+                    .serve(number, real.port(), real)
+                    .await
+                    .context("cannot listen for connections between nodes")?;
             }
             let data = platform.dir.join(format!("node{}", number + 1));
             all.push(ChaosNode {
@@ -99,11 +108,17 @@ impl ChaosCluster {
                 advertised: known(number),
                 log: data.with_extension("log"),
                 shim: library
-                    .map(|library| Shim::new(library, data.with_extension("page"), data.join("raft")))
+                    .map(|library| {
+                        Shim::new(library, data.with_extension("page"), data.join("raft"))
+                    })
                     .transpose()?,
                 port,
                 data,
-                release: Mutex::new(if platform.previous.is_some() { Release::Previous } else { Release::This }),
+                release: Mutex::new(if platform.previous.is_some() {
+                    Release::Previous
+                } else {
+                    Release::This
+                }),
                 child: Mutex::default(),
             });
         }
@@ -123,12 +138,14 @@ impl ChaosCluster {
         nodes.all_ready().await?;
         let seen = nodes.cluster(nodes.leader().await?).await;
         let newest = seen.and_then(|seen| seen["node"]["newestVersion"].as_u64());
-        nodes.first_version =
-            newest.context("the nodes name no cluster version; the oldest release that can be upgraded is 0.1.0")?;
+        nodes.first_version = newest.context(
+            "the nodes name no cluster version; the oldest release that can be upgraded is 0.1.0",
+        )?;
         Ok(nodes)
     }
 
-    /// Starts the process of a node with the release that is set for it, without waiting until it is ready.
+    /// Starts the process of a node with the release that is set for it, without waiting until it
+    /// is ready.
     pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
         let release = *node.release.lock();
@@ -136,15 +153,24 @@ impl ChaosCluster {
             (Release::Previous, Some(previous)) => previous.clone(),
             _ => this_program()?,
         };
-        let max_version = if release == Release::ThisHeldBack { self.first_version } else { 0 };
-        let launcher = NodeLauncher::new(Command::new(program), node.port, &node.data).log_to(&node.log)?;
+        let max_version = if release == Release::ThisHeldBack {
+            self.first_version
+        } else {
+            0
+        };
+        let launcher =
+            NodeLauncher::new(Command::new(program), node.port, &node.data).log_to(&node.log)?;
         let mut launcher = if number < self.size.voters {
             launcher.member_of(&self.peers, &node.advertised)
         } else {
             launcher.non_voter_of(&self.peers, &node.advertised)
         };
-        launcher.command.args(["--context-path", "/nacos", "--log-format", "json"]);
-        launcher.command.args(["--max-cluster-version", &max_version.to_string()]);
+        launcher
+            .command
+            .args(["--context-path", "/nacos", "--log-format", "json"]);
+        launcher
+            .command
+            .args(["--max-cluster-version", &max_version.to_string()]);
         if let Some(shim) = &node.shim {
             shim.preload_into(&mut launcher.command);
         }
@@ -156,13 +182,18 @@ impl ChaosCluster {
     pub(crate) async fn ready(&self, number: usize) -> Result<()> {
         let until = Instant::now() + READY;
         while !self.is_ready(number).await {
-            ensure!(Instant::now() < until, "node {} is not ready in {READY:?}", number + 1);
+            ensure!(
+                Instant::now() < until,
+                "node {} is not ready in {READY:?}",
+                number + 1
+            );
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Waits for one node after the other until it is ready. Fails if a node is not ready within `READY`.
+    /// Waits for one node after the other until it is ready. Fails if a node is not ready within
+    /// `READY`.
     pub(crate) async fn all_ready(&self) -> Result<()> {
         for number in 0..self.all.len() {
             self.ready(number).await?;
@@ -171,22 +202,32 @@ impl ChaosCluster {
     }
 
     pub(crate) async fn is_ready(&self, number: usize) -> bool {
-        self.http.get(&self.all[number].main, "/v2/console/health/readiness").await.is_some()
+        self.http
+            .get(&self.all[number].main, "/v2/console/health/readiness")
+            .await
+            .is_some()
     }
 
     /// The JSON of `/roster/v1/cluster` at one node. `None` if the request fails.
     pub(crate) async fn cluster(&self, number: usize) -> Option<Value> {
-        self.http.get(&self.all[number].main, "/roster/v1/cluster").await
+        self.http
+            .get(&self.all[number].main, "/roster/v1/cluster")
+            .await
     }
 
     /// Transfers the leadership to a node. Returns whether that worked within `wait`.
     pub(crate) async fn make_leader(&self, number: usize, wait: Duration) -> bool {
-        let ChaosNode { main, advertised, .. } = &self.all[number];
+        let ChaosNode {
+            main, advertised, ..
+        } = &self.all[number];
         let transfer = async {
             while !self.is_leader(number).await {
                 let body = json!({"address": advertised}).to_string();
                 // The role shows whether it worked.
-                let _ = self.http.call(Method::POST, main, "/roster/v1/cluster/leader", body.into()).await;
+                let _ = self
+                    .http
+                    .call(Method::POST, main, "/roster/v1/cluster/leader", body.into())
+                    .await;
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -194,10 +235,13 @@ impl ChaosCluster {
     }
 
     async fn is_leader(&self, number: usize) -> bool {
-        self.cluster(number).await.is_some_and(|cluster| cluster["raft"]["role"] == "leader")
+        self.cluster(number)
+            .await
+            .is_some_and(|cluster| cluster["raft"]["role"] == "leader")
     }
 
-    /// Waits until a node calls itself the Raft leader, and returns its index. Fails after [`READY`].
+    /// Waits until a node calls itself the Raft leader, and returns its index. Fails after
+    /// [`READY`].
     pub(crate) async fn leader(&self) -> Result<usize> {
         let until = Instant::now() + READY;
         while Instant::now() < until {
@@ -213,39 +257,62 @@ impl ChaosCluster {
 }
 
 impl ChaosNode {
-    /// The process id of the node. `None` from `kill` or `terminate` until the node is launched again.
+    /// The process id of the node. `None` from `kill` or `terminate` until the node is launched
+    /// again.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.lock().as_ref().map(|child| child.0.id())
     }
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(self.child.lock().as_ref().context("the node is not running")?.signal(signal)?)
+        Ok(self
+            .child
+            .lock()
+            .as_ref()
+            .context("the node is not running")?
+            .signal(signal)?)
     }
 
     /// Whether the kernel reports the process as stopped by a signal.
     pub(crate) fn is_paused(&self) -> bool {
-        let Some(pid) = self.child.lock().as_ref().map(|child| Pid::from_child(&child.0)) else { return false };
+        let Some(pid) = self
+            .child
+            .lock()
+            .as_ref()
+            .map(|child| Pid::from_child(&child.0))
+        else {
+            return false;
+        };
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         matches!(waitid(WaitId::Pid(pid), options), Ok(Some(status)) if status.stopped())
     }
 
-    /// The exit status if the process exited by itself. `None` while it runs, and after `kill` or `terminate`.
+    /// The exit status if the process exited by itself. `None` while it runs, and after `kill` or
+    /// `terminate`.
     pub(crate) fn ended(&self) -> Option<ExitStatus> {
         self.child.lock().as_mut()?.0.try_wait().ok().flatten()
     }
 
-    /// Kills the process with SIGKILL, waits for its end, and returns its exit status. Fails if the node is not
-    /// running.
+    /// Kills the process with SIGKILL, waits for its end, and returns its exit status. Fails if the
+    /// node is not running.
     pub(crate) fn kill(&self) -> Result<ExitStatus> {
-        let mut child = self.child.lock().take().context("the node is not running")?;
+        let mut child = self
+            .child
+            .lock()
+            .take()
+            .context("the node is not running")?;
         child.0.kill()?;
         Ok(child.0.wait()?)
     }
 
-    /// Sends SIGTERM and waits for the process to exit. Kills it if it takes too long, and returns an error.
+    /// Sends SIGTERM and waits for the process to exit. Kills it if it takes too long, and returns
+    /// an error.
     pub(crate) async fn terminate(&self) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
-        let mut child = self.child.lock().take().context("the node is not running")?;
+        let mut child = self
+            .child
+            .lock()
+            .take()
+            .context("the node is not running")?;
         let until = Instant::now() + STOPPING;
         while Instant::now() < until {
             if let Some(status) = child.0.try_wait()? {
@@ -256,7 +323,8 @@ impl ChaosNode {
         bail!("node {} did not stop in {STOPPING:?}", self.number + 1)
     }
 
-    /// Deletes the whole data directory of the node, as if its disk were replaced. Stop the node first.
+    /// Deletes the whole data directory of the node, as if its disk were replaced. Stop the node
+    /// first.
     pub(crate) fn empty(&self) -> Result<()> {
         Ok(std::fs::remove_dir_all(&self.data)?)
     }

@@ -1,9 +1,9 @@
-//! Callers that write and read persistent instances and configs over HTTP at random nodes, and record all calls and
-//! answers.
+//! Callers that write and read persistent instances and configs over HTTP at random nodes, and
+//! record all calls and answers.
 //!
-//! Time is divided into eras, each with its own histories. A later era reuses the names of an earlier one, so the data
-//! of the nodes has a constant size. Before that the earlier era is closed: its last values are read, and the later era
-//! begins with them.
+//! Time is divided into eras, each with its own histories. A later era reuses the names of an
+//! earlier one, so the data of the nodes has a constant size. Before that the earlier era is
+//! closed: its last values are read, and the later era begins with them.
 
 use std::{
     ops::RangeBounds,
@@ -32,13 +32,13 @@ use crate::{
     random::SeededRng,
 };
 
-/// Number of instances in one service. With many instances, each has few calls with an unknown outcome. Each such call
-/// doubles the work of checking the history.
+/// Number of instances in one service. With many instances, each has few calls with an unknown
+/// outcome. Each such call doubles the work of checking the history.
 const INSTANCES: usize = 12;
 /// How long a service is used, for the same reason.
 const ERA: Duration = Duration::from_secs(10);
-/// Number of eras with different names. An era is closed after half of them, when none of its calls can be on its way
-/// any more.
+/// Number of eras with different names. An era is closed after half of them, when none of its calls
+/// can be on its way any more.
 pub(super) const NAMES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(20);
 /// One of so many versions of configs is large, up to this size.
@@ -47,7 +47,8 @@ const LARGEST_BYTES: usize = 1_000_000;
 /// How often a list is read at the end until it succeeds, and the pause between attempts.
 const TRIES: usize = 40;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Nodes check the health of persistent instances, so they connect to this address. It must be on this machine.
+/// Nodes check the health of persistent instances, so they connect to this address. It must be on
+/// this machine.
 const IP: &str = "127.0.2.1";
 
 /// What is written: an instance, with its port, or a config.
@@ -85,22 +86,40 @@ pub(crate) struct PersistentWorkload {
 }
 
 impl PersistentWorkload {
-    /// Runs one caller until `quiet` is cancelled: writes, deletes and reads random persistent instances and configs at
-    /// random nodes, and records the calls for the check of linearizability.
+    /// Runs one caller until `quiet` is cancelled: writes, deletes and reads random persistent
+    /// instances and configs at random nodes, and records the calls for the check of
+    /// linearizability.
     pub(crate) async fn act(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
-            let kind = if rng.below(3) == 0 { RegisterKind::Config } else { RegisterKind::Instance };
+            let kind = if rng.below(3) == 0 {
+                RegisterKind::Config
+            } else {
+                RegisterKind::Instance
+            };
             let key = (kind, self.era(), 1 + rng.below(INSTANCES) as u16);
             let node = &self.nodes[rng.below(self.nodes.len())];
             let outcome = match rng.below(10) {
                 0..5 => {
-                    self.write(node, key, caller, RegisterOperation::Put(self.versions.fetch_add(1, Relaxed))).await
+                    self.write(
+                        node,
+                        key,
+                        caller,
+                        RegisterOperation::Put(self.versions.fetch_add(1, Relaxed)),
+                    )
+                    .await
                 }
-                5..7 => self.write(node, key, caller, RegisterOperation::Delete).await,
+                5..7 => {
+                    self.write(node, key, caller, RegisterOperation::Delete)
+                        .await
+                }
                 _ => self.read(node, key, caller).await,
             };
-            let counted = if matches!(outcome, CallOutcome::Done) { &self.answered } else { &self.failed };
+            let counted = if matches!(outcome, CallOutcome::Done) {
+                &self.answered
+            } else {
+                &self.failed
+            };
             counted.fetch_add(1, Relaxed);
             if matches!(outcome, CallOutcome::Unknown) {
                 caller = self.histories.caller();
@@ -109,28 +128,34 @@ impl PersistentWorkload {
         }
     }
 
-    /// The number of the current era, a time slice with histories of its own. An era lasts longer than [`ERA`] if the
-    /// next one would reuse the service name of an era that is not closed yet.
+    /// The number of the current era, a time slice with histories of its own. An era lasts longer
+    /// than [`ERA`] if the next one would reuse the service name of an era that is not closed yet.
     pub(super) fn era(&self) -> usize {
         let due = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
         due.min(self.first_open.load(Acquire) + NAMES - 1)
     }
 
-    /// Closes each era once none of its calls can still be in flight, so that its names can be reused. Runs until
-    /// `quiet` is cancelled.
+    /// Closes each era once none of its calls can still be in flight, so that its names can be
+    /// reused. Runs until `quiet` is cancelled.
     pub(crate) async fn close_eras(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
-        while quiet.run_until_cancelled(sleep(RETRY_PAUSE)).await.is_some() {
+        while quiet
+            .run_until_cancelled(sleep(RETRY_PAUSE))
+            .await
+            .is_some()
+        {
             let era = self.first_open.load(Acquire);
             let node = &self.nodes[rng.below(self.nodes.len())];
             if era + NAMES / 2 <= self.era() {
                 // If the node does not answer, another one is asked.
-                quiet.run_until_cancelled(timeout(ERA, self.close(node, era))).await;
+                quiet
+                    .run_until_cancelled(timeout(ERA, self.close(node, era)))
+                    .await;
             }
         }
     }
 
-    /// Reads and checks the final values of an era at `node`, and records them as the first writes of the era that
-    /// reuses its names.
+    /// Reads and checks the final values of an era at `node`, and records them as the first writes
+    /// of the era that reuses its names.
     async fn close(&self, node: &str, era: usize) -> Result<()> {
         let last = self.read_eras(node, era..=era).await?;
         self.check_appends(node, era..=era).await?;
@@ -145,10 +170,20 @@ impl PersistentWorkload {
         Ok(())
     }
 
-    /// Puts or deletes a register at a node, and records the call in the history. A call that certainly failed is
-    /// removed again, and a call with an unknown outcome stays unanswered.
-    async fn write(&self, node: &str, key: RegisterKey, caller: usize, operation: RegisterOperation) -> CallOutcome {
-        let method = if matches!(operation, RegisterOperation::Put(_)) { Method::POST } else { Method::DELETE };
+    /// Puts or deletes a register at a node, and records the call in the history. A call that
+    /// certainly failed is removed again, and a call with an unknown outcome stays unanswered.
+    async fn write(
+        &self,
+        node: &str,
+        key: RegisterKey,
+        caller: usize,
+        operation: RegisterOperation,
+    ) -> CallOutcome {
+        let method = if matches!(operation, RegisterOperation::Put(_)) {
+            Method::POST
+        } else {
+            Method::DELETE
+        };
         let target = target(key, operation);
         let body = match (key, operation) {
             ((RegisterKind::Config, ..), RegisterOperation::Put(version)) => {
@@ -166,25 +201,30 @@ impl PersistentWorkload {
         };
         match outcome {
             CallOutcome::Done => self.histories.answered(key, caller, operation),
-            // The history goes on without the call. If it had an effect after all, no order of calls explains the later
-            // reads.
+            // The history goes on without the call. If it had an effect after all, no order of
+            // calls explains the later reads.
             CallOutcome::NotDone => self.histories.take_back(key, caller),
             CallOutcome::Unknown => {}
         }
         outcome
     }
 
-    /// Reads a register with a strong read, and records call and answer in the history. A failed read stays unanswered
-    /// there, and its outcome is `Unknown`.
+    /// Reads a register with a strong read, and records call and answer in the history. A failed
+    /// read stays unanswered there, and its outcome is `Unknown`.
     async fn read(&self, node: &str, key: RegisterKey, caller: usize) -> CallOutcome {
-        self.histories.called(key, caller, RegisterOperation::Read(None));
+        self.histories
+            .called(key, caller, RegisterOperation::Read(None));
         let seen = match key {
-            (RegisterKind::Instance, service, port) => self.list(node, service).await.map(|view| version(&view, port)),
+            (RegisterKind::Instance, service, port) => self
+                .list(node, service)
+                .await
+                .map(|view| version(&view, port)),
             (RegisterKind::Config, ..) => self.config(node, key).await,
         };
         match seen {
             Ok(version) => {
-                self.histories.answered(key, caller, RegisterOperation::Read(version));
+                self.histories
+                    .answered(key, caller, RegisterOperation::Read(version));
                 CallOutcome::Done
             }
             // The read stays in the history without an answer.
@@ -192,11 +232,15 @@ impl PersistentWorkload {
         }
     }
 
-    /// Reads the version of a config with a strong read. `None` if the config does not exist. Records a violation if
-    /// the content is not what was written for that version.
+    /// Reads the version of a config with a strong read. `None` if the config does not exist.
+    /// Records a violation if the content is not what was written for that version.
     async fn config(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
-        let content = self.content(node, &target(key, RegisterOperation::Read(None))).await?;
-        let Some(content) = content else { return Ok(None) };
+        let content = self
+            .content(node, &target(key, RegisterOperation::Read(None)))
+            .await?;
+        let Some(content) = content else {
+            return Ok(None);
+        };
         let version = content.split('.').next().unwrap_or_default().parse()?;
         if content != self.content_of(version) {
             self.journal.violated(
@@ -207,20 +251,29 @@ impl PersistentWorkload {
         Ok(Some(version))
     }
 
-    /// The content that callers write for this version of a config: its number, and sometimes many random letters,
-    /// which compress badly. A version always gives the same content, so readers can check what they get.
+    /// The content that callers write for this version of a config: its number, and sometimes many
+    /// random letters, which compress badly. A version always gives the same content, so readers
+    /// can check what they get.
     fn content_of(&self, version: u64) -> String {
         let mut rng = SeededRng::new(version, 0);
-        let length = if self.has_large_values && rng.below(LARGE_ONE_IN) == 0 { rng.below(LARGEST_BYTES) } else { 0 };
+        let length = if self.has_large_values && rng.below(LARGE_ONE_IN) == 0 {
+            rng.below(LARGEST_BYTES)
+        } else {
+            0
+        };
         let mut content = format!("{version}.");
         content.extend((0..length).map(|_| char::from(b'a' + rng.below(26) as u8)));
         content
     }
 
-    /// Reads the content of a config from `target`, a path and query of the v2 API. `None` if the config does not
-    /// exist.
+    /// Reads the content of a config from `target`, a path and query of the v2 API. `None` if the
+    /// config does not exist.
     pub(super) async fn content(&self, node: &str, target: &str) -> Result<Option<String>> {
-        match self.http.call(Method::GET, node, target, Bytes::new()).await? {
+        match self
+            .http
+            .call(Method::GET, node, target, Bytes::new())
+            .await?
+        {
             (404, _) => Ok(None),
             (200, body) => {
                 let answer: serde_json::Value = serde_json::from_slice(&body)?;
@@ -230,27 +283,44 @@ impl PersistentWorkload {
         }
     }
 
-    /// Reads the persistent instances of the era `number` from `node` with a strong read. The list shows all writes
-    /// that were acknowledged before the call.
+    /// Reads the persistent instances of the era `number` from `node` with a strong read. The list
+    /// shows all writes that were acknowledged before the call.
     async fn list(&self, node: &str, number: usize) -> Result<ListedService> {
-        let target = format!("/nacos/v1/ns/instance/list?serviceName={}&consistency=strong", service(number));
-        let (status, body) = self.http.call(Method::GET, node, &target, Bytes::new()).await?;
+        let target = format!(
+            "/nacos/v1/ns/instance/list?serviceName={}&consistency=strong",
+            service(number)
+        );
+        let (status, body) = self
+            .http
+            .call(Method::GET, node, &target, Bytes::new())
+            .await?;
         ensure!(status == 200, "{status}");
         serde_json::from_slice(&body).context("cannot parse the list")
     }
 
-    /// Reads all persistent instances and configs that were used in `eras` at one node, and adds the reads to the
-    /// histories that are checked for linearizability. An era is a period of [`ERA`] in which callers use one service
-    /// and one config group.
+    /// Reads all persistent instances and configs that were used in `eras` at one node, and adds
+    /// the reads to the histories that are checked for linearizability. An era is a period of
+    /// [`ERA`] in which callers use one service and one config group.
     ///
-    /// Returns the instances and configs that exist, each with the version that was last written to it. Each read is
-    /// retried, because a node that has just started refuses it. Fails if the node still does not answer.
-    pub(crate) async fn read_eras(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<Vec<(RegisterKey, u64)>> {
+    /// Returns the instances and configs that exist, each with the version that was last written to
+    /// it. Each read is retried, because a node that has just started refuses it. Fails if the node
+    /// still does not answer.
+    pub(crate) async fn read_eras(
+        &self,
+        node: &str,
+        eras: impl RangeBounds<usize>,
+    ) -> Result<Vec<(RegisterKey, u64)>> {
         let caller = self.histories.caller();
         let mut versions = Vec::new();
         let mut last: Option<(usize, ListedService)> = None;
-        for key @ (kind, number, port) in self.histories.keys().into_iter().filter(|key| eras.contains(&key.1)) {
-            self.histories.called(key, caller, RegisterOperation::Read(None));
+        for key @ (kind, number, port) in self
+            .histories
+            .keys()
+            .into_iter()
+            .filter(|key| eras.contains(&key.1))
+        {
+            self.histories
+                .called(key, caller, RegisterOperation::Read(None));
             let seen = if kind == RegisterKind::Config {
                 retry_read(|| self.config(node, key)).await
             } else {
@@ -261,7 +331,8 @@ impl PersistentWorkload {
                 view.map(|view| version(&last.insert((number, view)).1, port))
             };
             let seen = seen.with_context(|| format!("{node} does not answer strong reads"))?;
-            self.histories.answered(key, caller, RegisterOperation::Read(seen));
+            self.histories
+                .answered(key, caller, RegisterOperation::Read(seen));
             versions.extend(seen.map(|version| (key, version)));
         }
         Ok(versions)
@@ -269,7 +340,9 @@ impl PersistentWorkload {
 }
 
 /// Repeats a read until it succeeds, at most [`TRIES`] times. Returns the last error otherwise.
-pub(super) async fn retry_read<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
+pub(super) async fn retry_read<T, F: Future<Output = Result<T>>>(
+    read: impl Fn() -> F,
+) -> Result<T> {
     for _ in 1..TRIES {
         if let Ok(seen) = read().await {
             return Ok(seen);
@@ -286,21 +359,34 @@ pub(super) fn service(era: usize) -> String {
 
 /// The version of the instance with this port. None if the list lacks the instance.
 fn version(view: &ListedService, port: u16) -> Option<u64> {
-    view.hosts.iter().find(|host| host.port == port)?.metadata.version.parse().ok()
+    view.hosts
+        .iter()
+        .find(|host| host.port == port)?
+        .metadata
+        .version
+        .parse()
+        .ok()
 }
 
-/// The path and query of the Nacos v2 request that does `operation` on a persistent instance or a config. Reads are
-/// strong reads. The content of a config is not included, because it goes into the body.
+/// The path and query of the Nacos v2 request that does `operation` on a persistent instance or a
+/// config. Reads are strong reads. The content of a config is not included, because it goes into
+/// the body.
 fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     let path = match kind {
         RegisterKind::Instance => {
-            query.append_pair("serviceName", &service(group)).append_pair("ip", IP);
-            query.append_pair("port", &number.to_string()).append_pair("ephemeral", "false");
+            query
+                .append_pair("serviceName", &service(group))
+                .append_pair("ip", IP);
+            query
+                .append_pair("port", &number.to_string())
+                .append_pair("ephemeral", "false");
             "/nacos/v2/ns/instance"
         }
         RegisterKind::Config => {
-            query.append_pair("group", &service(group)).append_pair("dataId", &number.to_string());
+            query
+                .append_pair("group", &service(group))
+                .append_pair("dataId", &number.to_string());
             "/nacos/v2/cs/config"
         }
     };

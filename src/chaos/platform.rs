@@ -1,6 +1,7 @@
 //! Finds out which faults can be injected on this machine, by trying each mechanism once.
 //!
-//! Faults of clocks and disks need a preloaded library, and faults of the network need the proxy. Both need Linux.
+//! Faults of clocks and disks need a preloaded library, and faults of the network need the proxy.
+//! Both need Linux.
 
 use std::{
     fs::File,
@@ -39,13 +40,19 @@ pub(crate) struct Platform {
 }
 
 impl Platform {
-    /// Tries the preloaded library, the proxy and `/proc`, to learn which faults and checks work here. Also raises the
-    /// limit of open files.
+    /// Tries the preloaded library, the proxy and `/proc`, to learn which faults and checks work
+    /// here. Also raises the limit of open files.
     pub(crate) fn test(dir: &Path, previous: Option<PathBuf>, has_non_voters: bool) -> Self {
         let limit = getrlimit(Resource::Nofile);
         if limit.current.is_some_and(|current| current < OPEN_FILES) {
             // If this fails, storms are smaller.
-            let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_FILES), ..limit });
+            let _ = setrlimit(
+                Resource::Nofile,
+                Rlimit {
+                    current: Some(OPEN_FILES),
+                    ..limit
+                },
+            );
         }
         let measures_processes = ProcessStats::take(process::id()).is_ok();
         Self {
@@ -58,23 +65,41 @@ impl Platform {
         }
     }
 
-    /// Returns the faults to inject, and what is skipped with the reason. Without a request these are all faults that
-    /// work here. A requested fault that does not work is an error.
-    pub(crate) fn select(&self, requested: Vec<FaultKind>) -> Result<(Vec<FaultKind>, Vec<String>)> {
+    /// Returns the faults to inject, and what is skipped with the reason. Without a request these
+    /// are all faults that work here. A requested fault that does not work is an error.
+    pub(crate) fn select(
+        &self,
+        requested: Vec<FaultKind>,
+    ) -> Result<(Vec<FaultKind>, Vec<String>)> {
         let is_default = requested.is_empty();
-        let mut kinds = if is_default { FaultKind::value_variants().to_vec() } else { requested };
+        let mut kinds = if is_default {
+            FaultKind::value_variants().to_vec()
+        } else {
+            requested
+        };
         if self.previous.is_none() {
             let removed = kinds.extract_if(.., |kind| kind.needs_previous()).count();
-            ensure!(is_default || removed == 0, "upgrade and rollback need --previous");
+            ensure!(
+                is_default || removed == 0,
+                "upgrade and rollback need --previous"
+            );
         }
         if !self.has_non_voters {
-            let removed = kinds.extract_if(.., |kind| *kind == FaultKind::KillNonVoters).count();
-            ensure!(is_default || removed == 0, "kill-non-voters needs --non-voters");
+            let removed = kinds
+                .extract_if(.., |kind| *kind == FaultKind::KillNonVoters)
+                .count();
+            ensure!(
+                is_default || removed == 0,
+                "kill-non-voters needs --non-voters"
+            );
         }
         let mut skipped = Vec::new();
         let mut require = |error: Option<&anyhow::Error>, needs_it: fn(FaultKind) -> bool| {
             let Some(error) = error else { return Ok(()) };
-            let names: Vec<String> = kinds.extract_if(.., |kind| needs_it(*kind)).map(|kind| name(&kind)).collect();
+            let names: Vec<String> = kinds
+                .extract_if(.., |kind| needs_it(*kind))
+                .map(|kind| name(&kind))
+                .collect();
             if is_default {
                 skipped.push(format!("{}: {error:#}", names.join(", ")));
             } else if !names.is_empty() {
@@ -83,14 +108,20 @@ impl Platform {
             Ok(())
         };
         require(self.library.as_ref().err(), FaultKind::needs_shim)?;
-        require(self.proxy.as_ref().err(), |kind| kind.group() == FaultGroup::Network)?;
+        require(self.proxy.as_ref().err(), |kind| {
+            kind.group() == FaultGroup::Network
+        })?;
         let no_proc = (!self.measures_processes).then(|| anyhow!("it needs /proc"));
         require(no_proc.as_ref(), |kind| kind == FaultKind::CpuLimit)?;
-        let too_old =
-            self.previous.as_ref().map(|_| anyhow!("the release of --previous may not withstand these faults"));
+        let too_old = self
+            .previous
+            .as_ref()
+            .map(|_| anyhow!("the release of --previous may not withstand these faults"));
         require(too_old.as_ref(), FaultKind::changes_files)?;
         if is_default {
-            require(too_old.as_ref(), |kind| kind.tests_leases() || kind.overloads())?;
+            require(too_old.as_ref(), |kind| {
+                kind.tests_leases() || kind.overloads()
+            })?;
         }
         if !self.measures_processes {
             skipped.push("the check of memory and open files: it needs /proc".to_owned());
@@ -99,8 +130,8 @@ impl Platform {
     }
 }
 
-/// Installs the fault-injection library in `dir`, and returns its path. Fails unless preloading it into a child process
-/// really makes a write fail.
+/// Installs the fault-injection library in `dir`, and returns its path. Fails unless preloading it
+/// into a child process really makes a write fail.
 fn test_library(dir: &Path) -> Result<PathBuf> {
     let library = shim::install(dir)?;
     let output = dir.join("test.out");
@@ -108,15 +139,25 @@ fn test_library(dir: &Path) -> Result<PathBuf> {
     shim.set(ShimFault::Full)?;
     let mut command = Command::new(std::env::current_exe()?);
     shim.preload_into(&mut command);
-    let status = command.arg("--version").stdout(File::create(output)?).stderr(Stdio::null()).status()?;
-    ensure!(status.code().is_some() && shim.times()? > 0, "preloading {} has no effect", library.display());
+    let status = command
+        .arg("--version")
+        .stdout(File::create(output)?)
+        .stderr(Stdio::null())
+        .status()?;
+    ensure!(
+        status.code().is_some() && shim.times()? > 0,
+        "preloading {} has no effect",
+        library.display()
+    );
     Ok(library)
 }
 
 /// Checks that this machine can listen on the additional loopback addresses that the proxy needs.
 fn test_proxy() -> Result<()> {
     let host = ProxyLinks::host(0);
-    TcpListener::bind((host, 0)).map(drop).with_context(|| format!("the proxy cannot listen on {host}"))
+    TcpListener::bind((host, 0))
+        .map(drop)
+        .with_context(|| format!("the proxy cannot listen on {host}"))
 }
 
 #[cfg(test)]
@@ -137,9 +178,14 @@ mod tests {
         };
         let (kinds, skipped) = platform.select(Vec::new()).unwrap();
         assert!(kinds.contains(&FaultKind::KillLeader));
-        assert_eq!(skipped[0], "clock-jump, full-disk, failing-sync: no library");
+        assert_eq!(
+            skipped[0],
+            "clock-jump, full-disk, failing-sync: no library"
+        );
         for kind in FaultKind::value_variants() {
-            let is_named = skipped.iter().any(|line| line.split([',', ':', ' ']).any(|word| word == name(kind)));
+            let is_named = skipped
+                .iter()
+                .any(|line| line.split([',', ':', ' ']).any(|word| word == name(kind)));
             assert_ne!(kinds.contains(kind), is_named, "{kind:?}");
             assert_eq!(
                 platform.select(vec![*kind]).is_err(),

@@ -1,4 +1,5 @@
-//! Shows a run while it lasts, on standard error: a line for each fault, and on a terminal a bar below the lines.
+//! Shows a run while it lasts, on standard error: a line for each fault, and on a terminal a bar
+//! below the lines.
 
 use std::{
     fmt,
@@ -22,19 +23,28 @@ pub(crate) struct ProgressDisplay {
 
 impl ProgressDisplay {
     pub(crate) fn new(planned: Duration) -> Self {
-        Self { planned, erase: io::stderr().is_terminal().then_some(ERASE) }
+        Self {
+            planned,
+            erase: io::stderr().is_terminal().then_some(ERASE),
+        }
     }
 
     /// Prints a permanent line with its time, in place of the progress bar.
     pub(crate) fn line(&self, seconds: f64, text: fmt::Arguments<'_>) {
-        say(format_args!("{}{seconds:>5.0} s  {text}", self.erase.unwrap_or_default()));
+        say(format_args!(
+            "{}{seconds:>5.0} s  {text}",
+            self.erase.unwrap_or_default()
+        ));
     }
 
     /// Redraws the progress bar with the time and the number of ready nodes.
     pub(crate) fn bar(&self, RunSample { at, ready, .. }: &RunSample) {
         // The last repairs and the checks come after the planned time.
         let done = ((at / self.planned.as_secs_f64() * WIDTH as f64) as usize).min(WIDTH - 1);
-        self.replace_bar(format_args!("{at:>5.0} s  [{:<WIDTH$}] {ready} nodes ready", "#".repeat(done)));
+        self.replace_bar(format_args!(
+            "{at:>5.0} s  [{:<WIDTH$}] {ready} nodes ready",
+            "#".repeat(done)
+        ));
     }
 
     /// Erases the progress bar, so that other output can follow.

@@ -1,8 +1,9 @@
-//! The network between the nodes: a proxy that can delay and hold back data, for each pair of nodes and each direction.
+//! The network between the nodes: a proxy that can delay and hold back data, for each pair of nodes
+//! and each direction.
 //!
-//! Each node is known to the others by an address of this proxy. While a link is cut, its data waits and is delivered
-//! later, as with TCP. New connections over a cut link are accepted but get no data. Data is never lost, reordered or
-//! changed. This needs no privileges.
+//! Each node is known to the others by an address of this proxy. While a link is cut, its data
+//! waits and is delivered later, as with TCP. New connections over a cut link are accepted but get
+//! no data. Data is never lost, reordered or changed. This needs no privileges.
 
 use std::{
     io,
@@ -48,14 +49,20 @@ pub struct LinkCondition {
 
 impl LinkCondition {
     /// 2 Mbit/s, with 100 ms of delay.
-    pub const NARROW: Self = Self { cut: false, delay: Duration::from_millis(100), loss: 0, rate: Some(250_000) };
+    pub const NARROW: Self = Self {
+        cut: false,
+        delay: Duration::from_millis(100),
+        loss: 0,
+        rate: Some(250_000),
+    };
 }
 
 struct ProxyLink {
     condition: watch::Sender<LinkCondition>,
     /// Number of chunks that arrived while the link had a fault.
     held: AtomicU64,
-    /// When all bytes so far are sent. The connections of a link share its rate and its queue, as behind a router.
+    /// When all bytes so far are sent. The connections of a link share its rate and its queue, as
+    /// behind a router.
     busy_until: Mutex<Instant>,
 }
 
@@ -66,8 +73,8 @@ pub struct ProxyLinks {
 }
 
 impl ProxyLinks {
-    /// Creates the links between `nodes` nodes, all without a fault. No traffic passes until `serve` is called for each
-    /// node.
+    /// Creates the links between `nodes` nodes, all without a fault. No traffic passes until
+    /// `serve` is called for each node.
     pub fn new(nodes: usize) -> Arc<Self> {
         let line = || ProxyLink {
             condition: watch::Sender::new(LinkCondition::default()),
@@ -75,72 +82,105 @@ impl ProxyLinks {
             busy_until: Mutex::new(Instant::now()),
         };
         Arc::new(Self {
-            lines: (0..nodes).map(|_| (0..nodes).map(|_| line()).collect()).collect(),
+            lines: (0..nodes)
+                .map(|_| (0..nodes).map(|_| line()).collect())
+                .collect(),
             stop: CancellationToken::new(),
         })
     }
 
-    /// The loopback IP address at which the proxy listens for `node`. The other nodes know the node by this address, so
-    /// their traffic passes the proxy.
+    /// The loopback IP address at which the proxy listens for `node`. The other nodes know the node
+    /// by this address, so their traffic passes the proxy.
     pub fn host(node: usize) -> IpAddr {
-        Ipv4Addr::new(127, 0, 1, u8::try_from(node + 1).expect("there are fewer than 255 nodes")).into()
+        Ipv4Addr::new(
+            127,
+            0,
+            1,
+            u8::try_from(node + 1).expect("there are fewer than 255 nodes"),
+        )
+        .into()
     }
 
-    /// Gives `condition` to the links in `ways`, which are pairs of a sending and a receiving node. It also affects
-    /// open connections. The default condition repairs the links.
+    /// Gives `condition` to the links in `ways`, which are pairs of a sending and a receiving node.
+    /// It also affects open connections. The default condition repairs the links.
     pub fn set(&self, ways: &[(usize, usize)], condition: LinkCondition) {
         for (from, to) in ways {
             self.lines[*from][*to].condition.send_replace(condition);
         }
     }
 
-    /// The number of chunks that arrived on these links while they had a fault. It is the evidence that a fault has hit
-    /// traffic.
+    /// The number of chunks that arrived on these links while they had a fault. It is the evidence
+    /// that a fault has hit traffic.
     pub(crate) fn held(&self, ways: &[(usize, usize)]) -> u64 {
-        ways.iter().map(|(from, to)| self.lines[*from][*to].held.load(Relaxed)).sum()
+        ways.iter()
+            .map(|(from, to)| self.lines[*from][*to].held.load(Relaxed))
+            .sum()
     }
 
-    /// All links between two different nodes, as pairs of a sending and a receiving node. Each direction is a link of
-    /// its own.
+    /// All links between two different nodes, as pairs of a sending and a receiving node. Each
+    /// direction is a link of its own.
     pub fn all(&self) -> Vec<(usize, usize)> {
         let nodes = 0..self.lines.len();
-        nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to))).filter(|(from, to)| from != to).collect()
+        nodes
+            .clone()
+            .flat_map(|from| nodes.clone().map(move |to| (from, to)))
+            .filter(|(from, to)| from != to)
+            .collect()
     }
 
-    /// Listens on `port` of the proxy's address for `node`, and returns. A background task forwards the connections to
-    /// `real` until these links are dropped.
-    pub async fn serve(self: &Arc<Self>, node: usize, port: u16, real: SocketAddr) -> io::Result<()> {
+    /// Listens on `port` of the proxy's address for `node`, and returns. A background task forwards
+    /// the connections to `real` until these links are dropped.
+    pub async fn serve(
+        self: &Arc<Self>,
+        node: usize,
+        port: u16,
+        real: SocketAddr,
+    ) -> io::Result<()> {
         let listener = TcpListener::bind((Self::host(node), port)).await?;
         let links = Arc::downgrade(self);
         let stop = self.stop.clone();
         tokio::spawn(async move {
             while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-                let (Ok((socket, _)), Some(links)) = (accepted, links.upgrade()) else { continue };
+                let (Ok((socket, _)), Some(links)) = (accepted, links.upgrade()) else {
+                    continue;
+                };
                 tokio::spawn(links.pass(node, socket, real));
             }
         });
         Ok(())
     }
 
-    /// Reads the first message of the handshake between nodes. Returns the index of the calling node, and the consumed
-    /// bytes, which must still be forwarded. `None` if the caller is no node of this cluster.
+    /// Reads the first message of the handshake between nodes. Returns the index of the calling
+    /// node, and the consumed bytes, which must still be forwarded. `None` if the caller is no node
+    /// of this cluster.
     async fn caller(&self, socket: &mut TcpStream) -> Option<(usize, Vec<u8>)> {
         let length = socket.read_u16().await.ok()?;
         let mut step = vec![0; length.into()];
         socket.read_exact(&mut step).await.ok()?;
-        let Step::Hello(hello) = Handshake::decode(&*step).ok()?.step? else { return None };
+        let Step::Hello(hello) = Handshake::decode(&*step).ok()?.step? else {
+            return None;
+        };
         let address: SocketAddr = Hello::decode(hello).ok()?.address.parse().ok()?;
         let node = (0..self.lines.len()).find(|node| Self::host(*node) == address.ip())?;
         Some((node, [&length.to_be_bytes(), &*step].concat()))
     }
 
-    /// Proxies one connection to node `to`, which listens at `real`. The handshake names the calling node, and so the
-    /// links whose faults apply.
+    /// Proxies one connection to node `to`, which listens at `real`. The handshake names the
+    /// calling node, and so the links whose faults apply.
     async fn pass(self: Arc<Self>, to: usize, mut socket: TcpStream, real: SocketAddr) {
         // Connections of others than nodes are closed.
-        let Some(Some((from, hello))) = self.stop.run_until_cancelled(self.caller(&mut socket)).await else { return };
-        let Ok(other) = TcpStream::connect(real).await else { return };
-        // Without nodelay, small messages would wait for each other. If it cannot be set, they are only slower.
+        let Some(Some((from, hello))) = self
+            .stop
+            .run_until_cancelled(self.caller(&mut socket))
+            .await
+        else {
+            return;
+        };
+        let Ok(other) = TcpStream::connect(real).await else {
+            return;
+        };
+        // Without nodelay, small messages would wait for each other. If it cannot be set, they are
+        // only slower.
         let _ = (socket.set_nodelay(true), other.set_nodelay(true));
         let (near_in, near_out) = socket.into_split();
         let (far_in, far_out) = other.into_split();
@@ -151,9 +191,15 @@ impl ProxyLinks {
         }
     }
 
-    /// Copies one direction of a connection, and delays or holds back each chunk as the condition of the link demands.
-    /// Returns when the input has ended and is delivered, or a write fails.
-    async fn pump(&self, from: usize, to: usize, mut read: impl AsyncRead + Unpin, mut write: tcp::OwnedWriteHalf) {
+    /// Copies one direction of a connection, and delays or holds back each chunk as the condition
+    /// of the link demands. Returns when the input has ended and is delivered, or a write fails.
+    async fn pump(
+        &self,
+        from: usize,
+        to: usize,
+        mut read: impl AsyncRead + Unpin,
+        mut write: tcp::OwnedWriteHalf,
+    ) {
         let line = &self.lines[from][to];
         let (queue, mut queued) = mpsc::channel(QUEUED_CHUNKS);
         let receive = async move {
@@ -161,7 +207,9 @@ impl ProxyLinks {
             let mut buffer = vec![0; CHUNK];
             while let Ok(length @ 1..) = read.read(&mut buffer).await {
                 // If sending fails, the other half has ended, and this one is dropped.
-                let _ = queue.send((line.arrival(length, &mut rng), buffer[..length].to_vec())).await;
+                let _ = queue
+                    .send((line.arrival(length, &mut rng), buffer[..length].to_vec()))
+                    .await;
             }
             drop(queue);
             std::future::pending::<()>().await;
@@ -186,14 +234,21 @@ impl ProxyLinks {
 }
 
 impl ProxyLink {
-    /// Computes when a chunk of `length` bytes that is sent now arrives, books its share of the link's bandwidth, and
-    /// counts it as held back. `None` if the link has no fault, so that the chunk goes at once.
+    /// Computes when a chunk of `length` bytes that is sent now arrives, books its share of the
+    /// link's bandwidth, and counts it as held back. `None` if the link has no fault, so that the
+    /// chunk goes at once.
     fn arrival(&self, length: usize, rng: &mut SeededRng) -> Option<Instant> {
-        let condition = Some(*self.condition.borrow()).filter(|now| *now != LinkCondition::default())?;
+        let condition =
+            Some(*self.condition.borrow()).filter(|now| *now != LinkCondition::default())?;
         self.held.fetch_add(1, Relaxed);
-        let sending =
-            condition.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(length as f64 / f64::from(rate)));
-        let lost = if condition.loss > rng.below(100) { SENT_AGAIN } else { Duration::ZERO };
+        let sending = condition.rate.map_or(Duration::ZERO, |rate| {
+            Duration::from_secs_f64(length as f64 / f64::from(rate))
+        });
+        let lost = if condition.loss > rng.below(100) {
+            SENT_AGAIN
+        } else {
+            Duration::ZERO
+        };
         let mut busy_until = self.busy_until.lock();
         *busy_until = Instant::now().max(*busy_until) + sending;
         Some(*busy_until + condition.delay + lost)

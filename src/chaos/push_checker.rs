@@ -1,8 +1,8 @@
 //! Checks what subscribers get.
 //!
-//! A connection must never get an older version of an instance after a newer one, and no list may lack an instance
-//! whose client keeps it. The version of an instance is the time at which it was published, so it also shows how long
-//! the push took.
+//! A connection must never get an older version of an instance after a newer one, and no list may
+//! lack an instance whose client keeps it. The version of an instance is the time at which it was
+//! published, so it also shows how long the push took.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,8 @@ pub(crate) type ServiceAndAddress = (CompactString, CompactString, u16);
 pub(crate) struct SteadyInstances {
     /// The newest acknowledged version of each, in milliseconds since the start.
     pub acknowledged: BTreeMap<ServiceAndAddress, u64>,
-    /// Whether all nodes have had enough time to get the instances. From then on every list must contain them.
+    /// Whether all nodes have had enough time to get the instances. From then on every list must
+    /// contain them.
     pub is_known: bool,
 }
 
@@ -39,11 +40,15 @@ pub(crate) struct SharedChecks {
 }
 
 impl SharedChecks {
-    /// Whether `host` in the list `view` is an instance that its client never deregisters. Only such instances are
-    /// checked for older versions. The others may appear again for a while, because an earlier connection of their
-    /// client may not have ended for all nodes.
+    /// Whether `host` in the list `view` is an instance that its client never deregisters. Only
+    /// such instances are checked for older versions. The others may appear again for a while,
+    /// because an earlier connection of their client may not have ended for all nodes.
     fn is_kept(&self, view: &ListedService, host: &ListedInstance) -> bool {
-        self.steady.lock().acknowledged.contains_key(&(view.name.clone(), host.ip.clone(), host.port))
+        self.steady.lock().acknowledged.contains_key(&(
+            view.name.clone(),
+            host.ip.clone(),
+            host.port,
+        ))
     }
 }
 
@@ -68,15 +73,25 @@ pub(crate) struct ConnectionChecker {
 
 impl CheckedSubscriber {
     pub(crate) fn new(name: String, shared: Arc<SharedChecks>) -> Arc<Self> {
-        Arc::new(Self { name, shared, now: Mutex::default() })
+        Arc::new(Self {
+            name,
+            shared,
+            now: Mutex::default(),
+        })
     }
 
-    /// Returns the checker for the subscriber's new connection to `node`. It starts without lists, and replaces that of
-    /// the previous connection.
+    /// Returns the checker for the subscriber's new connection to `node`. It starts without lists,
+    /// and replaces that of the previous connection.
     pub(crate) fn open(self: &Arc<Self>, node: usize) -> ConnectionChecker {
-        let shown = Arc::new(ConnectionViews { node, views: Mutex::default() });
+        let shown = Arc::new(ConnectionViews {
+            node,
+            views: Mutex::default(),
+        });
         *self.now.lock() = Some(Arc::downgrade(&shown));
-        ConnectionChecker { shown, watch: self.clone() }
+        ConnectionChecker {
+            shown,
+            watch: self.clone(),
+        }
     }
 
     /// The name of the subscriber, with its node if it is connected.
@@ -85,13 +100,14 @@ impl CheckedSubscriber {
         shown.map_or_else(|| self.name.clone(), |shown| self.name_at(shown.node))
     }
 
-    /// Names this subscriber and the node with the index `node` for the report, as in `subscriber 0 at node 1`.
+    /// Names this subscriber and the node with the index `node` for the report, as in
+    /// `subscriber 0 at node 1`.
     fn name_at(&self, node: usize) -> String {
         format!("{} at node {}", self.name, node + 1)
     }
 
-    /// The sorted instances in the newest list of `service` that the current connection has got. `None` without a
-    /// connection or without such a list.
+    /// The sorted instances in the newest list of `service` that the current connection has got.
+    /// `None` without a connection or without such a list.
     pub(crate) fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
         let views = shown.views.lock();
@@ -106,20 +122,24 @@ impl ConnectionChecker {
         let watch = self.watch.clone();
         Arc::new(move |push| match push.view() {
             Ok(view) => shown.take(&watch, &view, true),
-            Err(error) => watch.shared.journal.violated(Promise::FinalPush, format!("cannot parse a push: {error}")),
+            Err(error) => watch
+                .shared
+                .journal
+                .violated(Promise::FinalPush, format!("cannot parse a push: {error}")),
         })
     }
 
-    /// Checks and stores the list in the response to a subscription, as for a push, but without measuring a latency.
+    /// Checks and stores the list in the response to a subscription, as for a push, but without
+    /// measuring a latency.
     pub(crate) fn seen(&self, view: &ListedService) {
         self.shown.take(&self.watch, view, false);
     }
 }
 
 impl ConnectionViews {
-    /// Checks and stores a received list, unless SDKs would ignore it as outdated. Records a violation if an instance
-    /// that its client keeps registered is missing, or goes back to an older version. If the list was `pushed`, also
-    /// measures the latency.
+    /// Checks and stores a received list, unless SDKs would ignore it as outdated. Records a
+    /// violation if an instance that its client keeps registered is missing, or goes back to an
+    /// older version. If the list was `pushed`, also measures the latency.
     fn take(&self, watch: &CheckedSubscriber, view: &ListedService, pushed: bool) {
         let now = watch.shared.journal.millis();
         let mut views = self.views.lock();
@@ -128,7 +148,10 @@ impl ConnectionViews {
         if view.last_ref_time <= known.last_ref_time {
             return;
         }
-        let both = view.hosts.iter().filter_map(|host| Some((host, find(known, host)?)));
+        let both = view
+            .hosts
+            .iter()
+            .filter_map(|host| Some((host, find(known, host)?)));
         for (host, old) in both.filter(|(host, _)| watch.shared.is_kept(view, host)) {
             let new = version(host);
             let old = version(old);
@@ -141,7 +164,14 @@ impl ConnectionViews {
                     view.name
                 );
                 let instance = (view.name.clone(), host.ip.clone(), host.port);
-                watch.shared.journal.sighted(Promise::NeverBack, what, Sighting { node: self.node, instance });
+                watch.shared.journal.sighted(
+                    Promise::NeverBack,
+                    what,
+                    Sighting {
+                        node: self.node,
+                        instance,
+                    },
+                );
             }
             if pushed && new > old {
                 let mut slowest = watch.shared.slowest.lock();
@@ -154,45 +184,71 @@ impl ConnectionViews {
 }
 
 impl CheckedSubscriber {
-    /// Records a violation for each instance that `view` lacks, although its client keeps it registered. Does nothing
-    /// during the warm-up.
+    /// Records a violation for each instance that `view` lacks, although its client keeps it
+    /// registered. Does nothing during the warm-up.
     fn check_complete(&self, node: usize, view: &ListedService) {
         let steady = self.shared.steady.lock();
         if !steady.is_known {
             return;
         }
         let first = (view.name.clone(), CompactString::default(), 0);
-        let all = steady.acknowledged.range(first..).take_while(|((service, ..), _)| *service == view.name);
+        let all = steady
+            .acknowledged
+            .range(first..)
+            .take_while(|((service, ..), _)| *service == view.name);
         for (instance @ (service, ip, port), _) in all {
-            if !view.hosts.iter().any(|host| host.ip == *ip && host.port == *port) {
+            if !view
+                .hosts
+                .iter()
+                .any(|host| host.ip == *ip && host.port == *port)
+            {
                 let shown = view.hosts.len();
-                let what = format!("{} got {service} without {ip}:{port} (with {shown} others)", self.name_at(node));
-                let sighting = Sighting { node, instance: instance.clone() };
-                self.shared.journal.sighted(Promise::NothingVanishes, what, sighting);
+                let what = format!(
+                    "{} got {service} without {ip}:{port} (with {shown} others)",
+                    self.name_at(node)
+                );
+                let sighting = Sighting {
+                    node,
+                    instance: instance.clone(),
+                };
+                self.shared
+                    .journal
+                    .sighted(Promise::NothingVanishes, what, sighting);
             }
         }
     }
 
-    /// The age in milliseconds of the oldest change that this subscriber does not have. None if it is not connected.
+    /// The age in milliseconds of the oldest change that this subscriber does not have. None if it
+    /// is not connected.
     pub(crate) fn lag(&self, now: u64) -> Option<u64> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
         let views = shown.views.lock();
         let steady = self.shared.steady.lock();
-        let behind = steady.acknowledged.iter().filter_map(|((service, ip, port), newest)| {
-            let view = views.get(service)?;
-            let seen = view.hosts.iter().find(|host| host.ip == *ip && host.port == *port).map_or(0, version);
-            (seen < *newest).then(|| now.saturating_sub(*newest))
-        });
+        let behind = steady
+            .acknowledged
+            .iter()
+            .filter_map(|((service, ip, port), newest)| {
+                let view = views.get(service)?;
+                let seen = view
+                    .hosts
+                    .iter()
+                    .find(|host| host.ip == *ip && host.port == *port)
+                    .map_or(0, version);
+                (seen < *newest).then(|| now.saturating_sub(*newest))
+            });
         Some(behind.max().unwrap_or(0))
     }
 }
 
 /// The instance in `view` with the IP and port of `host`.
 fn find<'a>(view: &'a ListedService, host: &ListedInstance) -> Option<&'a ListedInstance> {
-    view.hosts.iter().find(|known| known.ip == host.ip && known.port == host.port)
+    view.hosts
+        .iter()
+        .find(|known| known.ip == host.ip && known.port == host.port)
 }
 
-/// The version of an instance: when it was published, in milliseconds since the start. 0 if it has none.
+/// The version of an instance: when it was published, in milliseconds since the start. 0 if it has
+/// none.
 fn version(host: &ListedInstance) -> u64 {
     host.metadata.version.parse().unwrap_or(0)
 }

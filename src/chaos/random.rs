@@ -1,4 +1,5 @@
-//! Repeatable random numbers (`SplitMix64`): the same seed gives the same numbers on every machine. Not for secrets.
+//! Repeatable random numbers (`SplitMix64`): the same seed gives the same numbers on every machine.
+//! Not for secrets.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ impl SeededRng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which must not be 0. Slightly biased, which does not matter for a load.
+    /// A number below `bound`, which must not be 0. Slightly biased, which does not matter for a
+    /// load.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.next() % bound as u64).expect("the remainder is below a usize")
     }

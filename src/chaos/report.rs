@@ -46,7 +46,8 @@ pub(crate) struct RunStatistics {
     pub failed: u64,
     /// How often clients connected.
     pub connects: u64,
-    /// How long it took after the faults until all lists were right, in seconds. None if that never happened.
+    /// How long it took after the faults until all lists were right, in seconds. None if that never
+    /// happened.
     pub converged: Option<f64>,
     /// The slowest push, and the oldest change that a subscriber did not have, in milliseconds.
     pub slowest_push: u64,
@@ -67,13 +68,18 @@ impl RunStatistics {
             largest_lag: max_of(|sample| sample.lag),
             resident: max_of(|sample| sample.resident),
             disk: max_of(|sample| sample.disk),
-            descriptors: samples.iter().map(|sample| sample.descriptors).max().unwrap_or(0),
+            descriptors: samples
+                .iter()
+                .map(|sample| sample.descriptors)
+                .max()
+                .unwrap_or(0),
             ..Self::default()
         }
     }
 }
 
-/// Counts the injected faults by the name of their kind. Faults without evidence that they happened are left out.
+/// Counts the injected faults by the name of their kind. Faults without evidence that they happened
+/// are left out.
 pub(crate) fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {
@@ -83,11 +89,13 @@ pub(crate) fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usiz
 }
 
 impl ChaosReport {
-    /// Writes `report.json`, `faults.txt` and `timeline.svg` into `dir`, and replaces earlier files with these names.
+    /// Writes `report.json`, `faults.txt` and `timeline.svg` into `dir`, and replaces earlier files
+    /// with these names.
     pub(crate) fn write(&self, dir: &Path) -> Result<()> {
         let failed = || format!("cannot write to {}", dir.display());
         let whole = serde_json::json!({ "report": self, "samples": self.samples });
-        fs::write(dir.join("report.json"), serde_json::to_vec_pretty(&whole)?).with_context(failed)?;
+        fs::write(dir.join("report.json"), serde_json::to_vec_pretty(&whole)?)
+            .with_context(failed)?;
         let mut faults = table(&["FAULT", "FROM", "UNTIL", "TARGET", "EVIDENCE"]);
         for one in &self.injected {
             let evidence = one.evidence.clone().unwrap_or_else(|| "none".into());
@@ -104,7 +112,8 @@ impl ChaosReport {
         fs::write(dir.join("timeline.svg"), timeline::draw(self)).with_context(failed)
     }
 
-    /// Prints the report as JSON, or as text: the verdict on each promise, the incidents, and statistics.
+    /// Prints the report as JSON, or as text: the verdict on each promise, the incidents, and
+    /// statistics.
     pub(crate) fn print(&self, json: bool) -> Result<()> {
         if json {
             print(format_args!("{}", serde_json::to_string(self)?))?;
@@ -113,8 +122,15 @@ impl ChaosReport {
         let mut checks = table(&["PROMISE", "KEPT", ""]);
         for check in &self.checks {
             let kept = if check.kept { "yes" } else { "NO" };
-            let help = check.promise.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string));
-            let text = if check.kept { help.unwrap_or_default() } else { check.says.join("\n") };
+            let help = check
+                .promise
+                .to_possible_value()
+                .and_then(|value| value.get_help().map(ToString::to_string));
+            let text = if check.kept {
+                help.unwrap_or_default()
+            } else {
+                check.says.join("\n")
+            };
             checks.add_row([name(&check.promise), kept.into(), text]);
         }
         let did = &self.operations;
@@ -122,22 +138,32 @@ impl ChaosReport {
         for incident in &self.incidents {
             let details = self.details(incident).join("\n  ");
             if !details.is_empty() {
-                print(format_args!("{} at {:.1} s\n  {details}\n", name(&incident.promise), incident.from))?;
+                print(format_args!(
+                    "{} at {:.1} s\n  {details}\n",
+                    name(&incident.promise),
+                    incident.from
+                ))?;
             }
         }
         for what in &self.skipped {
             print(format_args!("skipped: {what}"))?;
         }
-        print(format_args!("{} faults of {} kinds happened", self.faults.values().sum::<usize>(), self.faults.len()))?;
         print(format_args!(
-            "{} persistent operations checked ({} answered, {} failed during faults), {} client connections",
+            "{} faults of {} kinds happened",
+            self.faults.values().sum::<usize>(),
+            self.faults.len()
+        ))?;
+        print(format_args!(
+            "{} persistent operations checked ({} answered, {} failed during faults), {} client \
+             connections",
             did.checked, did.answered, did.failed, did.connects
         ))?;
         print(format_args!(
             "slowest push {} ms, largest lag {} ms, all lists converged after {}",
             did.slowest_push,
             did.largest_lag,
-            did.converged.map_or_else(|| "never".into(), |took| format!("{took:.1} s")),
+            did.converged
+                .map_or_else(|| "never".into(), |took| format!("{took:.1} s")),
         ))?;
         if did.resident > 0 {
             print(format_args!(
@@ -147,7 +173,10 @@ impl ChaosReport {
                 did.descriptors
             ))?;
         }
-        print(format_args!("{}: seed {}, {:.0} s", self.result, self.seed, self.seconds))?;
+        print(format_args!(
+            "{}: seed {}, {:.0} s",
+            self.result, self.seed, self.seconds
+        ))?;
         Ok(())
     }
 
@@ -156,10 +185,17 @@ impl ChaosReport {
         let mut lines = Vec::new();
         if let Some(sighting) = &incident.sighting {
             let (service, ip, port) = &sighting.instance;
-            lines.push(format!("Soon after, `roster explain {service} {ip}:{port}` said [noted by]:"));
+            lines.push(format!(
+                "Soon after, `roster explain {service} {ip}:{port}` said [noted by]:"
+            ));
             match &incident.explanation {
                 Some(explanation) => {
-                    lines.extend(explanation.lines(incident.from).iter().map(|line| format!("  {line}")));
+                    lines.extend(
+                        explanation
+                            .lines(incident.from)
+                            .iter()
+                            .map(|line| format!("  {line}")),
+                    );
                 }
                 None => lines.push("  No node answered.".into()),
             }
@@ -167,22 +203,42 @@ impl ChaosReport {
         let window = incident.window(&self.injected);
         if !window.is_empty() {
             lines.push("Faults of the last seconds:".into());
-            for InjectedFault { fault, from, until, target, .. } in &window {
-                lines.push(format!("  {from:.1} s to {until:.1} s: {}, {target}", name(&fault.kind)));
+            for InjectedFault {
+                fault,
+                from,
+                until,
+                target,
+                ..
+            } in &window
+            {
+                lines.push(format!(
+                    "  {from:.1} s to {until:.1} s: {}, {target}",
+                    name(&fault.kind)
+                ));
             }
             let schedule = incident::schedule(&window);
             lines.push("Repeat them with:".into());
             let size = match self.non_voters {
                 0 => format!("--nodes {}", self.nodes),
-                non_voters => format!("--nodes {} --non-voters {non_voters}", self.nodes - non_voters),
+                non_voters => format!(
+                    "--nodes {} --non-voters {non_voters}",
+                    self.nodes - non_voters
+                ),
             };
-            lines.push(format!("  roster chaos {size} --seed {} --schedule {schedule}", self.seed));
+            lines.push(format!(
+                "  roster chaos {size} --seed {} --schedule {schedule}",
+                self.seed
+            ));
         }
         lines
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
-        if self.result == PASSED { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        if self.result == PASSED {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        }
     }
 }
 

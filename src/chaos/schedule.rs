@@ -1,6 +1,8 @@
-//! Faults with their nodes and times, as text for the command line: `cut-off:3@0s,kill-follower:1@2.7s`.
+//! Faults with their nodes and times, as text for the command line:
+//! `cut-off:3@0s,kill-follower:1@2.7s`.
 //!
-//! A seed does not repeat nodes and times: they depend on who leads, and on how long a restart takes.
+//! A seed does not repeat nodes and times: they depend on who leads, and on how long a restart
+//! takes.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -23,26 +25,46 @@ impl FromStr for ScheduledFault {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (fault, at) = text.trim().split_once('@').context("a fault needs a time, as in cut-off:3@2.5s")?;
-        let at = humantime::parse_duration(at).ok().filter(|at| *at <= LATEST);
+        let (fault, at) = text
+            .trim()
+            .split_once('@')
+            .context("a fault needs a time, as in cut-off:3@2.5s")?;
+        let at = humantime::parse_duration(at)
+            .ok()
+            .filter(|at| *at <= LATEST);
         let at = at.context("the time must be like 2.5s, and at most a day")?;
         let mut parts = fault.split(':');
         let named = parts.next().unwrap_or_default();
         let kind = FaultKind::from_str(named, false)
             .map_err(|_| anyhow!("there is no fault `{named}`; --help lists all faults"))?;
-        let mut fault = TargetedFault { kind, node: 0, jump: 0 };
+        let mut fault = TargetedFault {
+            kind,
+            node: 0,
+            jump: 0,
+        };
         if kind.has_node() {
-            let node = parts.next().and_then(|node| node.parse::<usize>().ok()?.checked_sub(1));
-            fault.node = node.with_context(|| format!("{named} needs a node, as in {named}:1. The first node is 1"))?;
+            let node = parts
+                .next()
+                .and_then(|node| node.parse::<usize>().ok()?.checked_sub(1));
+            fault.node = node.with_context(|| {
+                format!("{named} needs a node, as in {named}:1. The first node is 1")
+            })?;
         }
         if kind == FaultKind::ClockJump {
-            let jump = parts.next().and_then(|jump| jump.strip_suffix('s')?.parse::<i64>().ok());
+            let jump = parts
+                .next()
+                .and_then(|jump| jump.strip_suffix('s')?.parse::<i64>().ok());
             fault.jump = jump
                 .filter(|jump| (1..=LARGEST_JUMP as u64).contains(&jump.unsigned_abs()))
-                .with_context(|| format!("{named} needs a jump of up to {LARGEST_JUMP}s, as in {named}:1:-30s"))?;
+                .with_context(|| {
+                    format!("{named} needs a jump of up to {LARGEST_JUMP}s, as in {named}:1:-30s")
+                })?;
         }
         let scheduled = Self { fault, at };
-        ensure!(parts.next().is_none(), "it has too many parts; write {scheduled}");
+        ensure!(
+            parts.next().is_none(),
+            "it has too many parts; write {scheduled}"
+        );
         Ok(scheduled)
     }
 }
@@ -69,8 +91,15 @@ mod tests {
     fn each_fault_is_read_as_it_was_printed() {
         for kind in FaultKind::value_variants().iter().copied() {
             let jump = if kind == FaultKind::ClockJump { -30 } else { 0 };
-            let fault = TargetedFault { kind, node: usize::from(kind.has_node()), jump };
-            let scheduled = ScheduledFault { fault, at: Duration::from_millis(2_730) };
+            let fault = TargetedFault {
+                kind,
+                node: usize::from(kind.has_node()),
+                jump,
+            };
+            let scheduled = ScheduledFault {
+                fault,
+                at: Duration::from_millis(2_730),
+            };
             assert_eq!(scheduled.to_string().parse().ok(), Some(scheduled));
         }
     }

@@ -1,7 +1,8 @@
-//! A client that behaves like the SDKs: it remembers its instances and subscriptions, and when its connection ends, it
-//! restores them at the next node.
+//! A client that behaves like the SDKs: it remembers its instances and subscriptions, and when its
+//! connection ends, it restores them at the next node.
 //!
-//! If a call fails, nobody knows whether the server did it. Then the client reconnects, which settles it.
+//! If a call fails, nobody knows whether the server did it. Then the client reconnects, which
+//! settles it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -10,7 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::push_checker::{CheckedSubscriber, ConnectionChecker};
 use crate::{
-    client::{AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint, ignore_pushes},
+    client::{
+        AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint,
+        ignore_pushes,
+    },
     random::SeededRng,
 };
 
@@ -26,9 +30,11 @@ const JAVA_REDO: Duration = Duration::from_secs(3);
 /// How a client recovers from the loss of its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReconnectBehavior {
-    /// It registers again as soon as it is connected. That finds races between the old and the new node.
+    /// It registers again as soon as it is connected. That finds races between the old and the new
+    /// node.
     Eager,
-    /// It is as slow as the Java SDK, and has its name. That finds leases that are missing or too short.
+    /// It is as slow as the Java SDK, and has its name. That finds leases that are missing or too
+    /// short.
     Java,
 }
 
@@ -52,8 +58,9 @@ pub(crate) struct ReconnectingClient {
 }
 
 impl ReconnectingClient {
-    /// Creates a client that is not connected yet. `number` selects its first node and, with `seed`, its random
-    /// numbers. `watch` checks the lists that the client gets, if it is a subscriber.
+    /// Creates a client that is not connected yet. `number` selects its first node and, with
+    /// `seed`, its random numbers. `watch` checks the lists that the client gets, if it is a
+    /// subscriber.
     pub(crate) fn new(
         servers: Arc<Vec<ServerEndpoint>>,
         number: usize,
@@ -75,11 +82,14 @@ impl ReconnectingClient {
 
     /// Whether the connection is open, as far as the client knows.
     pub(crate) fn is_connected(&self) -> bool {
-        self.client.as_ref().is_some_and(|(client, _)| client.is_connected())
+        self.client
+            .as_ref()
+            .is_some_and(|(client, _)| client.is_connected())
     }
 
-    /// Makes sure that the client is connected. If it is not, tries one node after the other until it has restored its
-    /// instances and subscriptions at one of them. Returns false if `stop` is cancelled before that.
+    /// Makes sure that the client is connected. If it is not, tries one node after the other until
+    /// it has restored its instances and subscriptions at one of them. Returns false if `stop` is
+    /// cancelled before that.
     pub(crate) async fn connected(&mut self, stop: &CancellationToken) -> bool {
         let mut pause = FIRST_PAUSE;
         while !self.is_connected() {
@@ -98,17 +108,22 @@ impl ReconnectingClient {
         true
     }
 
-    /// Makes one attempt to connect to the next node, and to restore all instances and subscriptions there.
+    /// Makes one attempt to connect to the next node, and to restore all instances and
+    /// subscriptions there.
     async fn connect(&mut self) -> Result<(), CallError> {
         self.next += 1;
         let node = self.next % self.servers.len();
         let connection = self.watch.as_ref().map(|watch| watch.open(node));
-        let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionChecker::on_push);
+        let on_push = connection
+            .as_ref()
+            .map_or_else(ignore_pushes, ConnectionChecker::on_push);
         let agent = match self.behavior {
             ReconnectBehavior::Eager => AGENT,
             ReconnectBehavior::Java => JAVA_AGENT,
         };
-        let client = NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push).await?;
+        let client =
+            NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push)
+                .await?;
         if self.behavior == ReconnectBehavior::Java && self.connects > 0 {
             sleep(JAVA_REDO.mul_f64(self.rng.below(100) as f64 / 100.0)).await;
         }
@@ -125,40 +140,51 @@ impl ReconnectingClient {
         Ok(())
     }
 
-    /// Closes the connection without deregistering, as a process that dies. The client remembers its instances and
-    /// subscriptions, and restores them with its next connection.
+    /// Closes the connection without deregistering, as a process that dies. The client remembers
+    /// its instances and subscriptions, and restores them with its next connection.
     pub(crate) fn disconnect(&mut self) {
         self.client = None;
     }
 
-    /// Publishes instances, and remembers them even if the call fails. Returns whether the server acknowledged them.
-    /// After a failed call the client disconnects, and publishes them with its next connection.
+    /// Publishes instances, and remembers them even if the call fails. Returns whether the server
+    /// acknowledged them. After a failed call the client disconnects, and publishes them with its
+    /// next connection.
     pub(crate) async fn publish(&mut self, service: &str, instances: Vec<ClientInstance>) -> bool {
-        self.holds.published.insert(service.to_owned(), instances.clone());
-        let Some((client, _)) = &self.client else { return false };
+        self.holds
+            .published
+            .insert(service.to_owned(), instances.clone());
+        let Some((client, _)) = &self.client else {
+            return false;
+        };
         let done = client.publish(service, &instances).await;
         self.settled(done.is_ok())
     }
 
-    /// Forgets this client's instances of a service, and deregisters them. False if it had none, is not connected, or
-    /// the call failed. After a failed call it disconnects.
+    /// Forgets this client's instances of a service, and deregisters them. False if it had none, is
+    /// not connected, or the call failed. After a failed call it disconnects.
     pub(crate) async fn deregister(&mut self, service: &str) -> bool {
-        let Some(instances) = self.holds.published.remove(service) else { return false };
-        let (Some((client, _)), Some(first)) = (&self.client, instances.first()) else { return false };
+        let Some(instances) = self.holds.published.remove(service) else {
+            return false;
+        };
+        let (Some((client, _)), Some(first)) = (&self.client, instances.first()) else {
+            return false;
+        };
         let done = client.deregister(service, first).await;
         self.settled(done.is_ok())
     }
 
-    /// Queries the first subscribed service, and disconnects if that fails. Returns whether it succeeded, and false
-    /// without a connection or a subscription.
+    /// Queries the first subscribed service, and disconnects if that fails. Returns whether it
+    /// succeeded, and false without a connection or a subscription.
     pub(crate) async fn check_connection(&mut self) -> bool {
-        let (Some((client, _)), Some(service)) = (&self.client, self.holds.watched.first()) else { return false };
+        let (Some((client, _)), Some(service)) = (&self.client, self.holds.watched.first()) else {
+            return false;
+        };
         let done = client.query(service).await;
         self.settled(done.is_ok())
     }
 
-    /// Returns `done`, and disconnects if it is false: the outcome of a failed call is unknown, and reconnecting
-    /// restores a known state.
+    /// Returns `done`, and disconnects if it is false: the outcome of a failed call is unknown, and
+    /// reconnecting restores a known state.
     fn settled(&mut self, done: bool) -> bool {
         if !done {
             self.disconnect();

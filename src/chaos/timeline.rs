@@ -24,7 +24,11 @@ struct Curve {
 }
 
 const CURVES: [Curve; 4] = [
-    Curve { title: "ready nodes", colour: "#2a7", value: |sample| sample.ready as f64 },
+    Curve {
+        title: "ready nodes",
+        colour: "#2a7",
+        value: |sample| sample.ready as f64,
+    },
     Curve {
         title: "persistent calls answered, %",
         colour: "#27a",
@@ -33,12 +37,20 @@ const CURVES: [Curve; 4] = [
             all => 100.0 * sample.answered as f64 / all as f64,
         },
     },
-    Curve { title: "lag of subscribers, ms", colour: "#a52", value: |sample| sample.lag as f64 },
-    Curve { title: "slowest push, ms", colour: "#a27", value: |sample| sample.push as f64 },
+    Curve {
+        title: "lag of subscribers, ms",
+        colour: "#a52",
+        value: |sample| sample.lag as f64,
+    },
+    Curve {
+        title: "slowest push, ms",
+        colour: "#a27",
+        value: |sample| sample.push as f64,
+    },
 ];
 
-/// Draws the timeline of a run, and returns it as an SVG document: a row of bars for each kind of fault, and below them
-/// a curve for each measurement.
+/// Draws the timeline of a run, and returns it as an SVG document: a row of bars for each kind of
+/// fault, and below them a curve for each measurement.
 pub(crate) fn draw(report: &ChaosReport) -> String {
     let end = report.samples.last().map_or(1.0, |last| last.at.max(1.0));
     let x = |at: f64| LEFT + (RIGHT - LEFT) * at / end;
@@ -49,16 +61,41 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
     let bottom = top + CURVES.len() as f64 * (CURVE + GAP) - GAP;
     let height = bottom + 28.0;
     let mut body = String::new();
-    for at in (0..=end as u32).step_by(10 * (end / 150.0).ceil() as usize).map(f64::from) {
+    for at in (0..=end as u32)
+        .step_by(10 * (end / 150.0).ceil() as usize)
+        .map(f64::from)
+    {
         // Writing to a string cannot fail.
-        let _ = writeln!(body, r##"<path d="M{:.1} {TOP}V{bottom}" stroke="#e8e8e8"/>"##, x(at));
-        text(&mut body, x(at), bottom + 17.0, "middle", &format!("{at} s"));
+        let _ = writeln!(
+            body,
+            r##"<path d="M{:.1} {TOP}V{bottom}" stroke="#e8e8e8"/>"##,
+            x(at)
+        );
+        text(
+            &mut body,
+            x(at),
+            bottom + 17.0,
+            "middle",
+            &format!("{at} s"),
+        );
     }
     for (row, kind) in kinds.iter().enumerate() {
-        bars(&mut body, TOP + row as f64 * BAR, *kind, &report.injected, x);
+        bars(
+            &mut body,
+            TOP + row as f64 * BAR,
+            *kind,
+            &report.injected,
+            x,
+        );
     }
     for (row, one) in CURVES.iter().enumerate() {
-        curve(&mut body, top + row as f64 * (CURVE + GAP), one, &report.samples, x);
+        curve(
+            &mut body,
+            top + row as f64 * (CURVE + GAP),
+            one,
+            &report.samples,
+            x,
+        );
     }
     let kept = report.checks.iter().filter(|check| check.kept).count();
     let faults = report.faults.values().sum::<usize>();
@@ -67,7 +104,10 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
         "roster chaos {}: {} nodes, seed {}, {faults} faults, {kept} of {all} promises kept",
         report.result, report.nodes, report.seed
     );
-    let _ = writeln!(body, r#"<text x="{LEFT}" y="26" font-size="14" font-weight="bold">{title}</text>"#);
+    let _ = writeln!(
+        body,
+        r#"<text x="{LEFT}" y="26" font-size="14" font-weight="bold">{title}</text>"#
+    );
     format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12" fill="black">
 <rect width="100%" height="100%" rx="8" fill="white"/>
@@ -76,9 +116,15 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
     )
 }
 
-/// Draws the row of one kind of fault at height `y`: a bar for each injection, gray if it had no effect. `x` converts
-/// seconds to pixels.
-fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[InjectedFault], x: impl Fn(f64) -> f64) {
+/// Draws the row of one kind of fault at height `y`: a bar for each injection, gray if it had no
+/// effect. `x` converts seconds to pixels.
+fn bars(
+    out: &mut String,
+    y: f64,
+    kind: FaultKind,
+    injected: &[InjectedFault],
+    x: impl Fn(f64) -> f64,
+) {
     text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
     for one in injected.iter().filter(|one| one.fault.kind == kind) {
         let from = x(one.from);
@@ -99,21 +145,37 @@ fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[InjectedFault], x
     }
 }
 
-/// Draws one measurement as a line scaled to its maximum, with its top at `y`. `x` converts seconds to pixels.
+/// Draws one measurement as a line scaled to its maximum, with its top at `y`. `x` converts seconds
+/// to pixels.
 fn curve(out: &mut String, y: f64, curve: &Curve, samples: &[RunSample], x: impl Fn(f64) -> f64) {
     let max = samples.iter().map(curve.value).fold(1.0, f64::max);
     text(out, LEFT - 8.0, y + 22.0, "end", curve.title);
     text(out, LEFT - 8.0, y + 37.0, "end", &format!("0 to {max:.0}"));
-    let points = samples
-        .iter()
-        .map(|sample| format!("{:.1},{:.1}", x(sample.at), y + CURVE - CURVE * (curve.value)(sample) / max));
+    let points = samples.iter().map(|sample| {
+        format!(
+            "{:.1},{:.1}",
+            x(sample.at),
+            y + CURVE - CURVE * (curve.value)(sample) / max
+        )
+    });
     let points = points.collect::<Vec<_>>().join(" ");
-    let _ = writeln!(out, r##"<line x1="{LEFT}" y1="{0:.1}" x2="{RIGHT}" y2="{0:.1}" stroke="#ddd"/>"##, y + CURVE);
-    let _ = writeln!(out, r#"<polyline points="{points}" fill="none" stroke="{}" stroke-width="1.5"/>"#, curve.colour);
+    let _ = writeln!(
+        out,
+        r##"<line x1="{LEFT}" y1="{0:.1}" x2="{RIGHT}" y2="{0:.1}" stroke="#ddd"/>"##,
+        y + CURVE
+    );
+    let _ = writeln!(
+        out,
+        r#"<polyline points="{points}" fill="none" stroke="{}" stroke-width="1.5"/>"#,
+        curve.colour
+    );
 }
 
 /// Appends an SVG text element with the escaped content `says`.
 fn text(out: &mut String, x: f64, y: f64, anchor: &str, says: &str) {
     let says = says.replace('&', "&amp;").replace('<', "&lt;");
-    let _ = writeln!(out, r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{says}</text>"#);
+    let _ = writeln!(
+        out,
+        r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{says}</text>"#
+    );
 }

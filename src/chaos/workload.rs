@@ -1,5 +1,6 @@
-//! The clients that use the cluster during the faults: clients that keep their instances, clients that register and
-//! deregister, clients with heartbeats, subscribers, and callers that write persistent instances.
+//! The clients that use the cluster during the faults: clients that keep their instances, clients
+//! that register and deregister, clients with heartbeats, subscribers, and callers that write
+//! persistent instances.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -62,17 +63,20 @@ pub(crate) struct ChaosWorkload {
 }
 
 impl ChaosWorkload {
-    /// Starts all clients, and waits until the clients that keep their instances have registered. Fails if that takes
-    /// longer than `BEGINNING`. Of the gRPC clients that keep their instances, half reconnect as `behavior` says. All
-    /// other gRPC clients reconnect eagerly.
+    /// Starts all clients, and waits until the clients that keep their instances have registered.
+    /// Fails if that takes longer than `BEGINNING`. Of the gRPC clients that keep their instances,
+    /// half reconnect as `behavior` says. All other gRPC clients reconnect eagerly.
     pub(crate) async fn begin(
         nodes: &ChaosCluster,
         journal: &Arc<RunJournal>,
         seed: u64,
         behavior: ReconnectBehavior,
     ) -> Result<Self> {
-        let shared =
-            Arc::new(SharedChecks { journal: journal.clone(), steady: Mutex::default(), slowest: Mutex::default() });
+        let shared = Arc::new(SharedChecks {
+            journal: journal.clone(),
+            steady: Mutex::default(),
+            slowest: Mutex::default(),
+        });
         let address = |main: &String| -> Result<ServerEndpoint> {
             let (host, port) = main.rsplit_once(':').context("host:port")?;
             let grpc = port.parse::<u16>()? + roster_model::GRPC_OFFSET;
@@ -97,7 +101,10 @@ impl ChaosWorkload {
             answered: 0.into(),
             failed: 0.into(),
         });
-        let patient = servers.iter().map(|node| ServerEndpoint { timeout: JAVA_TIMEOUT, ..node.clone() });
+        let patient = servers.iter().map(|node| ServerEndpoint {
+            timeout: JAVA_TIMEOUT,
+            ..node.clone()
+        });
         let load_balancer = Arc::new(LoadBalancer::start(patient).await?);
         let mut load = Self {
             shared,
@@ -125,52 +132,87 @@ impl ChaosWorkload {
         Ok(load)
     }
 
-    /// Starts a task for each client, subscriber and persistent caller. `mains` are the HTTP addresses of the nodes.
-    fn spawn(&mut self, nodes: &ChaosCluster, mains: Vec<String>, seed: u64, behavior: ReconnectBehavior) {
+    /// Starts a task for each client, subscriber and persistent caller. `mains` are the HTTP
+    /// addresses of the nodes.
+    fn spawn(
+        &mut self,
+        nodes: &ChaosCluster,
+        mains: Vec<String>,
+        seed: u64,
+        behavior: ReconnectBehavior,
+    ) {
         let mains = Arc::new(mains);
         for number in 0..STEADY {
-            let behavior = if number % 2 == 1 { behavior } else { ReconnectBehavior::Eager };
-            let servers =
-                if behavior == ReconnectBehavior::Java { &self.load_balancer.endpoints } else { &self.servers };
+            let behavior = if number % 2 == 1 {
+                behavior
+            } else {
+                ReconnectBehavior::Eager
+            };
+            let servers = if behavior == ReconnectBehavior::Java {
+                &self.load_balancer.endpoints
+            } else {
+                &self.servers
+            };
             let mut sdk = ReconnectingClient::new(servers.clone(), number, seed, None);
             sdk.behavior = behavior;
-            self.clients.spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()).boxed());
+            self.clients
+                .spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()).boxed());
         }
         for number in 0..CHURNING {
             let sdk = ReconnectingClient::new(self.servers.clone(), STEADY + number, seed, None);
-            self.clients.spawn(churning(sdk, number, self.shared.journal.clone(), self.quiet.clone()).boxed());
+            self.clients.spawn(
+                churning(sdk, number, self.shared.journal.clone(), self.quiet.clone()).boxed(),
+            );
         }
         for number in 0..BEATING {
-            let beating = BeatingInstance::new(number, &beat_service(number), mains.clone(), nodes.http.clone());
+            let beating = BeatingInstance::new(
+                number,
+                &beat_service(number),
+                mains.clone(),
+                nodes.http.clone(),
+            );
             self.beats.push(beat_address(number, &beat_service(number)));
-            self.beating.spawn(beating.beat(self.shared.clone(), self.end.clone()).boxed());
+            self.beating
+                .spawn(beating.beat(self.shared.clone(), self.end.clone()).boxed());
         }
         for number in 0..SUBSCRIBERS_A_NODE * self.servers.len() {
             let watch = CheckedSubscriber::new(format!("subscriber {number}"), self.shared.clone());
             self.watches.push(watch.clone());
             let mut sdk = ReconnectingClient::new(self.servers.clone(), number, seed, Some(watch));
             sdk.holds.watched = services();
-            self.clients.spawn(subscribing(sdk, self.quiet.clone()).boxed());
+            self.clients
+                .spawn(subscribing(sdk, self.quiet.clone()).boxed());
         }
         for number in 0..CALLERS {
             let rng = SeededRng::new(seed, 1_000 + number as u64);
-            self.calling.spawn(self.callers.clone().act(rng, self.quiet.clone()).boxed());
+            self.calling
+                .spawn(self.callers.clone().act(rng, self.quiet.clone()).boxed());
         }
-        self.calling.spawn(self.callers.clone().close_eras(SeededRng::new(seed, 1_400), self.quiet.clone()).boxed());
+        self.calling.spawn(
+            self.callers
+                .clone()
+                .close_eras(SeededRng::new(seed, 1_400), self.quiet.clone())
+                .boxed(),
+        );
         for number in 0..APPENDERS {
             let rng = SeededRng::new(seed, 1_500 + number as u64);
-            self.calling.spawn(self.callers.clone().append(rng, self.quiet.clone()).boxed());
+            self.calling
+                .spawn(self.callers.clone().append(rng, self.quiet.clone()).boxed());
         }
     }
 
-    /// Stops all changes, and reconnects each client that has no connection. Heartbeats go on. Returns the lists that
-    /// the cluster must now converge to, and the clients, which the caller must keep alive during the checks.
+    /// Stops all changes, and reconnects each client that has no connection. Heartbeats go on.
+    /// Returns the lists that the cluster must now converge to, and the clients, which the caller
+    /// must keep alive during the checks.
     pub(crate) async fn quiet(&mut self) -> Result<(ExpectedLists, Vec<ReconnectingClient>)> {
         self.quiet.cancel();
         while let Some(ended) = self.calling.join_next().await {
             ended.context("a caller task panicked")?;
         }
-        let mut expected: ExpectedLists = services().into_iter().map(|service| (service, Vec::new())).collect();
+        let mut expected: ExpectedLists = services()
+            .into_iter()
+            .map(|service| (service, Vec::new()))
+            .collect();
         let mut held = Vec::new();
         let never = CancellationToken::new();
         while let Some(ended) = self.clients.join_next().await {
@@ -180,13 +222,23 @@ impl ChaosWorkload {
             let connected = tokio::time::timeout(BEGINNING, sdk.connected(&never)).await;
             connected.context("a client cannot connect, although all faults are repaired")?;
             for (service, instances) in &sdk.holds.published {
-                expected.entry(service.clone()).or_default().extend(instances.iter().map(ClientInstance::host));
+                expected
+                    .entry(service.clone())
+                    .or_default()
+                    .extend(instances.iter().map(ClientInstance::host));
             }
         }
         let steady = self.shared.steady.lock();
         for place @ (service, ip, port) in &self.beats {
-            let version = format_compact!("{}", steady.acknowledged.get(place).copied().unwrap_or_default());
-            let host = ListedInstance { ip: ip.clone(), port: *port, metadata: ListedMetadata { version } };
+            let version = format_compact!(
+                "{}",
+                steady.acknowledged.get(place).copied().unwrap_or_default()
+            );
+            let host = ListedInstance {
+                ip: ip.clone(),
+                port: *port,
+                metadata: ListedMetadata { version },
+            };
             expected.entry(service.to_string()).or_default().push(host);
         }
         drop(steady);
@@ -204,20 +256,25 @@ impl Drop for ChaosWorkload {
     }
 }
 
-/// The names of all services of the ephemeral clients. Each subscriber subscribes to all of them. The names of services
-/// with heartbeats occur several times.
+/// The names of all services of the ephemeral clients. Each subscriber subscribes to all of them.
+/// The names of services with heartbeats occur several times.
 fn services() -> Vec<String> {
     let steady = (0..SERVICES).map(steady_service);
     let churned = (0..SERVICES).map(churned_service);
-    steady.chain(churned).chain((0..BEATING).map(beat_service)).collect()
+    steady
+        .chain(churned)
+        .chain((0..BEATING).map(beat_service))
+        .collect()
 }
 
-/// The name of a service for clients that keep their instances. The names repeat after `SERVICES` numbers.
+/// The name of a service for clients that keep their instances. The names repeat after `SERVICES`
+/// numbers.
 fn steady_service(number: usize) -> String {
     format!("chaos-steady-{}", number % SERVICES)
 }
 
-/// The name of a service for clients that register and deregister at random. The names repeat after `SERVICES` numbers.
+/// The name of a service for clients that register and deregister at random. The names repeat after
+/// `SERVICES` numbers.
 fn churned_service(number: usize) -> String {
     format!("chaos-churned-{}", number % SERVICES)
 }
@@ -227,8 +284,9 @@ fn beat_service(number: usize) -> String {
     format!("chaos-beating-{}", number % 2)
 }
 
-/// Runs a client that keeps an instance in two services and updates their versions, until `quiet` is cancelled. Notes
-/// each acknowledged version for the push checker. Returns the client, so that its instances stay registered.
+/// Runs a client that keeps an instance in two services and updates their versions, until `quiet`
+/// is cancelled. Notes each acknowledged version for the push checker. Returns the client, so that
+/// its instances stay registered.
 async fn steady(
     mut sdk: ReconnectingClient,
     number: usize,
@@ -237,7 +295,14 @@ async fn steady(
 ) -> ReconnectingClient {
     let names = [steady_service(number), steady_service(number + 1)];
     for name in &names {
-        sdk.holds.published.insert(name.clone(), vec![ClientInstance::new(number + 1, 8_000, shared.journal.millis())]);
+        sdk.holds.published.insert(
+            name.clone(),
+            vec![ClientInstance::new(
+                number + 1,
+                8_000,
+                shared.journal.millis(),
+            )],
+        );
     }
     let note = |name: &str, instance: &ClientInstance| {
         let place = (name.into(), instance.ip.clone(), instance.port);
@@ -261,8 +326,8 @@ async fn steady(
     sdk
 }
 
-/// Runs a client that registers, deregisters, disconnects and reconnects at random, until `quiet` is cancelled. Returns
-/// the client for the final checks.
+/// Runs a client that registers, deregisters, disconnects and reconnects at random, until `quiet`
+/// is cancelled. Returns the client for the final checks.
 async fn churning(
     mut sdk: ReconnectingClient,
     number: usize,
@@ -271,7 +336,9 @@ async fn churning(
 ) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
         let service = churned_service(sdk.rng.below(SERVICES));
-        let instance = |place: usize| ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis());
+        let instance = |place: usize| {
+            ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis())
+        };
         match sdk.rng.below(20) {
             0..9 => drop(sdk.publish(&service, vec![instance(0)]).await),
             9..12 => drop(sdk.publish(&service, (0..4).map(instance).collect()).await),
@@ -286,8 +353,8 @@ async fn churning(
     sdk
 }
 
-/// Runs a subscriber until `quiet` is cancelled, and returns it for the final checks. It queries now and then to notice
-/// a node that no longer answers, and then reconnects.
+/// Runs a subscriber until `quiet` is cancelled, and returns it for the final checks. It queries
+/// now and then to notice a node that no longer answers, and then reconnects.
 async fn subscribing(mut sdk: ReconnectingClient, quiet: CancellationToken) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
         sdk.check_connection().await;
@@ -303,5 +370,9 @@ async fn pause(sdk: &mut ReconnectingClient, quiet: &CancellationToken) -> bool 
 
 /// The service, IP address and port of the instance that the heartbeat client `number` registers.
 pub(crate) fn beat_address(number: usize, service: &str) -> ServiceAndAddress {
-    (service.into(), format_compact!("127.0.3.{}", number + 1), 7_000)
+    (
+        service.into(),
+        format_compact!("127.0.3.{}", number + 1),
+        7_000,
+    )
 }

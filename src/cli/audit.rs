@@ -9,7 +9,8 @@ use roster_ops::audit::{AuditReport, NodeAuditEntry};
 
 use crate::{ApiArgs, moment, row, say_missing, table};
 
-/// Show who changed what. Asks all nodes, because each one has the changes that were requested from it.
+/// Show who changed what. Asks all nodes, because each one has the changes that were requested from
+/// it.
 #[derive(Args)]
 pub(super) struct AuditArgs {
     /// Only changes of services with this name prefix.
@@ -51,11 +52,35 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ("limit", &limit),
     ];
     let report: AuditReport = args.target.get("/access/audit", &query).await?;
-    let mut table = table(&["TIME", "USER", "FROM", "OPERATION", "FOR", "STATUS", "CHANGE"]);
+    let mut table = table(&[
+        "TIME",
+        "USER",
+        "FROM",
+        "OPERATION",
+        "FOR",
+        "STATUS",
+        "CHANGE",
+    ]);
     for NodeAuditEntry { entry, .. } in &report.changes {
-        let AuditEntry { at, user, from, operation, target, status, .. } = entry;
+        let AuditEntry {
+            at,
+            user,
+            from,
+            operation,
+            target,
+            status,
+            ..
+        } = entry;
         let user = user.as_deref().unwrap_or_default();
-        table.add_row(row(&[&moment(*at), &user, from, operation, target, status, &entry.summary(Language::English)]));
+        table.add_row(row(&[
+            &moment(*at),
+            &user,
+            from,
+            operation,
+            target,
+            status,
+            &entry.summary(Language::English),
+        ]));
     }
     say_missing(&report.silent_nodes, &report.down_nodes);
     args.target.report(&report, &table.to_string())

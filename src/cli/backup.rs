@@ -23,7 +23,9 @@ use roster_ops::restore::restore_stage;
 use roster_platform::{files::create_directory, process::StopSignals};
 use roster_process::terminal::{print, say};
 use roster_runtime::durable::{self, UNFINISHED};
-use roster_schema::{ChangeResponse, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue};
+use roster_schema::{
+    ChangeResponse, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
+};
 use roster_wire::raft::encode;
 use serde_json::json;
 
@@ -38,8 +40,8 @@ const UNCONFIRMED: &str = ".unconfirmed";
 pub(super) struct BackupArgs {
     /// File to create. With --keep: the directory of the backups.
     file: PathBuf,
-    /// For scheduled backups: name the file by the time, check it, keep only the newest N, and reset the metric
-    /// roster_backup_age_seconds.
+    /// For scheduled backups: name the file by the time, check it, keep only the newest N, and
+    /// reset the metric roster_backup_age_seconds.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     #[command(flatten)]
@@ -63,38 +65,68 @@ pub(super) struct RestoreNamespaceArgs {
     target: ApiArgs,
 }
 
-/// Runs `roster cluster backup`. With `--keep`, old backups are deleted only after the new one has proved good.
-pub(super) async fn save(BackupArgs { file: path, keep, keys, target }: BackupArgs) -> anyhow::Result<()> {
+/// Runs `roster cluster backup`. With `--keep`, old backups are deleted only after the new one has
+/// proved good.
+pub(super) async fn save(
+    BackupArgs {
+        file: path,
+        keep,
+        keys,
+        target,
+    }: BackupArgs,
+) -> anyhow::Result<()> {
     let keys = keys.load()?;
     let Some(keep) = keep else {
         let (bytes, _) = download_backup(&target, &path).await?;
         warn_if_unencrypted(&path, &keys)?;
         return print(format_args!("{bytes} bytes in {}", path.display()));
     };
-    create_directory(&path, 0o700).with_context(|| format!("cannot create the directory {}", path.display()))?;
+    create_directory(&path, 0o700)
+        .with_context(|| format!("cannot create the directory {}", path.display()))?;
     #[expect(clippy::disallowed_methods, reason = "the name is for people")]
     let name = scheduled_name(SystemTime::now());
     // Only a good backup gets the name that counts towards `keep`.
     let (file, unconfirmed) = (path.join(&name), path.join(name.clone() + UNCONFIRMED));
-    ensure!(!file.exists(), "{} exists already; make at most one backup per second", file.display());
+    ensure!(
+        !file.exists(),
+        "{} exists already; make at most one backup per second",
+        file.display()
+    );
     let (bytes, is_current) = download_backup(&target, &unconfirmed).await?;
     if keys.primary_id().is_some() && snapshot_key(&unconfirmed)?.is_none() {
         fs::remove_file(&unconfirmed)?;
-        bail!("the node at {} does not encrypt its backups, so this one is deleted", target.server);
+        bail!(
+            "the node at {} does not encrypt its backups, so this one is deleted",
+            target.server
+        );
     }
     for leftover in [UNCONFIRMED.to_owned(), format!("{UNCONFIRMED}{UNFINISHED}")] {
         delete(&earlier_backups(&path, &name, &leftover)?)?;
     }
-    read_snapshot(&unconfirmed, &keys).context("the backup has not passed its check, so it does not count")?;
-    ensure!(is_current, "{} may be outdated, so it does not count", unconfirmed.display());
+    read_snapshot(&unconfirmed, &keys)
+        .context("the backup has not passed its check, so it does not count")?;
+    ensure!(
+        is_current,
+        "{} may be outdated, so it does not count",
+        unconfirmed.display()
+    );
     durable::move_to(&unconfirmed, &file)?;
     print(format_args!("{bytes} bytes in {}", file.display()))?;
-    delete(earlier_backups(&path, &name, "")?.get(keep.get() - 1..).unwrap_or_default())?;
-    let confirmed = target.post::<ChangeResponse>("/cluster/backup/confirm", &json!({})).await;
-    confirmed.map(drop).context("the backup is good, but the cluster has not recorded its time")
+    delete(
+        earlier_backups(&path, &name, "")?
+            .get(keep.get() - 1..)
+            .unwrap_or_default(),
+    )?;
+    let confirmed = target
+        .post::<ChangeResponse>("/cluster/backup/confirm", &json!({}))
+        .await;
+    confirmed
+        .map(drop)
+        .context("the backup is good, but the cluster has not recorded its time")
 }
 
-/// Downloads a backup to a new file. Returns its bytes, and whether the leader has confirmed that it has all changes.
+/// Downloads a backup to a new file. Returns its bytes, and whether the leader has confirmed that
+/// it has all changes.
 async fn download_backup(target: &ApiArgs, file: &Path) -> anyhow::Result<(u64, bool)> {
     let mut signals = StopSignals::listen()?;
     tokio::select! {
@@ -109,14 +141,20 @@ fn scheduled_name(at: SystemTime) -> String {
     format!("roster-{}.backup", humantime::format_rfc3339_seconds(at)).replace(':', "")
 }
 
-/// The files in `dir` that have the name of a scheduled backup before `name`, followed by `suffix`. The newest is first.
+/// The files in `dir` that have the name of a scheduled backup before `name`, followed by `suffix`.
+/// The newest is first.
 fn earlier_backups(dir: &Path, name: &str, suffix: &str) -> anyhow::Result<Vec<PathBuf>> {
     let shape = |name: &str| name.replace(|character: char| character.is_ascii_digit(), "0");
     let is_earlier = |other: &str| shape(other) == shape(name) && other < name;
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().strip_suffix(suffix).is_some_and(is_earlier) {
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .strip_suffix(suffix)
+            .is_some_and(is_earlier)
+        {
             files.push(entry.path());
         }
     }
@@ -158,18 +196,28 @@ pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
     print(format_args!("{}", BackupContents::of(&state)))
 }
 
-/// Sends the values of one namespace from a backup to a running cluster, in batches. Without `--apply` the node only
-/// reports what would change. The exit code is a failure if any value has failed.
+/// Sends the values of one namespace from a backup to a running cluster, in batches. Without
+/// `--apply` the node only reports what would change. The exit code is a failure if any value has
+/// failed.
 pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
-    let RestoreNamespaceArgs { file, namespace, apply, keys, target } = args;
+    let RestoreNamespaceArgs {
+        file,
+        namespace,
+        apply,
+        keys,
+        target,
+    } = args;
     let keys = keys.load()?;
     let (state, _) = read_snapshot(&file, &keys)?;
     warn_if_unencrypted(&file, &keys)?;
-    let mut values: Vec<CommittedValue> =
-        state.all_values().filter(|value| value.namespace() == Some(&namespace)).collect();
+    let mut values: Vec<CommittedValue> = state
+        .all_values()
+        .filter(|value| value.namespace() == Some(&namespace))
+        .collect();
     ensure!(
         !values.is_empty(),
-        "the backup has nothing of the namespace {namespace}; `roster cluster check-backup` lists its namespaces"
+        "the backup has nothing of the namespace {namespace}; `roster cluster check-backup` lists \
+         its namespaces"
     );
     values.sort_by_key(restore_stage);
 
@@ -187,7 +235,9 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
             content: BASE64_STANDARD.encode(encode(&some)),
             apply,
         };
-        let answer = target.post_within(BATCH_TIMEOUT, "/cluster/restore", &request).await;
+        let answer = target
+            .post_within(BATCH_TIMEOUT, "/cluster/restore", &request)
+            .await;
         let answer: RestoreNamespaceResponse = answer.context(if apply {
             "the restore is not complete, and can be repeated"
         } else {
@@ -195,14 +245,27 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
         })?;
         results.extend(answer.values);
     }
-    target.report(&json!({"applied": apply, "values": results}), &describe(&results, apply))?;
-    Ok(if results.iter().any(|one| one.error.is_some()) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    target.report(
+        &json!({"applied": apply, "values": results}),
+        &describe(&results, apply),
+    )?;
+    Ok(if results.iter().any(|one| one.error.is_some()) {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
 }
 
-/// Formats the result of a restore, or of its preview: a line for each value that differs, and a summary.
+/// Formats the result of a restore, or of its preview: a line for each value that differs, and a
+/// summary.
 fn describe(results: &[RestoredValue], applied: bool) -> String {
     let mut lines = Vec::new();
-    for RestoredValue { name, action, error } in results {
+    for RestoredValue {
+        name,
+        action,
+        error,
+    } in results
+    {
         lines.push(printable(&match (error, action) {
             (Some(error), _) => format!("FAILED   {name}: {error}"),
             (None, RestoreAction::Create) => format!("create   {name}"),
@@ -214,7 +277,10 @@ fn describe(results: &[RestoredValue], applied: bool) -> String {
     let failed = results.iter().filter(|one| one.error.is_some()).count();
     let all = results.len();
     lines.push(if applied {
-        format!("restored {} of {all} values; {failed} failed, and the others were the same", different - failed)
+        format!(
+            "restored {} of {all} values; {failed} failed, and the others were the same",
+            different - failed
+        )
     } else {
         format!("{different} of {all} values differ. Nothing was changed; --apply restores them")
     });

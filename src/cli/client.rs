@@ -20,21 +20,35 @@ use crate::{
 
 /// Timeout for reads.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for changes. It is longer than the default `http_timeout` of a node, so the node's own error arrives first.
+/// Timeout for changes. It is longer than the default `http_timeout` of a node, so the node's own
+/// error arrives first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(35);
-/// Timeout for changes of the cluster and for backups. It is longer than the node's own timeout for them.
-pub(super) const OPERATION: Duration = OPERATION_REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
+/// Timeout for changes of the cluster and for backups. It is longer than the node's own timeout for
+/// them.
+pub(super) const OPERATION: Duration =
+    OPERATION_REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// Timeout for health probes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ApiArgs {
-    /// Sends a GET request to `path` of the native API, and returns the response. An error status is an error.
-    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<T> {
-        self.call(TIMEOUT, Method::GET, path, query, Vec::new()).await
+    /// Sends a GET request to `path` of the native API, and returns the response. An error status
+    /// is an error.
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> anyhow::Result<T> {
+        self.call(TIMEOUT, Method::GET, path, query, Vec::new())
+            .await
     }
 
-    /// Posts `body` to `path` of the native API, and returns the response. An error status is an error.
-    pub(super) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> anyhow::Result<T> {
+    /// Posts `body` to `path` of the native API, and returns the response. An error status is an
+    /// error.
+    pub(super) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<T> {
         self.post_within(CHANGE_TIMEOUT, path, body).await
     }
 
@@ -45,16 +59,24 @@ impl ApiArgs {
         path: &str,
         body: &impl Serialize,
     ) -> anyhow::Result<T> {
-        self.call(timeout, Method::POST, path, &[], serde_json::to_vec(body)?).await
+        self.call(timeout, Method::POST, path, &[], serde_json::to_vec(body)?)
+            .await
     }
 
-    /// Sends a DELETE request to `path` of the native API, and returns the response. An error status is an error.
-    pub(super) async fn delete<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<T> {
-        self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, Vec::new()).await
+    /// Sends a DELETE request to `path` of the native API, and returns the response. An error
+    /// status is an error.
+    pub(super) async fn delete<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> anyhow::Result<T> {
+        self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, Vec::new())
+            .await
     }
 
-    /// Sends a request to `path` below `/roster/v1`, and decodes the response. `body` is JSON, or empty. Fails with a
-    /// message for the operator if the node is unreachable, refuses the request, or does not answer within `timeout`.
+    /// Sends a request to `path` below `/roster/v1`, and decodes the response. `body` is JSON, or
+    /// empty. Fails with a message for the operator if the node is unreachable, refuses the
+    /// request, or does not answer within `timeout`.
     pub(super) async fn call<T: DeserializeOwned>(
         &self,
         timeout: Duration,
@@ -65,38 +87,49 @@ impl ApiArgs {
     ) -> anyhow::Result<T> {
         let server = &self.server;
         let request = server.request(method, &format!("/roster/v1{path}"))?;
-        let request = request.query(query).header(CONTENT_TYPE, "application/json").body(body);
+        let request = request
+            .query(query)
+            .header(CONTENT_TYPE, "application/json")
+            .body(body);
         let (status, body) = exchange(timeout, server, request).await?;
         if !status.is_success() {
             return Err(refused(status, &body));
         }
-        serde_json::from_slice(&body).with_context(|| format!("cannot understand the answer of {server}"))
+        serde_json::from_slice(&body)
+            .with_context(|| format!("cannot understand the answer of {server}"))
     }
 }
 
-/// Builds the error for a failed response from the node's message. If authentication is the cause, it advises on
-/// `ROSTER_LOGIN`, because the node's own text is meant for applications.
+/// Builds the error for a failed response from the node's message. If authentication is the cause,
+/// it advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
 fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
-    let Ok(ErrorResponse { reason, message, .. }) = serde_json::from_slice(body) else {
-        return anyhow!("the node answered {status}: {}", super::printable(String::from_utf8_lossy(body).trim()));
+    let Ok(ErrorResponse {
+        reason, message, ..
+    }) = serde_json::from_slice(body)
+    else {
+        return anyhow!(
+            "the node answered {status}: {}",
+            super::printable(String::from_utf8_lossy(body).trim())
+        );
     };
     let text = match reason {
         ErrorCode::NotLoggedIn if login_of_commands().is_none() => {
-            "user not found! This node needs a login: run `roster login`, or set ROSTER_LOGIN to user:password"
+            "user not found! This node needs a login: run `roster login`, or set ROSTER_LOGIN to \
+             user:password"
                 .to_owned()
         }
-        ErrorCode::NotLoggedIn => {
-            "user not found! The user or the password in ROSTER_LOGIN is wrong; `roster user reset-admin` \
-             replaces a lost one"
-                .to_owned()
-        }
+        ErrorCode::NotLoggedIn => "user not found! The user or the password in ROSTER_LOGIN is \
+                                   wrong; `roster user reset-admin` replaces a lost one"
+            .to_owned(),
         ErrorCode::TokenExpired | ErrorCode::TokenInvalid if login_of_commands().is_none() => {
             format!("{message} Run `roster login` again")
         }
         ErrorCode::PermissionDenied if login_of_commands().is_some() => {
             format!("{message} Set ROSTER_LOGIN to a user who has it")
         }
-        ErrorCode::OldPasswordWrong => format!("{message}: set ROSTER_LOGIN to user:password for this command"),
+        ErrorCode::OldPasswordWrong => {
+            format!("{message}: set ROSTER_LOGIN to user:password for this command")
+        }
         _ => message,
     };
     anyhow::Error::msg(RefusedRequest { reason, text })
@@ -117,29 +150,37 @@ impl fmt::Display for RefusedRequest {
 
 /// The code with which the node has refused a request. `None` for other errors.
 pub(super) fn reason_of(error: &anyhow::Error) -> Option<ErrorCode> {
-    error.downcast_ref().map(|refused: &RefusedRequest| refused.reason)
+    error
+        .downcast_ref()
+        .map(|refused: &RefusedRequest| refused.reason)
 }
 
 /// The error for a request without a response. It names the flag that helps if TLS is the cause.
 fn unreachable(server: &NodeAddress, error: reqwest::Error) -> anyhow::Error {
     let error = anyhow::Error::from(error.without_url());
     let remedy = match error.chain().find_map(tls_error) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            " (name the CA of its certificate with --ca)"
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        )) => " (name the CA of its certificate with --ca)",
+        Some(rustls::Error::AlertReceived(_)) => {
+            " (it may need another --client-certificate and --client-key)"
         }
-        Some(rustls::Error::AlertReceived(_)) => " (it may need another --client-certificate and --client-key)",
         _ => "",
     };
     error.context(format!("cannot reach a node at {server}{remedy}"))
 }
 
-/// Finds the TLS error in `error`. Looks inside an `io::Error`, whose `source` skips the error that it wraps.
+/// Finds the TLS error in `error`. Looks inside an `io::Error`, whose `source` skips the error that
+/// it wraps.
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
-    error.downcast_ref().or_else(|| tls_error(error.downcast_ref::<io::Error>()?.get_ref()?))
+    error
+        .downcast_ref()
+        .or_else(|| tls_error(error.downcast_ref::<io::Error>()?.get_ref()?))
 }
 
-/// Downloads `path` of the node at `server` to a new file and returns its length in bytes, and whether it is
-/// current. If not, prints the node's warning. If the download fails, no file is left. Only the owner may read the file.
+/// Downloads `path` of the node at `server` to a new file and returns its length in bytes, and
+/// whether it is current. If not, prints the node's warning. If the download fails, no file is
+/// left. Only the owner may read the file.
 pub(super) async fn download(
     server: &NodeAddress,
     path: &str,
@@ -147,8 +188,13 @@ pub(super) async fn download(
     file: &Path,
 ) -> anyhow::Result<(u64, bool)> {
     let mut out = NewFile::create(file, FileAccess::Owner)?;
-    let response = tokio::time::timeout(OPERATION, server.request(Method::GET, path)?.query(query).send()).await;
-    let response = response.with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?;
+    let response = tokio::time::timeout(
+        OPERATION,
+        server.request(Method::GET, path)?.query(query).send(),
+    )
+    .await;
+    let response = response
+        .with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?;
     let mut response = response.map_err(|error| unreachable(server, error))?;
     let status = response.status();
     if !status.is_success() {
@@ -163,8 +209,12 @@ pub(super) async fn download(
     }
     let mut length = 0;
     loop {
-        let chunk = tokio::time::timeout(TIMEOUT, response.chunk()).await.context("the node stopped sending")?;
-        let Some(bytes) = chunk.context("the node stopped sending")? else { break };
+        let chunk = tokio::time::timeout(TIMEOUT, response.chunk())
+            .await
+            .context("the node stopped sending")?;
+        let Some(bytes) = chunk.context("the node stopped sending")? else {
+            break;
+        };
         length += bytes.len() as u64;
         out.write(&bytes).await?;
     }
@@ -172,25 +222,35 @@ pub(super) async fn download(
     Ok((length, is_current))
 }
 
-/// Calls the health probe `liveness` or `readiness` of a node, and returns whether it passes. An unreachable node and a
-/// 4xx status are errors.
+/// Calls the health probe `liveness` or `readiness` of a node, and returns whether it passes. An
+/// unreachable node and a 4xx status are errors.
 pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<bool> {
-    // Nodes serve this path without a context path too, so the command need not know the context path.
+    // Nodes serve this path without a context path too, so the command need not know the context
+    // path.
     let request = server.request(Method::GET, &format!("/v2/console/health/{probe}"))?;
     let (status, body) = exchange(PROBE_TIMEOUT, server, request).await?;
-    if status.is_client_error() { Err(refused(status, &body)) } else { Ok(status.is_success()) }
+    if status.is_client_error() {
+        Err(refused(status, &body))
+    } else {
+        Ok(status.is_success())
+    }
 }
 
-/// Sends a request, and returns status and body. If a change times out, the error warns that it may still take effect.
+/// Sends a request, and returns status and body. If a change times out, the error warns that it may
+/// still take effect.
 async fn exchange(
     timeout: Duration,
     server: &NodeAddress,
     request: RequestBuilder,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
     let (client, request) = request.build_split();
-    let request = request.with_context(|| format!("{server} is not the address of a node; write HOST:PORT"))?;
-    let unknown =
-        if request.method() == Method::GET { "" } else { "; the change may still happen, check before you repeat it" };
+    let request = request
+        .with_context(|| format!("{server} is not the address of a node; write HOST:PORT"))?;
+    let unknown = if request.method() == Method::GET {
+        ""
+    } else {
+        "; the change may still happen, check before you repeat it"
+    };
     let exchange = async {
         let response = client.execute(request).await?;
         let status = response.status();
@@ -198,6 +258,8 @@ async fn exchange(
     };
     tokio::time::timeout(timeout, exchange)
         .await
-        .with_context(|| format!("the node at {server} did not answer within {timeout:?}{unknown}"))?
+        .with_context(|| {
+            format!("the node at {server} did not answer within {timeout:?}{unknown}")
+        })?
         .map_err(|error| unreachable(server, error))
 }

@@ -10,7 +10,8 @@ use roster_cluster::raft;
 use roster_model::{HostPort, Millis};
 use roster_process::terminal::print;
 use roster_schema::{
-    ClusterStatus, MemberRequest, MemberResponse, RaftGroupStatus, RebalanceReport, SnapshotResponse, TransferRequest,
+    ClusterStatus, MemberRequest, MemberResponse, RaftGroupStatus, RebalanceReport,
+    SnapshotResponse, TransferRequest,
 };
 
 use crate::{ApiArgs, backup, client::OPERATION, encryption::KeyFileArgs, name_of, row, table};
@@ -29,7 +30,8 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Remove the node at --server from the cluster. If it is the Raft leader, another node takes over. The node then stops.
+    /// Remove the node at --server from the cluster. If it is the Raft leader, another node takes
+    /// over. The node then stops.
     Leave {
         #[command(flatten)]
         target: ApiArgs,
@@ -48,7 +50,8 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Make a voter a non-voter. It keeps its data and its clients. If it is the Raft leader, another node takes over.
+    /// Make a voter a non-voter. It keeps its data and its clients. If it is the Raft leader,
+    /// another node takes over.
     Demote {
         /// Main address of the member.
         address: HostPort,
@@ -62,7 +65,8 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Move clients until all nodes have about as many connections. Their instances stay in the lists. Takes up to a minute.
+    /// Move clients until all nodes have about as many connections. Their instances stay in the
+    /// lists. Takes up to a minute.
     Rebalance {
         #[command(flatten)]
         target: ApiArgs,
@@ -81,17 +85,19 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         keys: KeyFileArgs,
     },
-    /// Restore one namespace of a backup into the running cluster. Shows a preview, unless --apply is given.
+    /// Restore one namespace of a backup into the running cluster. Shows a preview, unless --apply
+    /// is given.
     RestoreNamespace(backup::RestoreNamespaceArgs),
-    /// Restore a backup into an empty data directory, on one machine only. Then start a node with it, and let other nodes join.
+    /// Restore a backup into an empty data directory, on one machine only. Then start a node with
+    /// it, and let other nodes join.
     Restore {
         /// File written by `roster cluster backup`.
         file: PathBuf,
         #[command(flatten)]
         place: StoppedNodeArgs,
     },
-    /// Make a stopped node a new cluster of one, after most nodes were lost for good, its files were damaged or its address changed.
-    /// Changes that only those nodes had are lost.
+    /// Make a stopped node a new cluster of one, after most nodes were lost for good, its files
+    /// were damaged or its address changed. Changes that only those nodes had are lost.
     Recover {
         #[command(flatten)]
         place: StoppedNodeArgs,
@@ -114,23 +120,35 @@ pub(super) struct StoppedNodeArgs {
     keys: KeyFileArgs,
 }
 
-/// Runs a subcommand of `roster cluster`. `check-backup`, `restore` and `recover` work on local files, and the others
-/// call a node.
+/// Runs a subcommand of `roster cluster`. `check-backup`, `restore` and `recover` work on local
+/// files, and the others call a node.
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status { target } => {
             let cluster: ClusterStatus = target.get("/cluster", &[]).await?;
-            target
-                .report(&cluster, &format!("{}\n\n{}", format_members(&cluster), format_raft_status(&cluster.raft)))?;
+            target.report(
+                &cluster,
+                &format!(
+                    "{}\n\n{}",
+                    format_members(&cluster),
+                    format_raft_status(&cluster.raft)
+                ),
+            )?;
         }
         ClusterCommand::Join { address, target } => {
             let id = change(&target, "/cluster/members", &address).await?;
             print(format_args!("{address} has joined as member {id}"))?;
         }
         ClusterCommand::Leave { target } => {
-            let own = target.get::<ClusterStatus>("/cluster", &[]).await?.node.address;
+            let own = target
+                .get::<ClusterStatus>("/cluster", &[])
+                .await?
+                .node
+                .address;
             remove(&target, &own).await?;
-            print(format_args!("{own} has left the cluster and stops; it needs a new data directory to join again"))?;
+            print(format_args!(
+                "{own} has left the cluster and stops; it needs a new data directory to join again"
+            ))?;
         }
         ClusterCommand::Remove { address, target } => {
             remove(&target, &address.to_string()).await?;
@@ -145,14 +163,25 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             print(format_args!("{address} is a non-voter"))?;
         }
         ClusterCommand::TransferLeader { address, target } => {
-            let request = TransferRequest { address: address.map(|address| address.to_compact_string()) };
-            let MemberResponse { id } = target.post_within(OPERATION, "/cluster/leader", &request).await?;
+            let request = TransferRequest {
+                address: address.map(|address| address.to_compact_string()),
+            };
+            let MemberResponse { id } = target
+                .post_within(OPERATION, "/cluster/leader", &request)
+                .await?;
             print(format_args!("member {id} is the leader"))?;
         }
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Snapshot { target } => {
-            let _: SnapshotResponse =
-                target.call(OPERATION, Method::POST, "/cluster/snapshot", &[], Vec::new()).await?;
+            let _: SnapshotResponse = target
+                .call(
+                    OPERATION,
+                    Method::POST,
+                    "/cluster/snapshot",
+                    &[],
+                    Vec::new(),
+                )
+                .await?;
             print(format_args!("the node writes a snapshot"))?;
         }
         ClusterCommand::Backup(args) => backup::save(args).await?,
@@ -160,26 +189,46 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::RestoreNamespace(args) => return backup::restore_namespace(args).await,
         ClusterCommand::Restore { file, place } => {
             let keys = place.keys.load()?;
-            let restored = raft::restore(&file, &place.data, &place.advertise.to_compact_string(), &keys).await?;
+            let restored = raft::restore(
+                &file,
+                &place.data,
+                &place.advertise.to_compact_string(),
+                &keys,
+            )
+            .await?;
             backup::warn_if_unencrypted(&file, &keys)?;
             print(format_args!(
-                "{restored} entries restored to {}; now start a node with this data directory, and let the other nodes join it with empty ones",
+                "{restored} entries restored to {}; now start a node with this data directory, \
+                 and let the other nodes join it with empty ones",
                 place.data.display()
             ))?;
         }
         ClusterCommand::Recover { place, dry_run } => {
-            let done =
-                raft::recover(&place.data, &place.advertise.to_compact_string(), &place.keys.load()?, dry_run).await?;
+            let done = raft::recover(
+                &place.data,
+                &place.advertise.to_compact_string(),
+                &place.keys.load()?,
+                dry_run,
+            )
+            .await?;
             print(format_args!("{done}"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks the cluster to even out its client connections, and prints the counts before and after. Fails if they are still
-/// uneven.
+/// Asks the cluster to even out its client connections, and prints the counts before and after.
+/// Fails if they are still uneven.
 async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
-    let report: RebalanceReport = target.call(OPERATION, Method::POST, "/cluster/rebalance", &[], Vec::new()).await?;
+    let report: RebalanceReport = target
+        .call(
+            OPERATION,
+            Method::POST,
+            "/cluster/rebalance",
+            &[],
+            Vec::new(),
+        )
+        .await?;
     let mut nodes = table(&["NODE", "CONNECTIONS BEFORE", "NOW"]);
     for (node, now) in &report.after {
         nodes.add_row(row(&[node, report.before.get(node).unwrap_or(&0), now]));
@@ -187,34 +236,56 @@ async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
     target.report(&report, &nodes.to_string())?;
     ensure!(
         report.balanced,
-        "the nodes are not balanced yet. If the numbers have improved, run this again. Clients do not move if they know only one \
-         node, or use the SDK for Python or Rust"
+        "the nodes are not balanced yet. If the numbers have improved, run this again. Clients do \
+         not move if they know only one node, or use the SDK for Python or Rust"
     );
     Ok(())
 }
 
-/// Posts a change of the member at `address` to `path`, with the long timeout for such operations. Returns the Raft id
-/// of the member.
+/// Posts a change of the member at `address` to `path`, with the long timeout for such operations.
+/// Returns the Raft id of the member.
 async fn change(target: &ApiArgs, path: &str, address: &HostPort) -> anyhow::Result<u64> {
-    let request = MemberRequest { address: address.to_compact_string() };
+    let request = MemberRequest {
+        address: address.to_compact_string(),
+    };
     let MemberResponse { id } = target.post_within(OPERATION, path, &request).await?;
     Ok(id)
 }
 
 /// Removes the member at `address` from the cluster.
 async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberResponse> {
-    target.call(OPERATION, Method::DELETE, "/cluster/members", &[("address", address)], Vec::new()).await
+    target
+        .call(
+            OPERATION,
+            Method::DELETE,
+            "/cluster/members",
+            &[("address", address)],
+            Vec::new(),
+        )
+        .await
 }
 
-/// Formats the Raft part of `roster cluster status`: the role and the log of the node that was asked, a table of the
-/// members, and any problems. If that node is no member, it gives only the reason.
-fn format_raft_status(RaftGroupStatus { part, why, problems, member }: &RaftGroupStatus) -> String {
+/// Formats the Raft part of `roster cluster status`: the role and the log of the node that was
+/// asked, a table of the members, and any problems. If that node is no member, it gives only the
+/// reason.
+fn format_raft_status(
+    RaftGroupStatus {
+        part,
+        why,
+        problems,
+        member,
+    }: &RaftGroupStatus,
+) -> String {
     let Some(raft) = member.as_ref().filter(|_| part == "member") else {
-        return format!("persistent instances: {part} ({})", why.as_deref().unwrap_or(UNKNOWN));
+        return format!(
+            "persistent instances: {part} ({})",
+            why.as_deref().unwrap_or(UNKNOWN)
+        );
     };
     let number = |index: Option<u64>| index.map_or("none".to_owned(), |index| index.to_string());
     let out = format!(
-        "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state {}, cluster version {}",
+        "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state \
+         {}, cluster version {}",
         raft.role,
         raft.id,
         raft.term,
@@ -227,19 +298,42 @@ fn format_raft_status(RaftGroupStatus { part, why, problems, member }: &RaftGrou
     );
     let mut voters = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
     for voter in &raft.voters {
-        let votes = if voter.non_voter { "non-voter" } else { yes_or_no(voter.votes) };
-        let matched = voter.matched.map_or(UNKNOWN.to_owned(), |index| index.to_string());
-        voters.add_row(row(&[&voter.id, &voter.address, &short_id(&voter.node), &votes, &matched]));
+        let votes = if voter.non_voter {
+            "non-voter"
+        } else {
+            yes_or_no(voter.votes)
+        };
+        let matched = voter
+            .matched
+            .map_or(UNKNOWN.to_owned(), |index| index.to_string());
+        voters.add_row(row(&[
+            &voter.id,
+            &voter.address,
+            &short_id(&voter.node),
+            &votes,
+            &matched,
+        ]));
     }
-    let problems: String = problems.iter().map(|problem| format!("\nproblem: {}", problem.text)).collect();
+    let problems: String = problems
+        .iter()
+        .map(|problem| format!("\nproblem: {}", problem.text))
+        .collect();
     format!("{out}\n{voters}{problems}")
 }
 
-/// The table of `roster cluster status`: the node that was asked, and the other members as it sees them.
+/// The table of `roster cluster status`: the node that was asked, and the other members as it sees
+/// them.
 fn format_members(ClusterStatus { node, members, .. }: &ClusterStatus) -> String {
-    let mut table =
-        table(&["ADDRESS", "STATE", "PHASE", "ID", "LINK", "HEARD", "OWNS", "BEHIND", "HAS OURS", "WE HAVE", "CLOCK"]);
-    table.add_row(row(&[&node.address, &"this node", &name_of(&node.phase), &short_id(&node.id)]));
+    let mut table = table(&[
+        "ADDRESS", "STATE", "PHASE", "ID", "LINK", "HEARD", "OWNS", "BEHIND", "HAS OURS",
+        "WE HAVE", "CLOCK",
+    ]);
+    table.add_row(row(&[
+        &node.address,
+        &"this node",
+        &name_of(&node.phase),
+        &short_id(&node.id),
+    ]));
     for member in members {
         table.add_row(row(&[
             &member.address,
@@ -275,7 +369,10 @@ fn ago(millis: Option<Millis>) -> String {
     match millis {
         None => "never".to_owned(),
         Some(millis @ ..60_000) => format!("{:.1} s ago", millis as f64 / 1_000.0),
-        Some(millis) => format!("{} ago", humantime::format_duration(Duration::from_secs(millis / 1_000))),
+        Some(millis) => format!(
+            "{} ago",
+            humantime::format_duration(Duration::from_secs(millis / 1_000))
+        ),
     }
 }
 
@@ -293,9 +390,14 @@ mod tests {
             "raft": {"part": "waiting"},
         });
         let shown = format_members(&serde_json::from_value(cluster).expect("a status of 0.1.0"));
-        let rows: Vec<String> =
-            shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        let rows: Vec<String> = shown
+            .lines()
+            .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
+            .collect();
         assert_eq!(rows[1], "n1:1 this node serving a");
-        assert_eq!(rows[2], "n2:1 down loading unknown no 2.1 s ago 3 2 2m ago never differs");
+        assert_eq!(
+            rows[2],
+            "n2:1 down loading unknown no 2.1 s ago 3 2 2m ago never differs"
+        );
     }
 }

@@ -9,7 +9,8 @@ use roster_schema::{ExplainResponse, RecordedEvent};
 
 use crate::{ApiArgs, ServiceGroup, address, printable, say_missing};
 
-/// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks all nodes.
+/// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
+/// all nodes.
 #[derive(Args)]
 #[command(after_help = "Examples:
   roster explain orders 10.0.0.5:8080    what happened to an instance
@@ -42,11 +43,17 @@ impl<'a> ExplainSubject<'a> {
     fn parse(what: &'a [String]) -> anyhow::Result<Self> {
         match what {
             [service, address] => match Self::address(address) {
-                Some(named) => Ok(Self { service: Some(service), ..named }),
+                Some(named) => Ok(Self {
+                    service: Some(service),
+                    ..named
+                }),
                 None => bail!("`{address}` is no address such as 10.0.0.5 or 10.0.0.5:8080"),
             },
             // A service may have any name. Nobody gives it that of an address.
-            [one] => Ok(Self::address(one).unwrap_or(Self { service: Some(one), ..Self::default() })),
+            [one] => Ok(Self::address(one).unwrap_or(Self {
+                service: Some(one),
+                ..Self::default()
+            })),
             _ => Ok(Self::default()),
         }
     }
@@ -54,23 +61,48 @@ impl<'a> ExplainSubject<'a> {
     /// Parses `IP` or `HOST:PORT`. None for anything else, such as the name of a service.
     fn address(text: &str) -> Option<Self> {
         if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-            return Some(Self { service: None, host: ip.to_string(), port: None });
+            return Some(Self {
+                service: None,
+                host: ip.to_string(),
+                port: None,
+            });
         }
         let HostPort { host, port } = text.parse().ok()?;
-        Some(Self { service: None, host: host.into(), port: Some(port) })
+        Some(Self {
+            service: None,
+            host: host.into(),
+            port: Some(port),
+        })
     }
 }
 
 /// Runs `roster explain`: prints the cluster's explanation, and the recorded events behind it.
 pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
-    let ExplainSubject { service, host, port } = ExplainSubject::parse(&args.what)?;
+    let ExplainSubject {
+        service,
+        host,
+        port,
+    } = ExplainSubject::parse(&args.what)?;
     let port = port.map(|port| port.to_string());
     let within = args.since.as_millis().to_string();
-    let filters = [("ip", &*host), ("port", port.as_deref().unwrap_or_default()), ("within", &within)];
-    let story: ExplainResponse =
-        args.target.get("/explain", &args.place.query(service.unwrap_or_default(), &filters)).await?;
+    let filters = [
+        ("ip", &*host),
+        ("port", port.as_deref().unwrap_or_default()),
+        ("within", &within),
+    ];
+    let story: ExplainResponse = args
+        .target
+        .get(
+            "/explain",
+            &args.place.query(service.unwrap_or_default(), &filters),
+        )
+        .await?;
 
-    let mut lines: Vec<String> = story.answer.iter().map(|sentence| printable(sentence)).collect();
+    let mut lines: Vec<String> = story
+        .answer
+        .iter()
+        .map(|sentence| printable(sentence))
+        .collect();
     if !story.events.is_empty() {
         lines.push("\nWhat happened (times are UTC):".into());
     } else if service.is_none() && host.is_empty() {
@@ -79,7 +111,12 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     if story.cut {
         lines.push("  There are older events. Ask for a single instance to see them.".into());
     }
-    lines.extend(story.events.iter().map(|event| format!("  {}", line(event, service.is_none() || port.is_none()))));
+    lines.extend(
+        story
+            .events
+            .iter()
+            .map(|event| format!("  {}", line(event, service.is_none() || port.is_none()))),
+    );
     say_missing(&story.silent_nodes, &story.down_nodes);
     args.target.report(&story, &lines.join("\n"))
 }
@@ -87,9 +124,14 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
 /// Formats an event with its time in UTC, and with its service and address if `is_named`.
 fn line(event: &RecordedEvent, is_named: bool) -> String {
     let at = std::time::UNIX_EPOCH + Duration::from_millis(event.at);
-    let at = humantime::format_rfc3339_millis(at).to_string().replace('T', " ").replace('Z', "");
+    let at = humantime::format_rfc3339_millis(at)
+        .to_string()
+        .replace('T', " ")
+        .replace('Z', "");
     let of = match (&event.service, &event.ip, event.port) {
-        (Some(service), Some(ip), Some(port)) if is_named => format!("{service} {}  ", address(ip, port)),
+        (Some(service), Some(ip), Some(port)) if is_named => {
+            format!("{service} {}  ", address(ip, port))
+        }
         _ => String::new(),
     };
     printable(&format!("{at}  {of}{}", event.text))
@@ -104,13 +146,25 @@ mod tests {
         let named = |what: &[&str]| {
             let what: Vec<String> = what.iter().map(|text| (*text).to_owned()).collect();
             ExplainSubject::parse(&what)
-                .map(|ExplainSubject { service, host, port }| (service.map(str::to_owned), host, port))
+                .map(
+                    |ExplainSubject {
+                         service,
+                         host,
+                         port,
+                     }| (service.map(str::to_owned), host, port),
+                )
                 .ok()
         };
         let orders = || Some("orders".to_owned());
         assert_eq!(named(&["orders"]), Some((orders(), "".into(), None)));
-        assert_eq!(named(&["orders", "10.0.0.5:80"]), Some((orders(), "10.0.0.5".into(), Some(80))));
-        assert_eq!(named(&["orders", "10.0.0.5"]), Some((orders(), "10.0.0.5".into(), None)));
+        assert_eq!(
+            named(&["orders", "10.0.0.5:80"]),
+            Some((orders(), "10.0.0.5".into(), Some(80)))
+        );
+        assert_eq!(
+            named(&["orders", "10.0.0.5"]),
+            Some((orders(), "10.0.0.5".into(), None))
+        );
         assert_eq!(named(&["10.0.0.5"]), Some((None, "10.0.0.5".into(), None)));
         assert_eq!(named(&["[::1]:80"]), Some((None, "::1".into(), Some(80))));
         assert_eq!(named(&["orders", "no address"]), None);

@@ -30,11 +30,20 @@ pub(super) struct HealthArgs {
 /// Runs `roster health`: probes the node until it passes, and fails when `--wait` is over.
 #[expect(clippy::disallowed_methods, reason = "the command waits in real time")]
 pub(super) async fn run(args: HealthArgs) -> anyhow::Result<ExitCode> {
-    let (path, well) = if args.ready { ("readiness", "ready") } else { ("liveness", "alive") };
+    let (path, well) = if args.ready {
+        ("readiness", "ready")
+    } else {
+        ("liveness", "alive")
+    };
     let until = Instant::now() + args.wait;
     loop {
         match client::probe(&args.target.server, path).await {
-            Ok(true) => return args.target.report(&json!({well: true}), &format!("{} is {well}", args.target.server)),
+            Ok(true) => {
+                return args.target.report(
+                    &json!({well: true}),
+                    &format!("{} is {well}", args.target.server),
+                );
+            }
             answer if Instant::now() >= until => match answer {
                 Err(error) => return Err(error),
                 Ok(_) => bail!("{} is not {well}", args.target.server),

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use roster_model::{HostPort, numeric_order};
 use roster_schema::{
-    DeregistrationResponse, InstanceList, ListedHost, OverridableValues, OverrideRequest, OverrideResponse,
-    RegistrationRequest, RegistrationResponse,
+    DeregistrationResponse, InstanceList, ListedHost, OverridableValues, OverrideRequest,
+    OverrideResponse, RegistrationRequest, RegistrationResponse,
 };
 
 use crate::{ApiArgs, ServiceGroup, address, drain, moment, row, service, table};
@@ -38,10 +38,11 @@ pub(super) enum InstanceCommand {
     Reset(OverrideArgs),
     /// Register an instance that needs no heartbeats. It stays until it is deregistered.
     Register(Box<RegisterArgs>),
-    /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be stopped.
+    /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be
+    /// stopped.
     ///
-    /// The instance is shown again when it is registered again, so it can start again at once. Exit code 1 if some clients may
-    /// still use it after the timeout.
+    /// The instance is shown again when it is registered again, so it can start again at once. Exit
+    /// code 1 if some clients may still use it after the timeout.
     Drain(drain::DrainArgs),
     /// Deregister an instance that was registered with `roster instance register`.
     Deregister(DeregisterArgs),
@@ -87,7 +88,8 @@ pub(super) struct RegisterArgs {
     /// A metadata entry. Repeat the option for more entries.
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     metadata: Vec<(String, String)>,
-    /// Register a persistent instance: a majority of the voters must store it, and it is probed by TCP.
+    /// Register a persistent instance: a majority of the voters must store it, and it is probed by
+    /// TCP.
     #[arg(long)]
     persistent: bool,
     #[command(flatten)]
@@ -140,16 +142,44 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Unhealthy { namespace, target } => unhealthy(&namespace, &target).await,
         InstanceCommand::Weight { instance, weight } => {
             anyhow::ensure!(weight.is_finite(), "the weight must be a number");
-            change(instance, OverrideRequest { weight: Some(weight), ..Default::default() }).await
+            change(
+                instance,
+                OverrideRequest {
+                    weight: Some(weight),
+                    ..Default::default()
+                },
+            )
+            .await
         }
         InstanceCommand::Enable(instance) => {
-            change(instance, OverrideRequest { enabled: Some(true), ..Default::default() }).await
+            change(
+                instance,
+                OverrideRequest {
+                    enabled: Some(true),
+                    ..Default::default()
+                },
+            )
+            .await
         }
         InstanceCommand::Disable(instance) => {
-            change(instance, OverrideRequest { enabled: Some(false), ..Default::default() }).await
+            change(
+                instance,
+                OverrideRequest {
+                    enabled: Some(false),
+                    ..Default::default()
+                },
+            )
+            .await
         }
         InstanceCommand::Reset(instance) => {
-            change(instance, OverrideRequest { undo: true, ..Default::default() }).await
+            change(
+                instance,
+                OverrideRequest {
+                    undo: true,
+                    ..Default::default()
+                },
+            )
+            .await
         }
         InstanceCommand::Register(args) => register(*args).await,
         InstanceCommand::Drain(args) => drain::run(args).await,
@@ -158,22 +188,53 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints the instances of a service: unhealthy instances first, and then by address.
-async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) -> anyhow::Result<ExitCode> {
-    let query =
-        place.query(&service, &[("clusters", &clusters), ("healthyOnly", if healthy { "true" } else { "false" })]);
+async fn list(
+    ListArgs {
+        service,
+        clusters,
+        healthy,
+        place,
+        target,
+    }: ListArgs,
+) -> anyhow::Result<ExitCode> {
+    let query = place.query(
+        &service,
+        &[
+            ("clusters", &clusters),
+            ("healthyOnly", if healthy { "true" } else { "false" }),
+        ],
+    );
     let list: InstanceList = target.get("/instances", &query).await?;
     let mut hosts: Vec<&ListedHost> = list.hosts.iter().collect();
-    hosts.sort_by_cached_key(|ListedHost { host, .. }| (host.healthy, numeric_order(&host.ip, host.port)));
+    hosts.sort_by_cached_key(|ListedHost { host, .. }| {
+        (host.healthy, numeric_order(&host.ip, host.port))
+    });
     let mut heads = vec!["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
     let explains = hosts.iter().any(|listed| listed.health_reason.is_some());
     if explains {
         heads.extend(["SINCE", "REASON"]);
     }
     let mut table = table(&heads);
-    for ListedHost { host, health_reason, health_since } in hosts {
-        let labels: Vec<String> = host.metadata.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    for ListedHost {
+        host,
+        health_reason,
+        health_since,
+    } in hosts
+    {
+        let labels: Vec<String> = host
+            .metadata
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
         let weight = format!("{:?}", host.weight);
-        let mut cells = row(&[&host.ip, &host.port, &host.cluster_name, &weight, &host.healthy, &labels.join(" ")]);
+        let mut cells = row(&[
+            &host.ip,
+            &host.port,
+            &host.cluster_name,
+            &weight,
+            &host.healthy,
+            &labels.join(" "),
+        ]);
         if explains {
             cells.extend(row(&[
                 &health_since.map(moment).unwrap_or_default(),
@@ -187,24 +248,48 @@ async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) 
 
 /// Prints the unhealthy instances of all services in a namespace, or in all namespaces for `*`.
 async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let (found, _) = service::find(&[("namespace", namespace), ("unhealthy", "true")], usize::MAX, target).await?;
+    let (found, _) = service::find(
+        &[("namespace", namespace), ("unhealthy", "true")],
+        usize::MAX,
+        target,
+    )
+    .await?;
     let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
     for hit in &found {
-        let names = row(&[&hit.service.namespace, &hit.service.group, &hit.service.name]);
+        let names = row(&[
+            &hit.service.namespace,
+            &hit.service.group,
+            &hit.service.name,
+        ]);
         for one in &hit.unhealthy {
-            table.add_row([names.clone(), row(&[&address(&one.ip, one.port), &one.cluster])].concat());
+            table.add_row(
+                [
+                    names.clone(),
+                    row(&[&address(&one.ip, one.port), &one.cluster]),
+                ]
+                .concat(),
+            );
         }
-        if let more @ 1.. = hit.instances.saturating_sub(hit.healthy + hit.unhealthy.len()) {
+        if let more @ 1.. = hit
+            .instances
+            .saturating_sub(hit.healthy + hit.unhealthy.len())
+        {
             table.add_row([names, vec![format!("and {more} more")]].concat());
         }
     }
     target.report(&found, &table.to_string())
 }
 
-/// Sends an operator's override for an instance, and prints the affected values before and after. `values` has what
-/// to set, and `args` names the instance.
+/// Sends an operator's override for an instance, and prints the affected values before and after.
+/// `values` has what to set, and `args` names the instance.
 async fn change(args: OverrideArgs, values: OverrideRequest) -> anyhow::Result<ExitCode> {
-    let OverrideArgs { service, address, cluster, place, target } = args;
+    let OverrideArgs {
+        service,
+        address,
+        cluster,
+        place,
+        target,
+    } = args;
     let ip = address.host.clone();
     let request = OverrideRequest {
         service: place.reference(&service),
@@ -215,7 +300,10 @@ async fn change(args: OverrideArgs, values: OverrideRequest) -> anyhow::Result<E
     };
     let answer: OverrideResponse = target.post("/instances/override", &request).await?;
     let describe = |name: &str, value: fn(&OverridableValues) -> String| {
-        let after = answer.after.as_ref().map_or_else(|| "gone with the instance".to_owned(), value);
+        let after = answer
+            .after
+            .as_ref()
+            .map_or_else(|| "gone with the instance".to_owned(), value);
         format!("{name} was {}, and is {after}", value(&answer.before))
     };
     let mut changes = Vec::new();
@@ -225,7 +313,10 @@ async fn change(args: OverrideArgs, values: OverrideRequest) -> anyhow::Result<E
     if request.enabled.is_some() || request.undo {
         changes.push(describe("enabled", |values| values.enabled.to_string()));
     }
-    target.report(&answer, &format!("{address} of {service}: {}", changes.join("; ")))
+    target.report(
+        &answer,
+        &format!("{address} of {service}: {}", changes.join("; ")),
+    )
 }
 
 /// Registers an instance that needs no heartbeats, through the native API.
@@ -249,20 +340,37 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
         cluster: cluster.into(),
         weight: Some(weight),
         ephemeral: Some(!persistent),
-        metadata: metadata.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        metadata: metadata
+            .into_iter()
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect(),
         ..RegistrationRequest::default()
     };
     let answer: RegistrationResponse = target.post("/instances", &request).await?;
     target.report(&answer, &format!("registered {ip}:{port} for {service}"))
 }
 
-/// Deregisters a persistent or manually registered instance. If there is none, says so and still succeeds.
+/// Deregisters a persistent or manually registered instance. If there is none, says so and still
+/// succeeds.
 async fn deregister(
-    DeregisterArgs { service, address, persistent, place, target }: DeregisterArgs,
+    DeregisterArgs {
+        service,
+        address,
+        persistent,
+        place,
+        target,
+    }: DeregisterArgs,
 ) -> anyhow::Result<ExitCode> {
     let port = address.port.to_string();
     let ephemeral = if persistent { "false" } else { "true" };
-    let query = place.query(&service, &[("ip", &address.ip), ("port", &port), ("ephemeral", ephemeral)]);
+    let query = place.query(
+        &service,
+        &[
+            ("ip", &address.ip),
+            ("port", &port),
+            ("ephemeral", ephemeral),
+        ],
+    );
     let answer: DeregistrationResponse = target.delete("/instances", &query).await?;
     let address = format!("{}:{port}", address.ip);
     let done = if answer.deregistered {
@@ -271,8 +379,9 @@ async fn deregister(
         format!("nothing to do: {service} has no persistent instance {address}")
     } else {
         format!(
-            "nothing to do: {address} was not registered for {service} with `roster instance register`; the instance of \
-             a connected client stays until the client deregisters it or disconnects"
+            "nothing to do: {address} was not registered for {service} with `roster instance \
+             register`; the instance of a connected client stays until the client deregisters it \
+             or disconnects"
         )
     };
     target.report(&answer, &done)

@@ -1,15 +1,17 @@
-//! The commands of `roster` for operators and developers, one file for each. `src/main.rs` adds `server`, `chaos` and
-//! `bench`.
+//! The commands of `roster` for operators and developers, one file for each. `src/main.rs` adds
+//! `server`, `chaos` and `bench`.
 //!
-//! Take `roster instance list orders`. clap parses it into an [`OperatorCommand`], and [`run`] hands that to
-//! `instance.rs`, which builds the query. `node_address.rs` adds the address from `--server`, TLS, and the credentials
-//! from `ROSTER_LOGIN` or `roster login`. `client.rs` sends `GET /roster/v1/instances`, and turns a refusal or a timeout into an error
-//! for the operator. The command prints the response as a table with control characters escaped, or as JSON with
+//! Take `roster instance list orders`. clap parses it into an [`OperatorCommand`], and [`run`]
+//! hands that to `instance.rs`, which builds the query. `node_address.rs` adds the address from
+//! `--server`, TLS, and the credentials from `ROSTER_LOGIN` or `roster login`. `client.rs` sends
+//! `GET /roster/v1/instances`, and turns a refusal or a timeout into an error for the operator. The
+//! command prints the response as a table with control characters escaped, or as JSON with
 //! `--json`, and returns the exit code.
 //!
 //! - `dev/` runs a cluster on this machine.
-//! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the native API of a running
-//!   node through `client.rs`, and print the response as a table or as JSON.
+//! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the
+//!   native API of a running node through `client.rs`, and print the response as a table or as
+//!   JSON.
 //! - `cert.rs` and `xds.rs` need no node.
 //!
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
@@ -82,7 +84,8 @@ pub enum OperatorCommand {
     /// Move from a running Nacos. Set ROSTER_SOURCE_LOGIN to `user:password` of one of its admins.
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
-    /// Use other Roster clusters as standby sites. Set ROSTER_SOURCE_LOGIN to `user:password` of a reader there.
+    /// Use other Roster clusters as standby sites. Set ROSTER_SOURCE_LOGIN to `user:password` of a
+    /// reader there.
     #[command(subcommand)]
     Site(site::SiteCommand),
     /// Help gRPC clients without a Nacos client to find services.
@@ -90,7 +93,8 @@ pub enum OperatorCommand {
     Xds(xds::XdsCommand),
     Login(login::LoginArgs),
     Logout(login::LogoutArgs),
-    /// Manage users. For this and all other commands, run `roster login`, or set ROSTER_LOGIN to `user:password`.
+    /// Manage users. For this and all other commands, run `roster login`, or set ROSTER_LOGIN to
+    /// `user:password`.
     #[command(subcommand)]
     User(users::UserCommand),
     /// Manage roles and their permissions.
@@ -139,16 +143,30 @@ struct ServiceGroup {
 impl ServiceGroup {
     /// Names the service `name` of this namespace and group, for the body of a request.
     fn reference(&self, name: &str) -> ServiceReference {
-        ServiceReference { namespace: (&self.namespace).into(), group: (&self.group).into(), service: name.into() }
+        ServiceReference {
+            namespace: (&self.namespace).into(),
+            group: (&self.group).into(),
+            service: name.into(),
+        }
     }
 
-    /// Names the service `name` of this namespace and group in a query, followed by the parameters `more`.
+    /// Names the service `name` of this namespace and group in a query, followed by the parameters
+    /// `more`.
     fn query<'a>(&'a self, name: &'a str, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        [&[("namespace", &*self.namespace), ("group", &self.group), ("service", name)], more].concat()
+        [
+            &[
+                ("namespace", &*self.namespace),
+                ("group", &self.group),
+                ("service", name),
+            ],
+            more,
+        ]
+        .concat()
     }
 }
 
-/// Runs a command. The future is boxed so that this crate compiles it, and not the caller (decision 57).
+/// Runs a command. The future is boxed so that this crate compiles it, and not the caller (decision
+/// 57).
 pub fn run(command: OperatorCommand) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
     Box::pin(execute(command))
 }
@@ -178,10 +196,16 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Escapes control characters. Clients choose names and metadata, and control characters in them could clear the
-/// terminal or hide text.
+/// Escapes control characters. Clients choose names and metadata, and control characters in them
+/// could clear the terminal or hide text.
 fn printable(text: &str) -> String {
-    let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    let escaped = |c: char| {
+        if c.is_control() {
+            c.escape_default().to_string()
+        } else {
+            c.to_string()
+        }
+    };
     text.chars().map(escaped).collect()
 }
 
@@ -192,32 +216,50 @@ fn joined(names: &[CompactString]) -> String {
 
 /// Formats an IP and a port as `host:port`, safe to print.
 fn address(ip: &str, port: u16) -> String {
-    printable(&HostPort { host: ip.into(), port }.to_string())
+    printable(
+        &HostPort {
+            host: ip.into(),
+            port,
+        }
+        .to_string(),
+    )
 }
 
-/// Warns on standard error if a response for the whole cluster is incomplete, and names the silent and down nodes.
+/// Warns on standard error if a response for the whole cluster is incomplete, and names the silent
+/// and down nodes.
 fn say_missing(silent: &[CompactString], down: &[CompactString]) {
     for (nodes, why) in [(silent, "did not answer"), (down, "are down")] {
         if !nodes.is_empty() {
-            say(format_args!("These nodes {why}, and may know more: {}", joined(nodes)));
+            say(format_args!(
+                "These nodes {why}, and may know more: {}",
+                joined(nodes)
+            ));
         }
     }
 }
 
 /// The name that a variant of an enum has in the API, such as `up`.
 fn name_of(variant: &impl Serialize) -> String {
-    serde_json::to_value(variant).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
+    serde_json::to_value(variant)
+        .ok()
+        .and_then(|name| name.as_str().map(str::to_owned))
+        .unwrap_or_default()
 }
 
 /// The cells of a table row, each safe to print.
 fn row(cells: &[&dyn std::fmt::Display]) -> Vec<String> {
-    cells.iter().map(|cell| printable(&cell.to_string())).collect()
+    cells
+        .iter()
+        .map(|cell| printable(&cell.to_string()))
+        .collect()
 }
 
 /// An empty table with these column names.
 fn table(heads: &[&str]) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::NOTHING).set_header(heads);
+    table
+        .load_style(comfy_table::presets::NOTHING)
+        .set_header(heads);
     table
 }
 
@@ -226,6 +268,9 @@ mod tests {
 
     #[test]
     fn nothing_that_clients_chose_controls_the_terminal() {
-        assert_eq!(super::printable("a\u{1b}[2J\r\nb 区域"), "a\\u{1b}[2J\\r\\nb 区域");
+        assert_eq!(
+            super::printable("a\u{1b}[2J\r\nb 区域"),
+            "a\\u{1b}[2J\\r\\nb 区域"
+        );
     }
 }

@@ -18,7 +18,8 @@ use roster_process::{
 };
 use roster_runtime::durable;
 use roster_schema::{
-    DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode, LoginRequest, LoginResponse, LogoutResponse,
+    DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode, LoginRequest, LoginResponse,
+    LogoutResponse,
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -27,7 +28,8 @@ use crate::{ApiArgs, client::reason_of, node_address::NodeAddress, printable, us
 
 const FILE_NAME: &str = "tokens.json";
 
-/// Log in, and keep the token for later commands to the same --server. Uses single sign-on unless --user is given.
+/// Log in, and keep the token for later commands to the same --server. Uses single sign-on unless
+/// --user is given.
 #[derive(Args)]
 pub(super) struct LoginArgs {
     /// Log in as this local user. The password is asked for, or read from standard input.
@@ -44,7 +46,8 @@ pub(super) struct LogoutArgs {
     server: NodeAddress,
 }
 
-/// The tokens of this account, by the URL of the node that has issued them. No other address ever gets them.
+/// The tokens of this account, by the URL of the node that has issued them. No other address ever
+/// gets them.
 pub(super) struct TokenFile {
     dir: PathBuf,
     tokens: BTreeMap<String, String>,
@@ -53,10 +56,19 @@ pub(super) struct TokenFile {
 impl TokenFile {
     /// Reads `.roster/tokens.json` in the home directory. A missing file has no tokens.
     pub(super) fn load() -> anyhow::Result<Self> {
-        let dir = env::home_dir().context("this account has no home directory for its tokens")?.join(".roster");
+        let dir = env::home_dir()
+            .context("this account has no home directory for its tokens")?
+            .join(".roster");
         let file = dir.join(FILE_NAME);
-        let read = || Ok::<_, anyhow::Error>(serde_json::from_slice(&durable::read(&file)?.unwrap_or(b"{}".into()))?);
-        Ok(Self { tokens: read().with_context(|| format!("cannot read {}; delete it", file.display()))?, dir })
+        let read = || {
+            Ok::<_, anyhow::Error>(serde_json::from_slice(
+                &durable::read(&file)?.unwrap_or(b"{}".into()),
+            )?)
+        };
+        Ok(Self {
+            tokens: read().with_context(|| format!("cannot read {}; delete it", file.display()))?,
+            dir,
+        })
     }
 
     /// Takes out the token for a node. The file does not change until it is saved.
@@ -68,15 +80,23 @@ impl TokenFile {
     fn save(&self) -> anyhow::Result<()> {
         create_only_private_files();
         let write = |file: &mut std::fs::File| writeln!(file, "{:#}", json!(self.tokens));
-        let saved = create_directory(&self.dir, 0o700).and_then(|()| durable::replace(&self.dir, FILE_NAME, write));
+        let saved = create_directory(&self.dir, 0o700)
+            .and_then(|()| durable::replace(&self.dir, FILE_NAME, write));
         saved.with_context(|| format!("cannot write {}", self.dir.join(FILE_NAME).display()))
     }
 }
 
 /// Runs `roster login`.
 pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Result<ExitCode> {
-    let target = ApiArgs { server, json: false };
-    let LoginResponse { token, user, expires_in } = match user {
+    let target = ApiArgs {
+        server,
+        json: false,
+    };
+    let LoginResponse {
+        token,
+        user,
+        expires_in,
+    } = match user {
         Some(user) => with_password(&target, user).await?,
         None => with_device_flow(&target).await?,
     };
@@ -84,9 +104,15 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
     file.tokens.insert(target.server.url(""), token);
     file.save()?;
     let lifetime = humantime::format_duration(Duration::from_secs(expires_in));
-    print(format_args!("logged in to {} as {}, for {lifetime}", target.server, printable(&user)))?;
+    print(format_args!(
+        "logged in to {} as {}, for {lifetime}",
+        target.server,
+        printable(&user)
+    ))?;
     if login_of_commands().is_some() {
-        say(format_args!("warning: commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"));
+        say(format_args!(
+            "warning: commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -94,25 +120,37 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
 async fn with_password(target: &ApiArgs, user: String) -> anyhow::Result<LoginResponse> {
     let password = if io::stdin().is_terminal() {
         let terminal = console::Term::stderr();
-        terminal.write_str("Password: ").and_then(|()| terminal.read_secure_line())?
+        terminal
+            .write_str("Password: ")
+            .and_then(|()| terminal.read_secure_line())?
     } else {
         read_line()?
     };
-    match target.post("/access/login", &LoginRequest { user, password }).await {
-        Err(error) if reason_of(&error) == Some(ErrorCode::NotLoggedIn) => bail!("the user or the password is wrong"),
+    match target
+        .post("/access/login", &LoginRequest { user, password })
+        .await
+    {
+        Err(error) if reason_of(&error) == Some(ErrorCode::NotLoggedIn) => {
+            bail!("the user or the password is wrong")
+        }
         login => login,
     }
 }
 
 /// Shows the person where to sign in, and polls until that is done.
 async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
-    let DeviceLogin { device_code, user_code, verification_uri, interval, expires_in } =
-        match target.post("/access/login/device", &json!({})).await {
-            Err(error) if reason_of(&error) == Some(ErrorCode::SingleSignOnOff) => {
-                bail!("this node has no single sign-on; name a local user with --user")
-            }
-            begun => begun?,
-        };
+    let DeviceLogin {
+        device_code,
+        user_code,
+        verification_uri,
+        interval,
+        expires_in,
+    } = match target.post("/access/login/device", &json!({})).await {
+        Err(error) if reason_of(&error) == Some(ErrorCode::SingleSignOnOff) => {
+            bail!("this node has no single sign-on; name a local user with --user")
+        }
+        begun => begun?,
+    };
     say(format_args!(
         "Open {} in a browser, and confirm the code {}",
         printable(&verification_uri),
@@ -123,24 +161,39 @@ async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
     let request = DevicePollRequest { device_code };
     loop {
         sleep(interval).await;
-        let DevicePollResponse { login, slow_down } = target.post("/access/login/device/token", &request).await?;
+        let DevicePollResponse { login, slow_down } =
+            target.post("/access/login/device/token", &request).await?;
         if let Some(login) = login {
             return Ok(login);
         }
-        ensure!(began.elapsed().as_secs() < expires_in, "the code has expired; run `roster login` again");
+        ensure!(
+            began.elapsed().as_secs() < expires_in,
+            "the code has expired; run `roster login` again"
+        );
         if slow_down {
             interval += Duration::from_secs(5);
         }
     }
 }
 
-/// Runs `roster logout`. If the node cannot end the token, the file keeps it, so that the command can be repeated.
+/// Runs `roster logout`. If the node cannot end the token, the file keeps it, so that the command
+/// can be repeated.
 pub(super) async fn log_out(LogoutArgs { server }: LogoutArgs) -> anyhow::Result<ExitCode> {
     let mut file = TokenFile::load()?;
-    let token = file.take(&server).with_context(|| format!("you are not logged in to {server}"))?;
-    let target = ApiArgs { server: server.with_token(token), json: false };
-    if let Err(error) = target.post::<LogoutResponse>("/access/logout", &json!({})).await
-        && !matches!(reason_of(&error), Some(ErrorCode::TokenExpired | ErrorCode::TokenInvalid))
+    let token = file
+        .take(&server)
+        .with_context(|| format!("you are not logged in to {server}"))?;
+    let target = ApiArgs {
+        server: server.with_token(token),
+        json: false,
+    };
+    if let Err(error) = target
+        .post::<LogoutResponse>("/access/logout", &json!({}))
+        .await
+        && !matches!(
+            reason_of(&error),
+            Some(ErrorCode::TokenExpired | ErrorCode::TokenInvalid)
+        )
     {
         return Err(error);
     }

@@ -42,12 +42,28 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
         NamespaceCommand::List { target } => {
             let all: Vec<NamespaceEntry> = target.get("/namespaces", &[]).await?;
             let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
-            for NamespaceEntry { id, name, description, created } in &all {
-                table.add_row(row(&[id, name, created, &description.as_deref().unwrap_or_default()]));
+            for NamespaceEntry {
+                id,
+                name,
+                description,
+                created,
+            } in &all
+            {
+                table.add_row(row(&[
+                    id,
+                    name,
+                    created,
+                    &description.as_deref().unwrap_or_default(),
+                ]));
             }
             target.report(&all, &table.to_string())
         }
-        NamespaceCommand::Add { id, name, description, target } => {
+        NamespaceCommand::Add {
+            id,
+            name,
+            description,
+            target,
+        } => {
             anyhow::ensure!(!id.trim().is_empty(), "the id is blank");
             let answer = create(&target, &id, name.as_ref().unwrap_or(&id), &description).await?;
             target.report(&answer, &format!("created the namespace {id}"))
@@ -69,7 +85,11 @@ pub(super) async fn create(
     target
         .post(
             "/namespaces",
-            &CreateNamespaceRequest { id: id.into(), name: name.into(), description: description.into() },
+            &CreateNamespaceRequest {
+                id: id.into(),
+                name: name.into(),
+                description: description.into(),
+            },
         )
         .await
 }

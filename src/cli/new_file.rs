@@ -1,4 +1,5 @@
-//! Writes a file under a temporary name, and gives it its final name only when it is complete and on disk.
+//! Writes a file under a temporary name, and gives it its final name only when it is complete and
+//! on disk.
 
 use std::{
     fs::{self, TryLockError},
@@ -20,7 +21,8 @@ pub(super) enum FileAccess {
     All,
 }
 
-/// A file that is being written under a temporary name. Dropping it before [`NewFile::finish`] deletes it.
+/// A file that is being written under a temporary name. Dropping it before [`NewFile::finish`]
+/// deletes it.
 pub(super) struct NewFile {
     path: PathBuf,
     beside: PathBuf,
@@ -28,16 +30,26 @@ pub(super) struct NewFile {
 }
 
 impl NewFile {
-    /// Begins a file that `finish` will put at `path`. Creates a temporary file beside it, or overwrites one that a
-    /// killed process left. Fails if `path` exists, or if another process is writing the temporary file.
+    /// Begins a file that `finish` will put at `path`. Creates a temporary file beside it, or
+    /// overwrites one that a killed process left. Fails if `path` exists, or if another process is
+    /// writing the temporary file.
     pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
-        let mode = if readers == FileAccess::Owner { PRIVATE } else { 0o644 };
+        let mode = if readers == FileAccess::Owner {
+            PRIVATE
+        } else {
+            0o644
+        };
         refuse_existing(path)?;
         let beside = durable::beside(path);
         let failed = || format!("cannot write {}", beside.display());
-        let file = create_with_mode(mode).truncate(false).open(&beside).with_context(failed)?;
+        let file = create_with_mode(mode)
+            .truncate(false)
+            .open(&beside)
+            .with_context(failed)?;
         match file.try_lock() {
-            Err(TryLockError::WouldBlock) => bail!("another process is writing {}", beside.display()),
+            Err(TryLockError::WouldBlock) => {
+                bail!("another process is writing {}", beside.display())
+            }
             // Some file systems do not support locks.
             Ok(()) | Err(TryLockError::Error(_)) => {}
         }
@@ -46,16 +58,23 @@ impl NewFile {
             close_to_others(&beside).with_context(failed)?;
         }
         file.set_len(0).with_context(failed)?;
-        Ok(Self { path: path.to_owned(), file: tokio::fs::File::from_std(file), beside })
+        Ok(Self {
+            path: path.to_owned(),
+            file: tokio::fs::File::from_std(file),
+            beside,
+        })
     }
 
     /// Appends `bytes` to the temporary file. Nothing appears under the final name before `finish`.
     pub(super) async fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
-        self.file.write_all(bytes).await.with_context(|| format!("cannot write {}", self.beside.display()))
+        self.file
+            .write_all(bytes)
+            .await
+            .with_context(|| format!("cannot write {}", self.beside.display()))
     }
 
-    /// Syncs the file, and gives it its final name. Fails if a file with that name exists by now. After success the
-    /// file survives a power cut.
+    /// Syncs the file, and gives it its final name. Fails if a file with that name exists by now.
+    /// After success the file survives a power cut.
     pub(super) async fn finish(mut self) -> anyhow::Result<()> {
         let failed = || format!("cannot write {}", self.path.display());
         // `sync_all` does not report that the last write has failed.

@@ -23,40 +23,68 @@ pub(super) struct NodeAddress {
     /// Main address of the node; https://HOST:PORT uses TLS.
     #[arg(long, env = "ROSTER_SERVER", default_value = "127.0.0.1:8848", value_name = "HOST:PORT", value_parser = one_address)]
     server: String,
-    /// With TLS: PEM file with the CA of the node's certificate [default: the CAs that this machine trusts]
+    /// With TLS: PEM file with the CA of the node's certificate [default: the CAs that this machine
+    /// trusts]
     #[arg(long, env = "ROSTER_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
     /// With TLS: PEM file with a certificate for this command, if the node requires one.
-    #[arg(long, env = "ROSTER_CLIENT_CERTIFICATE", value_name = "FILE", requires = "client_key")]
+    #[arg(
+        long,
+        env = "ROSTER_CLIENT_CERTIFICATE",
+        value_name = "FILE",
+        requires = "client_key"
+    )]
     client_certificate: Option<PathBuf>,
     /// PEM file with the private key of --client-certificate.
-    #[arg(long, env = "ROSTER_CLIENT_KEY", value_name = "FILE", requires = "client_certificate")]
+    #[arg(
+        long,
+        env = "ROSTER_CLIENT_KEY",
+        value_name = "FILE",
+        requires = "client_certificate"
+    )]
     client_key: Option<PathBuf>,
     /// Replaces all other credentials.
     #[arg(skip)]
     token: Option<String>,
 }
 
-/// Parses `--server`. Refuses a list of addresses with commas: SDKs accept such a list, but a command talks to only one
-/// node.
+/// Parses `--server`. Refuses a list of addresses with commas: SDKs accept such a list, but a
+/// command talks to only one node.
 fn one_address(text: &str) -> Result<String, &'static str> {
-    if text.contains(',') { Err("give the address of one node; any of them will do") } else { Ok(text.to_owned()) }
+    if text.contains(',') {
+        Err("give the address of one node; any of them will do")
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 impl NodeAddress {
     /// A node without TLS.
     pub(super) fn plain(address: &str) -> Self {
-        Self { server: address.to_owned(), ca: None, client_certificate: None, client_key: None, token: None }
+        Self {
+            server: address.to_owned(),
+            ca: None,
+            client_certificate: None,
+            client_key: None,
+            token: None,
+        }
     }
 
     /// Sends this token, whatever the environment has.
     pub(super) fn with_token(self, token: String) -> Self {
-        Self { token: Some(token), ..self }
+        Self {
+            token: Some(token),
+            ..self
+        }
     }
 
     /// The URL of a path on this node.
     pub(super) fn url(&self, path: &str) -> String {
-        let scheme = if self.server.contains("://") { "" } else { "http://" };
+        let scheme = if self.server.contains("://") {
+            ""
+        } else {
+            "http://"
+        };
         format!("{scheme}{}{path}", self.server.trim_end_matches('/'))
     }
 
@@ -65,36 +93,44 @@ impl NodeAddress {
         self.ca.as_deref()
     }
 
-    /// Prepares a request to a path on this node. The credentials come from the environment or else from `roster login`,
-    /// because other users of the machine could see them in a flag.
+    /// Prepares a request to a path on this node. The credentials come from the environment or else
+    /// from `roster login`, because other users of the machine could see them in a flag.
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
         let request = self.client()?.request(method, self.url(path));
         if let Some((user, password)) = login_of_commands().filter(|_| self.token.is_none()) {
             return Ok(request.basic_auth(user, Some(password)));
         }
         // Accounts of services often have no home directory, and many requests need no login.
-        let token = self.token.clone().or_else(|| TokenFile::load().ok()?.take(self));
+        let token = self
+            .token
+            .clone()
+            .or_else(|| TokenFile::load().ok()?.take(self));
         Ok(token.into_iter().fold(request, RequestBuilder::bearer_auth))
     }
 
-    /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client certificate if there is
-    /// one.
+    /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client
+    /// certificate if there is one.
     fn client(&self) -> anyhow::Result<Client> {
         let roots = match &self.ca {
             Some(file) => tls::roots(file)?,
-            None if self.server.starts_with("https://") => {
-                tls::system_roots().context("this machine trusts no CA; name the CA of the node with --ca")?
-            }
+            None if self.server.starts_with("https://") => tls::system_roots()
+                .context("this machine trusts no CA; name the CA of the node with --ca")?,
             None => tls::RootCertStore::empty(),
         };
         let own = match (&self.client_certificate, &self.client_key) {
             (Some(certificate), Some(key)) => {
-                let files = TlsFiles { certificate: certificate.clone(), key: key.clone(), client_ca: None };
+                let files = TlsFiles {
+                    certificate: certificate.clone(),
+                    key: key.clone(),
+                    client_ca: None,
+                };
                 Some(files.load()?.0)
             }
             _ => None,
         };
-        Ok(client_builder(tls::client(roots, own.as_ref())?).user_agent(COMMAND_LINE_AGENT).build()?)
+        Ok(client_builder(tls::client(roots, own.as_ref())?)
+            .user_agent(COMMAND_LINE_AGENT)
+            .build()?)
     }
 }
 

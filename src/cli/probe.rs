@@ -4,13 +4,15 @@ use std::process::ExitCode;
 
 use clap::Args;
 use compact_str::CompactString;
-use roster_schema::{ChangeResponse, ClusterHealthCheck, HealthCheckRequest, HealthCheckSettings, HealthCheckType};
+use roster_schema::{
+    ChangeResponse, ClusterHealthCheck, HealthCheckRequest, HealthCheckSettings, HealthCheckType,
+};
 use serde_json::{Map, Value};
 
 use crate::{ApiArgs, ServiceGroup, printable};
 
-/// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http, --mysql and --none, the
-/// command shows the current check.
+/// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http,
+/// --mysql and --none, the command shows the current check.
 #[derive(Args)]
 pub(super) struct CheckArgs {
     /// Name of the service, without its group.
@@ -29,7 +31,8 @@ pub(super) struct CheckArgs {
     /// A check that takes longer has failed [default: 1s]
     #[arg(long, requires = "CheckTypeArgs")]
     timeout: Option<CompactString>,
-    /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody listens on the port]
+    /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody
+    /// listens on the port]
     #[arg(long, requires = "CheckTypeArgs")]
     failures: Option<u32>,
     /// An instance is healthy again after this many successful checks in a row [default: 3]
@@ -41,7 +44,8 @@ pub(super) struct CheckArgs {
     /// Header of the HTTP request. Repeat the option for more headers.
     #[arg(long, requires = "http", value_name = "NAME:VALUE", value_parser = header)]
     header: Vec<String>,
-    /// Log in to MySQL as this user. The password is read from the environment variable ROSTER_CHECK_PASSWORD.
+    /// Log in to MySQL as this user. The password is read from the environment variable
+    /// ROSTER_CHECK_PASSWORD.
     #[arg(long, requires = "mysql")]
     user: Option<CompactString>,
     /// Send this query to MySQL after the login.
@@ -55,7 +59,11 @@ pub(super) struct CheckArgs {
 
 /// Parses `--header`. Refuses `|`, because the API separates headers with it.
 fn header(text: &str) -> Result<String, String> {
-    if text.contains('|') { Err("a header must not contain |".to_owned()) } else { Ok(text.to_owned()) }
+    if text.contains('|') {
+        Err("a header must not contain |".to_owned())
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 /// What a check does.
@@ -78,7 +86,8 @@ struct CheckTypeArgs {
 
 impl CheckArgs {
     /// Builds the health check that the options describe, with the MySQL password from
-    /// `ROSTER_CHECK_PASSWORD`. `None` if no type of check is given, so that the command only shows the current check.
+    /// `ROSTER_CHECK_PASSWORD`. `None` if no type of check is given, so that the command only shows
+    /// the current check.
     fn checker(&self) -> Option<HealthCheckSettings> {
         let kind = match self.kind {
             CheckTypeArgs { http: Some(_), .. } => HealthCheckType::Http,
@@ -93,7 +102,10 @@ impl CheckArgs {
             headers: (!self.header.is_empty()).then(|| self.header.join("|").into()),
             expected_response_code: self.expect,
             user: self.user.clone(),
-            pwd: std::env::var("ROSTER_CHECK_PASSWORD").ok().filter(|_| self.kind.mysql).map(Into::into),
+            pwd: std::env::var("ROSTER_CHECK_PASSWORD")
+                .ok()
+                .filter(|_| self.kind.mysql)
+                .map(Into::into),
             cmd: self.query.clone(),
             interval: self.interval.clone(),
             timeout: self.timeout.clone(),
@@ -103,10 +115,19 @@ impl CheckArgs {
     }
 }
 
-/// Runs `roster service check`: sets the health check of a cluster, or shows it if no type of check is given.
+/// Runs `roster service check`: sets the health check of a cluster, or shows it if no type of check
+/// is given.
 pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
-    let CheckArgs { service, cluster, place, target, .. } = &args;
-    let Some(checker) = args.checker() else { return show(&args).await };
+    let CheckArgs {
+        service,
+        cluster,
+        place,
+        target,
+        ..
+    } = &args;
+    let Some(checker) = args.checker() else {
+        return show(&args).await;
+    };
     let request = HealthCheckRequest {
         service: place.reference(service),
         cluster: Some(cluster.into()),
@@ -114,17 +135,38 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         port: args.port,
     };
     let answer: ChangeResponse = target.post("/services/check", &request).await?;
-    target.report(&answer, &format!("the health check of {service} in cluster {cluster} is changed"))
+    target.report(
+        &answer,
+        &format!("the health check of {service} in cluster {cluster} is changed"),
+    )
 }
 
-/// Prints the current health check of a cluster, one setting per line, under the names that the API has.
-async fn show(CheckArgs { service, cluster, place, target, .. }: &CheckArgs) -> anyhow::Result<ExitCode> {
-    let check: ClusterHealthCheck =
-        target.get("/services/check", &place.query(service, &[("cluster", cluster)])).await?;
-    let mut settings: Map<String, Value> = serde_json::from_value(serde_json::to_value(&check.checker)?)?;
+/// Prints the current health check of a cluster, one setting per line, under the names that the API
+/// has.
+async fn show(
+    CheckArgs {
+        service,
+        cluster,
+        place,
+        target,
+        ..
+    }: &CheckArgs,
+) -> anyhow::Result<ExitCode> {
+    let check: ClusterHealthCheck = target
+        .get(
+            "/services/check",
+            &place.query(service, &[("cluster", cluster)]),
+        )
+        .await?;
+    let mut settings: Map<String, Value> =
+        serde_json::from_value(serde_json::to_value(&check.checker)?)?;
     settings.extend(check.port.map(|port| ("port".to_owned(), port.into())));
     let set = settings.iter().filter(|(_, value)| *value != "");
-    let lines =
-        set.map(|(name, value)| format!("{name}: {}", value.as_str().map_or_else(|| value.to_string(), printable)));
+    let lines = set.map(|(name, value)| {
+        format!(
+            "{name}: {}",
+            value.as_str().map_or_else(|| value.to_string(), printable)
+        )
+    });
     target.report(&check, &lines.collect::<Vec<_>>().join("\n"))
 }

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use roster_model::limits;
-use roster_schema::{FoundService, ProtectionRequest, ProtectionResponse, ServiceListEntry, ServiceSearchResult};
+use roster_schema::{
+    FoundService, ProtectionRequest, ProtectionResponse, ServiceListEntry, ServiceSearchResult,
+};
 
 use crate::{
     ApiArgs, ServiceGroup, insight,
@@ -22,14 +24,16 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Find services by the beginnings of words: in their names, the addresses of instances, and metadata such as zone=b.
+    /// Find services by the beginnings of words: in their names, the addresses of instances, and
+    /// metadata such as zone=b.
     Search {
         /// Services must match all of these words. Without words, all services are listed.
         words: Vec<String>,
         /// Namespace to search [default: all of them]
         #[arg(long, default_value = "*", hide_default_value = true)]
         namespace: String,
-        /// Only list services that lost all instances, or whose instances are all unhealthy, disabled or without a weight.
+        /// Only list services that lost all instances, or whose instances are all unhealthy,
+        /// disabled or without a weight.
         #[arg(long)]
         failing: bool,
         /// Number of services to list.
@@ -52,11 +56,13 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the protection threshold of a service. When too few instances are healthy, clients see all of them as healthy.
+    /// Set the protection threshold of a service. When too few instances are healthy, clients see
+    /// all of them as healthy.
     Protect {
         /// Name of the service, without its group.
         service: String,
-        /// Protect the service when this share of its instances or less is healthy, 0 to 1 [default: no protection]
+        /// Protect the service when this share of its instances or less is healthy, 0 to 1
+        /// [default: no protection]
         #[arg(long)]
         threshold: Option<f64>,
         #[command(flatten)]
@@ -72,20 +78,40 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
         ServiceCommand::Check(args) => probe::run(*args).await,
         ServiceCommand::Losses { target } => insight::losses(&target).await,
-        ServiceCommand::Dependencies { service, place, target } => {
-            insight::dependencies(&service, &place, &target).await
-        }
+        ServiceCommand::Dependencies {
+            service,
+            place,
+            target,
+        } => insight::dependencies(&service, &place, &target).await,
         ServiceCommand::List { namespace, target } => list(&namespace, &target).await,
-        ServiceCommand::Search { words, namespace, failing, most, target } => {
-            search(&words.join(" "), &namespace, failing, most, &target).await
-        }
-        ServiceCommand::Protect { service, threshold, place, target } => {
+        ServiceCommand::Search {
+            words,
+            namespace,
+            failing,
+            most,
+            target,
+        } => search(&words.join(" "), &namespace, failing, most, &target).await,
+        ServiceCommand::Protect {
+            service,
+            threshold,
+            place,
+            target,
+        } => {
             // JSON has no such numbers, so they would arrive as no threshold.
-            anyhow::ensure!(threshold.is_none_or(f64::is_finite), "the threshold must be a number");
-            let request = ProtectionRequest { service: place.reference(&service), threshold };
+            anyhow::ensure!(
+                threshold.is_none_or(f64::is_finite),
+                "the threshold must be a number"
+            );
+            let request = ProtectionRequest {
+                service: place.reference(&service),
+                threshold,
+            };
             let answer: ProtectionResponse = target.post("/services/protection", &request).await?;
             match threshold {
-                Some(threshold) => target.report(&answer, &format!("protection threshold of {service}: {threshold}")),
+                Some(threshold) => target.report(
+                    &answer,
+                    &format!("protection threshold of {service}: {threshold}"),
+                ),
                 None => target.report(&answer, &format!("{service} is not protected")),
             }
         }
@@ -94,15 +120,27 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
 
 /// Prints the services of a namespace with their numbers of instances and subscribers.
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let services: Vec<ServiceListEntry> = target.get("/services", &[("namespace", namespace)]).await?;
+    let services: Vec<ServiceListEntry> =
+        target.get("/services", &[("namespace", namespace)]).await?;
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for ServiceListEntry { service, instances, subscribers } in &services {
-        table.add_row(row(&[&service.group, &service.name, instances, subscribers]));
+    for ServiceListEntry {
+        service,
+        instances,
+        subscribers,
+    } in &services
+    {
+        table.add_row(row(&[
+            &service.group,
+            &service.name,
+            instances,
+            subscribers,
+        ]));
     }
     target.report(&services, &table.to_string())
 }
 
-/// Searches for services page by page, and returns up to `limit` of them, and whether there are more.
+/// Searches for services page by page, and returns up to `limit` of them, and whether there are
+/// more.
 pub(super) async fn find(
     filter: &[(&str, &str)],
     limit: usize,
@@ -128,10 +166,24 @@ async fn search(
     limit: usize,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let filter = [("text", words), ("namespace", namespace), ("failing", &failing.to_string())];
+    let filter = [
+        ("text", words),
+        ("namespace", namespace),
+        ("failing", &failing.to_string()),
+    ];
     let (found, has_more) = find(&filter, limit, target).await?;
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
-    for FoundService { service, instances, healthy, failing, lost, vanished, matching, .. } in &found {
+    for FoundService {
+        service,
+        instances,
+        healthy,
+        failing,
+        lost,
+        vanished,
+        matching,
+        ..
+    } in &found
+    {
         let health = match instances {
             0 if *failing => "all lost".to_owned(),
             0 if *vanished => "vanished".to_owned(),
@@ -139,8 +191,18 @@ async fn search(
             _ => format!("{healthy} of {instances}"),
         };
         let matching = matching.as_deref().unwrap_or_default();
-        table.add_row(row(&[&service.namespace, &service.group, &service.name, &health, &matching]));
+        table.add_row(row(&[
+            &service.namespace,
+            &service.group,
+            &service.name,
+            &health,
+            &matching,
+        ]));
     }
-    let more = if has_more { "\nThere are more. Use more words, or --most." } else { "" };
+    let more = if has_more {
+        "\nThere are more. Use more words, or --most."
+    } else {
+        ""
+    };
     target.report(&found, &format!("{table}{more}"))
 }

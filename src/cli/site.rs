@@ -13,7 +13,8 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum SiteCommand {
-    /// Follow another cluster, and use its instances when this one has too few. Run it again to replace the settings.
+    /// Follow another cluster, and use its instances when this one has too few. Run it again to
+    /// replace the settings.
     Link {
         /// A name for the other site. Its instances get it as the metadata roster.site.
         site: String,
@@ -54,7 +55,8 @@ pub(super) enum SiteCommand {
     Policy {
         /// Name of the service.
         service: String,
-        /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only this site; merge: all sites.
+        /// reserve: the first site with a healthy instance; reserve:N: with N of them; local: only
+        /// this site; merge: all sites.
         policy: String,
         #[command(flatten)]
         place: ServiceGroup,
@@ -66,28 +68,71 @@ pub(super) enum SiteCommand {
 /// Runs a subcommand of `roster site`.
 pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        SiteCommand::Link { site, remote, services, priority, hold, budget, waiver, force, target } => {
+        SiteCommand::Link {
+            site,
+            remote,
+            services,
+            priority,
+            hold,
+            budget,
+            waiver,
+            force,
+            target,
+        } => {
             let done = format!("linked the site {site}; see `roster site status`");
             let remote = remote.servers()?;
             let waiver = waiver.with_force(force);
-            let request =
-                SiteLinkRequest { site, remote, services, priority, hold_millis: millis(hold), budget, waiver };
+            let request = SiteLinkRequest {
+                site,
+                remote,
+                services,
+                priority,
+                hold_millis: millis(hold),
+                budget,
+                waiver,
+            };
             target.change_origin("/sites", &request, &done).await
         }
-        SiteCommand::Unlink { site, waiver, target } => target.report(
-            &target.delete::<ChangeResponse>("/sites", &[("site", &site), ("waive", &waiver.names())]).await?,
+        SiteCommand::Unlink {
+            site,
+            waiver,
+            target,
+        } => target.report(
+            &target
+                .delete::<ChangeResponse>("/sites", &[("site", &site), ("waive", &waiver.names())])
+                .await?,
             &format!("unlinked the site {site}"),
         ),
         SiteCommand::Status(target) => {
             let mut all = target.origins(true).await?;
             all.retain(|status| status.name != Origin::NACOS);
             let text = all.iter().map(describe).collect::<Vec<_>>().join("\n\n");
-            target.report(&all, if all.is_empty() { "no site is linked" } else { &text })
+            target.report(
+                &all,
+                if all.is_empty() {
+                    "no site is linked"
+                } else {
+                    &text
+                },
+            )
         }
-        SiteCommand::Policy { service, policy, place, target } => {
+        SiteCommand::Policy {
+            service,
+            policy,
+            place,
+            target,
+        } => {
             let done = format!("{service} has the policy {policy}");
-            let request = SitePolicyRequest { service: place.reference(&service), policy };
-            target.report(&target.post::<ChangeResponse>("/services/sites", &request).await?, &done)
+            let request = SitePolicyRequest {
+                service: place.reference(&service),
+                policy,
+            };
+            target.report(
+                &target
+                    .post::<ChangeResponse>("/services/sites", &request)
+                    .await?,
+                &done,
+            )
         }
     }
 }

@@ -13,8 +13,8 @@ use roster_auth::{Authorizer, check_new_password, request_admin_reset};
 use roster_model::{FIRST_ADMIN, limits};
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
-    AccountList, ChangeResponse, CreateUserRequest, PasswordRequest, RefusedRequests, RoleAssignment, RolePermission,
-    TokenKeyRequest,
+    AccountList, ChangeResponse, CreateUserRequest, PasswordRequest, RefusedRequests,
+    RoleAssignment, RolePermission, TokenKeyRequest,
 };
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,8 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Replace a lost admin password. Needs no login: run it on the machine of a node, as root or as the account of the node.
+    /// Replace a lost admin password. Needs no login: run it on the machine of a node, as root or
+    /// as the account of the node.
     ResetAdmin {
         /// Name of the user. It is created and made an admin if necessary.
         #[arg(default_value = FIRST_ADMIN)]
@@ -64,15 +65,17 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the requests that were refused, or would be refused if the node had the setting `auth = on`.
+    /// List the requests that were refused, or would be refused if the node had the setting
+    /// `auth = on`.
     Refused {
         #[command(flatten)]
         target: ApiArgs,
     },
     /// Sign tokens with another key. Old tokens stay valid until they expire.
     TokenKey {
-        /// Read the key from standard input, in Base64: `nacos.core.auth.plugin.nacos.token.secret.key` of a Nacos cluster, so
-        /// that its tokens are valid here. Without this flag the key is random.
+        /// Read the key from standard input, in Base64:
+        /// `nacos.core.auth.plugin.nacos.token.secret.key` of a Nacos cluster, so that its tokens
+        /// are valid here. Without this flag the key is random.
         #[arg(long)]
         stdin: bool,
         /// End all old tokens at once. All clients are disconnected, and must log in again.
@@ -83,7 +86,8 @@ pub(super) enum UserCommand {
     },
 }
 
-/// Where a new password comes from. Not from a flag, because other users of the machine can see flags.
+/// Where a new password comes from. Not from a flag, because other users of the machine can see
+/// flags.
 #[derive(clap::Args)]
 pub(super) struct PasswordSource {
     /// Read the password from standard input. Without this flag it is random, and is printed.
@@ -92,16 +96,26 @@ pub(super) struct PasswordSource {
 }
 
 impl PasswordSource {
-    /// Reads the new password from standard input, or generates one. Fails if it breaks the rules for passwords.
+    /// Reads the new password from standard input, or generates one. Fails if it breaks the rules
+    /// for passwords.
     fn read(&self) -> anyhow::Result<String> {
-        let password = if self.stdin { read_line()? } else { Authorizer::random_password()? };
+        let password = if self.stdin {
+            read_line()?
+        } else {
+            Authorizer::random_password()?
+        };
         check_new_password(&password)?;
         Ok(password)
     }
 
-    /// How the output refers to the password. A generated password is spelled out, because nobody knows it yet.
+    /// How the output refers to the password. A generated password is spelled out, because nobody
+    /// knows it yet.
     fn describe(&self, password: &str) -> String {
-        if self.stdin { "the given password".to_owned() } else { format!("the password {password}") }
+        if self.stdin {
+            "the given password".to_owned()
+        } else {
+            format!("the password {password}")
+        }
     }
 
     /// Prints the success message `what`, with the password if it was generated.
@@ -158,7 +172,10 @@ pub(super) struct PermissionArgs {
 /// Reads a secret of up to 16 KiB from standard input, without the final line break.
 pub(super) fn read_line() -> anyhow::Result<String> {
     let mut text = String::new();
-    std::io::stdin().lock().take(16_384).read_to_string(&mut text)?;
+    std::io::stdin()
+        .lock()
+        .take(16_384)
+        .read_to_string(&mut text)?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -166,35 +183,68 @@ pub(super) fn read_line() -> anyhow::Result<String> {
 pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
     match command {
         UserCommand::List { target } => list_users(&target).await,
-        UserCommand::Add { name, password: source, target } => {
+        UserCommand::Add {
+            name,
+            password: source,
+            target,
+        } => {
             let password = source.read()?;
-            let request = CreateUserRequest { user: (&name).into(), password: password.clone() };
-            target.post::<ChangeResponse>("/access/users", &request).await?;
+            let request = CreateUserRequest {
+                user: (&name).into(),
+                password: password.clone(),
+            };
+            target
+                .post::<ChangeResponse>("/access/users", &request)
+                .await?;
             source.report(&target, &format!("created {name} with"), &password)
         }
-        UserCommand::Password { name, password: source, target } => {
+        UserCommand::Password {
+            name,
+            password: source,
+            target,
+        } => {
             let password = source.read()?;
-            let (_, old_password) = login_of_commands().filter(|(user, _)| *user == name).unwrap_or_default();
-            let request = PasswordRequest { user: (&name).into(), password: password.clone(), old_password };
-            target.post::<ChangeResponse>("/access/password", &request).await?;
+            let (_, old_password) = login_of_commands()
+                .filter(|(user, _)| *user == name)
+                .unwrap_or_default();
+            let request = PasswordRequest {
+                user: (&name).into(),
+                password: password.clone(),
+                old_password,
+            };
+            target
+                .post::<ChangeResponse>("/access/password", &request)
+                .await?;
             source.report(&target, &format!("{name} has"), &password)
         }
         UserCommand::Remove { name, target } => {
             let answer: ChangeResponse = target.delete("/access/users", &[("user", &name)]).await?;
             target.report(&answer, &printable(&format!("{name} is deleted")))
         }
-        UserCommand::ResetAdmin { name, data, password } => reset_admin(&name, &data, &password).await,
+        UserCommand::ResetAdmin {
+            name,
+            data,
+            password,
+        } => reset_admin(&name, &data, &password).await,
         UserCommand::Refused { target } => list_refused(&target).await,
-        UserCommand::TokenKey { stdin, revoke, target } => {
-            let request = TokenKeyRequest { key: stdin.then(read_line).transpose()?, revoke };
+        UserCommand::TokenKey {
+            stdin,
+            revoke,
+            target,
+        } => {
+            let request = TokenKeyRequest {
+                key: stdin.then(read_line).transpose()?,
+                revoke,
+            };
             let answer: ChangeResponse = target.post("/access/key", &request).await?;
             target.report(&answer, "new tokens are signed with another key")
         }
     }
 }
 
-/// Replaces a lost admin password without authentication: leaves a request file in the data directory, and waits until
-/// the node has applied and removed it. After a timeout the request stays in place.
+/// Replaces a lost admin password without authentication: leaves a request file in the data
+/// directory, and waits until the node has applied and removed it. After a timeout the request
+/// stays in place.
 async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow::Result<ExitCode> {
     const TIMEOUT: Duration = Duration::from_secs(20);
     anyhow::ensure!(
@@ -202,8 +252,12 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
         "`{name}` cannot be the name of a user"
     );
     let password = source.read()?;
-    let request = request_admin_reset(data, name, &password)
-        .with_context(|| format!("cannot leave the request in the data directory {}", data.display()))?;
+    let request = request_admin_reset(data, name, &password).with_context(|| {
+        format!(
+            "cannot leave the request in the data directory {}",
+            data.display()
+        )
+    })?;
     let applied = async {
         while request.exists() {
             sleep(Duration::from_millis(100)).await;
@@ -212,7 +266,8 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
     let which = source.describe(&password);
     if timeout(TIMEOUT, applied).await.is_err() {
         print(format_args!(
-            "not done yet: {name} gets {which} when the node runs and has a leader. To withdraw this, remove {}",
+            "not done yet: {name} gets {which} when the node runs and has a leader. To withdraw \
+             this, remove {}",
             request.display()
         ))?;
         return Ok(ExitCode::FAILURE);
@@ -226,23 +281,54 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     let (target, answer, done): (_, ChangeResponse, _) = match &command {
         RoleCommand::List { target } => return list_roles(target).await,
         RoleCommand::Add { role, user, target } => {
-            let request = RoleAssignment { role: role.into(), username: user.into() };
-            (target, target.post("/access/roles", &request).await?, format!("{user} has the role {role}"))
+            let request = RoleAssignment {
+                role: role.into(),
+                username: user.into(),
+            };
+            (
+                target,
+                target.post("/access/roles", &request).await?,
+                format!("{user} has the role {role}"),
+            )
         }
         RoleCommand::Remove { role, user, target } => {
-            let answer = target.delete("/access/roles", &[("role", role), ("username", user)]).await?;
-            (target, answer, format!("{user} no longer has the role {role}"))
+            let answer = target
+                .delete("/access/roles", &[("role", role), ("username", user)])
+                .await?;
+            (
+                target,
+                answer,
+                format!("{user} no longer has the role {role}"),
+            )
         }
-        RoleCommand::Allow(PermissionArgs { role, resource, action, target }) => {
-            let request = RolePermission { role: role.into(), resource: resource.into(), action: action.into() };
+        RoleCommand::Allow(PermissionArgs {
+            role,
+            resource,
+            action,
+            target,
+        }) => {
+            let request = RolePermission {
+                role: role.into(),
+                resource: resource.into(),
+                action: action.into(),
+            };
             (
                 target,
                 target.post("/access/permissions", &request).await?,
                 format!("{role} now has {action} on {resource}"),
             )
         }
-        RoleCommand::Deny(PermissionArgs { role, resource, action, target }) => {
-            let query = [("role", role.as_str()), ("resource", resource), ("action", action)];
+        RoleCommand::Deny(PermissionArgs {
+            role,
+            resource,
+            action,
+            target,
+        }) => {
+            let query = [
+                ("role", role.as_str()),
+                ("resource", resource),
+                ("action", action),
+            ];
             (
                 target,
                 target.delete("/access/permissions", &query).await?,
@@ -271,20 +357,32 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let accounts: AccountList = target.get("/access/accounts", &[]).await?;
     let mut table = table(&["ROLE", "USERS", "PERMISSIONS"]);
     for role in accounts.role_names() {
-        let permissions: Vec<String> =
-            accounts.permissions_of(role).map(|one| format!("{} {}", one.action, one.resource)).collect();
-        table.add_row(row(&[&role, &accounts.holders_of(role), &permissions.join(", ")]));
+        let permissions: Vec<String> = accounts
+            .permissions_of(role)
+            .map(|one| format!("{} {}", one.action, one.resource))
+            .collect();
+        table.add_row(row(&[
+            &role,
+            &accounts.holders_of(role),
+            &permissions.join(", "),
+        ]));
     }
     target.report(&accounts, &table.to_string())
 }
 
-/// Prints the requests that were refused, or would be with `auth = on`, so that operators find missing credentials and
-/// permissions.
+/// Prints the requests that were refused, or would be with `auth = on`, so that operators find
+/// missing credentials and permissions.
 async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let refusals: Vec<RefusedRequests> = target.get("/access/refusals", &[]).await?;
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
     for one in &refusals {
-        table.add_row(row(&[&one.from, &one.operation, &one.target, &one.count, &one.why]));
+        table.add_row(row(&[
+            &one.from,
+            &one.operation,
+            &one.target,
+            &one.count,
+            &one.why,
+        ]));
     }
     target.report(&refusals, &table.to_string())
 }

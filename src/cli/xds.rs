@@ -12,7 +12,8 @@ use crate::{ServiceGroup, node_address::NodeAddress};
 
 #[derive(Subcommand)]
 pub(super) enum XdsCommand {
-    /// Print the bootstrap file for gRPC clients. Name it in GRPC_XDS_BOOTSTRAP, and they find services with xds:///SERVICE.
+    /// Print the bootstrap file for gRPC clients. Name it in GRPC_XDS_BOOTSTRAP, and they find
+    /// services with xds:///SERVICE.
     Bootstrap {
         #[command(flatten)]
         place: ServiceGroup,
@@ -28,12 +29,19 @@ pub(super) fn run(command: &XdsCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the xDS bootstrap file that points gRPC clients at the gRPC port of a node, and at one namespace and group.
+/// Builds the xDS bootstrap file that points gRPC clients at the gRPC port of a node, and at one
+/// namespace and group.
 fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value> {
     let address = server.to_string();
     let (scheme, address) = address.split_once("://").unwrap_or(("http", &address));
-    let main: HostPort = address.trim_end_matches('/').parse().context("--server must be HOST:PORT")?;
-    let port = main.port.checked_add(GRPC_OFFSET).context("the port of --server is too high for a main port")?;
+    let main: HostPort = address
+        .trim_end_matches('/')
+        .parse()
+        .context("--server must be HOST:PORT")?;
+    let port = main
+        .port
+        .checked_add(GRPC_OFFSET)
+        .context("the port of --server is too high for a main port")?;
     let credentials = match (scheme, server.ca()) {
         ("https", Some(ca)) => json!({"type": "tls", "config": {"ca_certificate_file": ca}}),
         ("https", None) => json!({"type": "tls"}),
@@ -53,14 +61,20 @@ mod tests {
 
     #[test]
     fn a_bootstrap_file_names_the_grpc_port_and_the_group() {
-        let place = ServiceGroup { namespace: "dev".into(), group: "pay".into() };
+        let place = ServiceGroup {
+            namespace: "dev".into(),
+            group: "pay".into(),
+        };
         let written = bootstrap(&place, &NodeAddress::plain("n1:8848")).expect("legal");
         let server = &written["xds_servers"][0];
         assert_eq!(
             (&server["server_uri"], &server["channel_creds"][0]["type"]),
             (&json!("n1:9848"), &json!("insecure"))
         );
-        assert_eq!(written["client_default_listener_resource_name_template"], "dev~pay~%s");
+        assert_eq!(
+            written["client_default_listener_resource_name_template"],
+            "dev~pay~%s"
+        );
         assert!(bootstrap(&place, &NodeAddress::plain("n1:65000")).is_err());
     }
 }

@@ -38,7 +38,11 @@ impl UsersPage<'_> {
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let accounts: AccountList = visit.ask("/roster/v1/access/accounts", []).await?;
     let roles = Vec::from_iter(accounts.role_names());
-    let longest = accounts.users.len().max(roles.len()).max(accounts.permissions.len());
+    let longest = accounts
+        .users
+        .len()
+        .max(roles.len())
+        .max(accounts.permissions.len());
     let pager = Pager::new("/console/users", &[], visit.page_number(), longest);
     let page = UsersPage {
         frame: visit.frame(Section::Users, visit.t("users")),
@@ -59,8 +63,17 @@ struct AccountPage<'a> {
     external_roles: Vec<CompactString>,
 }
 
-/// `GET /console/account`: where users change their own password, and external identities see their roles.
+/// `GET /console/account`: where users change their own password, and external identities see their
+/// roles.
 pub(super) async fn own(visit: &Visit) -> PageResult {
-    let external_roles = visit.principal.session().map(|session| session.user.external_roles()).unwrap_or_default();
-    Ok(AccountPage { frame: visit.frame(Section::None, visit.t("account")), external_roles }.render()?)
+    let external_roles = visit
+        .principal
+        .session()
+        .map(|session| session.user.external_roles())
+        .unwrap_or_default();
+    Ok(AccountPage {
+        frame: visit.frame(Section::None, visit.t("account")),
+        external_roles,
+    }
+    .render()?)
 }

@@ -1,5 +1,5 @@
-//! Stylesheets, scripts and the icon. They are embedded in the binary, and their names contain a hash of their content.
-//! So browsers keep them for ever.
+//! Stylesheets, scripts and the icon. They are embedded in the binary, and their names contain a
+//! hash of their content. So browsers keep them for ever.
 
 use std::{
     io::Write,
@@ -55,9 +55,17 @@ static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets {
     live_updates: Asset::new("live.js", SCRIPT_TYPE, include_str!("assets/live.js")),
     forms: Asset::new("forms.js", SCRIPT_TYPE, include_str!("assets/forms.js")),
     charts: Asset::new("charts.js", SCRIPT_TYPE, include_str!("assets/charts.js")),
-    plot: Asset::new("uplot.js", SCRIPT_TYPE, include_str!("vendor/uPlot.iife.min.js")),
+    plot: Asset::new(
+        "uplot.js",
+        SCRIPT_TYPE,
+        include_str!("vendor/uPlot.iife.min.js"),
+    ),
     editor: Asset::new("editor.js", SCRIPT_TYPE, include_str!("assets/editor.js")),
-    codemirror: Asset::new("codemirror.js", SCRIPT_TYPE, include_str!("vendor/codemirror.min.js")),
+    codemirror: Asset::new(
+        "codemirror.js",
+        SCRIPT_TYPE,
+        include_str!("vendor/codemirror.min.js"),
+    ),
 });
 
 impl Assets {
@@ -71,26 +79,51 @@ impl Asset {
     /// Puts the hash of a file's content before its name. `kind` is the content type.
     fn new(name: &str, kind: &'static str, text: &'static str) -> Self {
         let href = format!("/console/assets/{:016x}-{name}", xxh3_64(text.as_bytes()));
-        Self { href, kind, text, compressed: OnceLock::new() }
+        Self {
+            href,
+            kind,
+            text,
+            compressed: OnceLock::new(),
+        }
     }
 
     fn compressed(&self) -> Bytes {
         let compress = || {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-            let compressed = encoder.write_all(self.text.as_bytes()).and_then(|()| encoder.finish());
+            let compressed = encoder
+                .write_all(self.text.as_bytes())
+                .and_then(|()| encoder.finish());
             compressed.expect("writes to memory do not fail").into()
         };
         self.compressed.get_or_init(compress).clone()
     }
 }
 
-/// `GET /console/assets/{name}`: an embedded file, cacheable for a year, and compressed if the browser accepts gzip.
+/// `GET /console/assets/{name}`: an embedded file, cacheable for a year, and compressed if the
+/// browser accepts gzip.
 pub(super) fn serve(request: &Request) -> Response {
-    let Assets { style, icon, live_updates, forms, charts, plot, editor, codemirror } = Assets::get();
-    let Some(asset) = [style, icon, live_updates, forms, charts, plot, editor, codemirror]
-        .into_iter()
-        .find(|asset| asset.href == request.uri().path())
-    else {
+    let Assets {
+        style,
+        icon,
+        live_updates,
+        forms,
+        charts,
+        plot,
+        editor,
+        codemirror,
+    } = Assets::get();
+    let Some(asset) = [
+        style,
+        icon,
+        live_updates,
+        forms,
+        charts,
+        plot,
+        editor,
+        codemirror,
+    ]
+    .into_iter()
+    .find(|asset| asset.href == request.uri().path()) else {
         return StatusCode::NOT_FOUND.into_response();
     };
     let shared = [
@@ -99,10 +132,18 @@ pub(super) fn serve(request: &Request) -> Response {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::VARY, "accept-encoding"),
     ];
-    let accepted =
-        request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let accepted = request
+        .headers()
+        .get(header::ACCEPT_ENCODING)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
     if accepted.split(',').any(|one| one.trim() == "gzip") {
-        (shared, [(header::CONTENT_ENCODING, "gzip")], asset.compressed()).into_response()
+        (
+            shared,
+            [(header::CONTENT_ENCODING, "gzip")],
+            asset.compressed(),
+        )
+            .into_response()
     } else {
         (shared, asset.text).into_response()
     }

@@ -25,11 +25,18 @@ struct AuditPage<'a> {
     report: AuditReport,
 }
 
-/// `GET /console/audit?target=&user=&operation=&within=`: the newest matching entries of the audit trail.
+/// `GET /console/audit?target=&user=&operation=&within=`: the newest matching entries of the audit
+/// trail.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let [target, user, operation, within] = ["target", "user", "operation", "within"].map(|name| visit.param(name));
-    let query =
-        [("within", within), ("target", target), ("user", user), ("operation", operation), ("limit", MAX_ENTRIES)];
+    let [target, user, operation, within] =
+        ["target", "user", "operation", "within"].map(|name| visit.param(name));
+    let query = [
+        ("within", within),
+        ("target", target),
+        ("user", user),
+        ("operation", operation),
+        ("limit", MAX_ENTRIES),
+    ];
     let report = visit.ask("/roster/v1/access/audit", query).await?;
     let periods = [
         (visit.t("any-time"), ""),
@@ -38,5 +45,14 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         (visit.t("last-week"), "604800000"),
     ];
     let frame = visit.frame(Section::Audit, visit.t("audit"));
-    Ok(AuditPage { frame, target, user, operation, periods, within, report }.render()?)
+    Ok(AuditPage {
+        frame,
+        target,
+        user,
+        operation,
+        periods,
+        within,
+        report,
+    }
+    .render()?)
 }

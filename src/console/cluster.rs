@@ -23,7 +23,8 @@ pub(super) struct NodeRow {
     pub(super) role: Label,
     /// What else is to be said of its state.
     pub(super) remark: Option<Label>,
-    /// The milliseconds since this node last heard it. `None` for this node, and for one that was never heard.
+    /// The milliseconds since this node last heard it. `None` for this node, and for one that was
+    /// never heard.
     pub(super) heard: Option<Millis>,
     /// The number of changes of this node that it has not acknowledged.
     pub(super) behind: usize,
@@ -40,7 +41,11 @@ pub(super) struct ClusterSummary {
 impl ClusterSummary {
     /// Asks the API for the cluster as this node sees it. No other node is asked.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
-        let ClusterStatus { node, members, raft } = visit.ask("/roster/v1/cluster", []).await?;
+        let ClusterStatus {
+            node,
+            members,
+            raft,
+        } = visit.ask("/roster/v1/cluster", []).await?;
         let leader = raft.member.and_then(|member| member.leader);
         let row = |address: CompactString, state, phase, is_non_voter| {
             let is_leader = leader.as_deref() == Some(&address);
@@ -70,11 +75,35 @@ impl ClusterSummary {
                 report: None,
             }
         };
-        let mut nodes = vec![row(node.address.clone(), PeerState::Up, node.phase, node.non_voter)];
-        for PeerNodeStatus { address, state, phase, non_voter, skewed, heard, behind, .. } in members {
+        let mut nodes = vec![row(
+            node.address.clone(),
+            PeerState::Up,
+            node.phase,
+            node.non_voter,
+        )];
+        for PeerNodeStatus {
+            address,
+            state,
+            phase,
+            non_voter,
+            skewed,
+            heard,
+            behind,
+            ..
+        } in members
+        {
             let row = row(address, state, phase, non_voter);
-            let remark = if skewed { Some(visit.t("wrong-clock")) } else { row.remark };
-            nodes.push(NodeRow { remark, heard, behind, ..row });
+            let remark = if skewed {
+                Some(visit.t("wrong-clock"))
+            } else {
+                row.remark
+            };
+            nodes.push(NodeRow {
+                remark,
+                heard,
+                behind,
+                ..row
+            });
         }
         nodes.sort_by(|a, b| a.address.cmp(&b.address));
         Ok(Self { nodes, leader })
@@ -87,17 +116,30 @@ impl ClusterSummary {
     /// The key figures of the cluster page.
     fn key_figures(&self, visit: &Visit) -> [KeyFigure; 4] {
         let up = self.nodes.iter().filter(|node| node.is_up).count();
-        let nodes = KeyFigure::text(visit.t("nodes-up"), format!("{up} / {}", self.nodes.len()), "#nodes");
+        let nodes = KeyFigure::text(
+            visit.t("nodes-up"),
+            format!("{up} / {}", self.nodes.len()),
+            "#nodes",
+        );
         let leader = KeyFigure::text(visit.t("leader"), self.leader.as_deref().unwrap_or("–"), "");
         let connections: u64 = self.reports().map(|report| report.connections).sum();
         let instances = self.reports().filter_map(|report| report.instances);
-        let instances = match (instances.clone().min().unwrap_or_default(), instances.max().unwrap_or_default()) {
+        let instances = match (
+            instances.clone().min().unwrap_or_default(),
+            instances.max().unwrap_or_default(),
+        ) {
             (fewest, most) if fewest == most => grouped(most),
             (fewest, most) => format!("{} – {}", grouped(fewest), grouped(most)),
         };
         [
-            KeyFigure { is_alarming: up < self.nodes.len(), ..nodes },
-            KeyFigure { is_alarming: self.leader.is_none(), ..leader },
+            KeyFigure {
+                is_alarming: up < self.nodes.len(),
+                ..nodes
+            },
+            KeyFigure {
+                is_alarming: self.leader.is_none(),
+                ..leader
+            },
             KeyFigure::text(visit.t("connections"), grouped(connections), ""),
             KeyFigure::text(visit.t("instances-on-each"), instances, ""),
         ]
@@ -117,13 +159,20 @@ struct ClusterPage<'a> {
     applied: u64,
 }
 
-/// `GET /console/cluster`: the members and the Raft leader as this node sees them, and what each node says about itself.
+/// `GET /console/cluster`: the members and the Raft leader as this node sees them, and what each
+/// node says about itself.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (cluster, reports) =
-        tokio::join!(ClusterSummary::read(visit), visit.ask::<Vec<NodeReport>>("/roster/v1/cluster/nodes", []));
+    let (cluster, reports) = tokio::join!(
+        ClusterSummary::read(visit),
+        visit.ask::<Vec<NodeReport>>("/roster/v1/cluster/nodes", [])
+    );
     let mut cluster = cluster?;
     for report in reports? {
-        if let Some(node) = cluster.nodes.iter_mut().find(|node| node.address == report.address) {
+        if let Some(node) = cluster
+            .nodes
+            .iter_mut()
+            .find(|node| node.address == report.address)
+        {
             node.report = Some(report);
         }
     }
@@ -133,7 +182,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         figures: cluster.key_figures(visit),
         topology: Topology::new(&cluster.nodes),
         connections: cluster.reports().map(|report| report.connections).sum(),
-        applied: cluster.reports().filter_map(|report| report.applied).max().unwrap_or_default(),
+        applied: cluster
+            .reports()
+            .filter_map(|report| report.applied)
+            .max()
+            .unwrap_or_default(),
     };
     Ok(page.render()?)
 }

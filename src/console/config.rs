@@ -5,7 +5,8 @@ use roster_engine::acl::OperationId;
 use roster_model::{Action, ConfigFormat, ConfigKey, ResourceKind};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion, ContentDiff, ErrorCode, HistoricalVersion,
+    ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion, ContentDiff, ErrorCode,
+    HistoricalVersion,
 };
 
 use crate::{
@@ -15,15 +16,22 @@ use crate::{
     widgets::Texts,
 };
 
-/// Reads a version of a config with its content. An empty `revision` means the current version, and then a missing
-/// config gives an empty document with revision 0 instead of an error.
+/// Reads a version of a config with its content. An empty `revision` means the current version, and
+/// then a missing config gives an empty document with revision 0 instead of an error.
 pub(super) async fn document(
     visit: &Visit,
     config: &ConfigReference,
     revision: &str,
 ) -> Result<ConfigDocument, PageError> {
     let query = config.query().into_iter().chain([("revision", revision)]);
-    Ok(visit.ask_unless(ErrorCode::ConfigNotFound, "/roster/v1/configs/content", query).await?.unwrap_or_default())
+    Ok(visit
+        .ask_unless(
+            ErrorCode::ConfigNotFound,
+            "/roster/v1/configs/content",
+            query,
+        )
+        .await?
+        .unwrap_or_default())
 }
 
 #[derive(Template)]
@@ -49,30 +57,45 @@ impl ConfigPage<'_> {
         ConfigFormat::ALL.map(ConfigFormat::name)
     }
 
-    /// Whether the content has line breaks, and all of them are CRLF. The form then sends them like that.
+    /// Whether the content has line breaks, and all of them are CRLF. The form then sends them like
+    /// that.
     fn has_only_crlf(&self) -> bool {
-        self.shown.content.contains("\r\n") && !self.shown.content.replace("\r\n", "").contains(['\r', '\n'])
+        self.shown.content.contains("\r\n")
+            && !self
+                .shown
+                .content
+                .replace("\r\n", "")
+                .contains(['\r', '\n'])
     }
 
     /// Whether the content has something that a browser cannot keep: mixed line breaks, or NUL.
     fn is_altered_by_editor(&self) -> bool {
-        self.shown.content.contains('\0') || (self.shown.content.contains('\r') && !self.has_only_crlf())
+        self.shown.content.contains('\0')
+            || (self.shown.content.contains('\r') && !self.has_only_crlf())
     }
 
     /// The versions that clients get now: that of the config, and those of its gray releases.
     fn running(&self) -> impl Iterator<Item = &ConfigVersion> {
-        self.versions.iter().filter(|one| one.current).map(|one| &one.version)
+        self.versions
+            .iter()
+            .filter(|one| one.current)
+            .map(|one| &one.version)
     }
 
     /// The current version of each gray release.
     fn grays(&self) -> Vec<&ConfigVersion> {
-        self.running().filter(|version| !version.gray.is_empty()).collect()
+        self.running()
+            .filter(|version| !version.gray.is_empty())
+            .collect()
     }
 
-    /// The URL at `path` for one revision, or for the changes from the first to the second of two revisions.
+    /// The URL at `path` for one revision, or for the changes from the first to the second of two
+    /// revisions.
     fn url_of(&self, path: &str, revisions: &[u64]) -> String {
         let revisions: Vec<String> = revisions.iter().map(u64::to_string).collect();
-        let revisions = ["revision", "compare"].into_iter().zip(revisions.iter().map(String::as_str));
+        let revisions = ["revision", "compare"]
+            .into_iter()
+            .zip(revisions.iter().map(String::as_str));
         url(path, self.config.query().into_iter().chain(revisions))
     }
 
@@ -86,31 +109,54 @@ impl ConfigPage<'_> {
         self.url_of("/console/config/review", &[version.revision])
     }
 
-    /// The page with the changes from `one` to the current version, or the reverse if `one` is a running gray release.
-    /// `None` if `one` is the current version, or if the config was removed.
+    /// The page with the changes from `one` to the current version, or the reverse if `one` is a
+    /// running gray release. `None` if `one` is the current version, or if the config was removed.
     fn comparison(&self, one: &HistoricalVersion) -> Option<String> {
-        let current = self.running().find(|version| version.gray.is_empty())?.revision;
+        let current = self
+            .running()
+            .find(|version| version.gray.is_empty())?
+            .revision;
         let other = Some(one.version.revision).filter(|revision| *revision != current)?;
-        Some(self.url_of("/console/config", &if one.current { [current, other] } else { [other, current] }))
+        Some(self.url_of(
+            "/console/config",
+            &if one.current {
+                [current, other]
+            } else {
+                [other, current]
+            },
+        ))
     }
 }
 
-/// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`: a config with its versions and listeners.
-/// Without a config the page is a form to create one.
+/// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`: a config with its versions
+/// and listeners. Without a config the page is a form to create one.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let config = visit.config();
     let revision = visit.param("revision");
     let is_new = config.data_id.is_empty();
     let may_write = match ConfigKey::new(&config.namespace, &config.group, &config.data_id) {
-        Ok(key) if !is_new => visit.principal.filter(OperationId::PublishConfig, key).is_some(),
-        _ => visit.principal.may_some(Action::Write, ResourceKind::Configs, Some(&config.namespace)),
+        Ok(key) if !is_new => visit
+            .principal
+            .filter(OperationId::PublishConfig, key)
+            .is_some(),
+        _ => visit.principal.may_some(
+            Action::Write,
+            ResourceKind::Configs,
+            Some(&config.namespace),
+        ),
     };
     if is_new && !may_write {
         return Err(PageError::Forbidden);
     }
     let mut page = ConfigPage {
-        frame: visit
-            .frame(Section::Configs, if is_new { visit.t("new-config") } else { config.data_id.to_string().into() }),
+        frame: visit.frame(
+            Section::Configs,
+            if is_new {
+                visit.t("new-config")
+            } else {
+                config.data_id.to_string().into()
+            },
+        ),
         config: &config,
         shown: ConfigDocument::default(),
         is_chosen: !revision.is_empty(),
@@ -127,7 +173,10 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         )?;
         if !visit.param("compare").is_empty() {
             let second = document(visit, &config, visit.param("compare")).await?;
-            page.compared = Some((second.version.revision, compare(&page.shown.content, &second.content)));
+            page.compared = Some((
+                second.version.revision,
+                compare(&page.shown.content, &second.content),
+            ));
         }
     }
     Ok(page.render()?)

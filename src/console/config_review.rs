@@ -1,15 +1,15 @@
-//! The dialog before a config changes: the diff, how many listeners it reaches, and what somebody else has changed
-//! meanwhile.
+//! The dialog before a config changes: the diff, how many listeners it reaches, and what somebody
+//! else has changed meanwhile.
 //!
-//! The form in the dialog names the MD5 that the diff was made against. So the API refuses the change if the config
-//! changes once more, and the browser asks for a new review.
+//! The form in the dialog names the MD5 that the diff was made against. So the API refuses the
+//! change if the config changes once more, and the browser asks for a new review.
 
 use askama::Template;
 use roster_model::{Audience, Recipient};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion, ContentDiff, DraftComparison, ErrorCode,
-    SyntaxError,
+    ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion, ContentDiff,
+    DraftComparison, ErrorCode, SyntaxError,
 };
 
 use crate::{
@@ -22,8 +22,9 @@ use crate::{
 
 /// What the form in the dialog does.
 enum ReviewedChange {
-    /// Publishes the draft in the editor, to all clients or as a gray release. A config that `is_new` has no
-    /// stored attributes, so those in the form are sent even if they were not edited.
+    /// Publishes the draft in the editor, to all clients or as a gray release. A config that
+    /// `is_new` has no stored attributes, so those in the form are sent even if they were not
+    /// edited.
     Publish { is_new: bool },
     /// Restores this former version.
     Restore(u64),
@@ -57,28 +58,42 @@ struct ReviewDialog<'a> {
     reached: usize,
 }
 
-/// How many listeners a new content for `audience` would reach. The clients of a gray release keep their content when
-/// the config itself changes.
+/// How many listeners a new content for `audience` would reach. The clients of a gray release keep
+/// their content when the config itself changes.
 fn reached(list: &ConfigListenerList, audience: &Audience) -> usize {
     let all = list.listeners.iter();
     match audience {
         Audience::All => all.filter(|one| one.gray.is_empty()).count(),
         some => all
-            .filter(|one| some.includes(&Recipient { address: (&one.address).into(), tag: (&one.tag).into() }))
+            .filter(|one| {
+                some.includes(&Recipient {
+                    address: (&one.address).into(),
+                    tag: (&one.tag).into(),
+                })
+            })
             .count(),
     }
 }
 
-/// Reads what has happened to a config since the revision `base`, which is 0 if the config did not exist then.
-async fn concurrent_change(visit: &Visit, config: &ConfigReference, base: u64) -> Result<ConcurrentChange, PageError> {
+/// Reads what has happened to a config since the revision `base`, which is 0 if the config did not
+/// exist then.
+async fn concurrent_change(
+    visit: &Visit,
+    config: &ConfigReference,
+    base: u64,
+) -> Result<ConcurrentChange, PageError> {
     let current = document(visit, config, "").await?;
-    // The history has no revision 0, and may have dropped an old one. Then all of the current content is shown as new.
+    // The history has no revision 0, and may have dropped an old one. Then all of the current
+    // content is shown as new.
     let before = match document(visit, config, &base.to_string()).await {
         Err(error) if error.is(ErrorCode::RevisionNotFound) => ConfigDocument::default(),
         found => found?,
     };
     let diff = compare(&before.content, &current.content);
-    Ok(ConcurrentChange { version: Some(current.version).filter(|version| version.revision != 0), diff })
+    Ok(ConcurrentChange {
+        version: Some(current.version).filter(|version| version.revision != 0),
+        diff,
+    })
 }
 
 /// `POST /console/config/review?namespace=&group=&dataId=&base=&betaIps=&tag=`, with the body of
@@ -86,29 +101,61 @@ async fn concurrent_change(visit: &Visit, config: &ConfigReference, base: u64) -
 pub(super) async fn of_draft(visit: &Visit) -> PageResult {
     let config = visit.config();
     let draft: DraftComparison = visit.forward("/roster/v1/configs/compare").await?;
-    let listeners = visit.ask("/roster/v1/configs/listeners", config.query()).await?;
+    let listeners = visit
+        .ask("/roster/v1/configs/listeners", config.query())
+        .await?;
     let base = visit.param("base").parse().unwrap_or_default();
     let is_overtaken = draft.revision.unwrap_or_default() != base;
-    let concurrent = if is_overtaken { Some(concurrent_change(visit, &config, base).await?) } else { None };
+    let concurrent = if is_overtaken {
+        Some(concurrent_change(visit, &config, base).await?)
+    } else {
+        None
+    };
     // The API says what is wrong with an invalid audience when the form is sent.
     let audience = Audience::new(visit.param("betaIps"), visit.param("tag")).ok();
-    let gray = audience.as_ref().map(Audience::gray_name).unwrap_or_default();
+    let gray = audience
+        .as_ref()
+        .map(Audience::gray_name)
+        .unwrap_or_default();
     let mut running: Option<ConfigDocument> = None;
     if !gray.is_empty() {
         let query = config.query().into_iter().chain([("gray", &*gray)]);
-        running = visit.ask_unless(ErrorCode::GrayReleaseNotFound, "/roster/v1/configs/content", query).await?;
+        running = visit
+            .ask_unless(
+                ErrorCode::GrayReleaseNotFound,
+                "/roster/v1/configs/content",
+                query,
+            )
+            .await?;
     }
     let replaced_gray = match &running {
-        Some(running) => {
-            Some((&running.version, compare(&document(visit, &config, "").await?.content, &running.content)))
-        }
+        Some(running) => Some((
+            &running.version,
+            compare(
+                &document(visit, &config, "").await?.content,
+                &running.content,
+            ),
+        )),
         None => None,
     };
     let dialog = ReviewDialog {
-        frame: visit.frame(Section::Configs, if gray.is_empty() { visit.t("review") } else { visit.t("start-gray") }),
+        frame: visit.frame(
+            Section::Configs,
+            if gray.is_empty() {
+                visit.t("review")
+            } else {
+                visit.t("start-gray")
+            },
+        ),
         config: &config,
-        change: ReviewedChange::Publish { is_new: draft.revision.is_none() },
-        md5: if gray.is_empty() { &draft.md5 } else { running.as_ref().map_or("", |running| &running.version.md5) },
+        change: ReviewedChange::Publish {
+            is_new: draft.revision.is_none(),
+        },
+        md5: if gray.is_empty() {
+            &draft.md5
+        } else {
+            running.as_ref().map_or("", |running| &running.version.md5)
+        },
         diff: &draft.diff,
         syntax_error: draft.syntax_error.as_ref(),
         concurrent,
@@ -119,8 +166,8 @@ pub(super) async fn of_draft(visit: &Visit) -> PageResult {
     Ok(dialog.render()?)
 }
 
-/// `GET /console/config/review?namespace=&group=&dataId=&revision=`: the review before a former version is restored, or
-/// before the version of a gray release is promoted.
+/// `GET /console/config/review?namespace=&group=&dataId=&revision=`: the review before a former
+/// version is restored, or before the version of a gray release is promoted.
 pub(super) async fn of_version(visit: &Visit) -> PageResult {
     let config = visit.config();
     let (current, chosen, listeners) = tokio::try_join!(
@@ -134,7 +181,10 @@ pub(super) async fn of_version(visit: &Visit) -> PageResult {
             ReviewedChange::Restore(chosen.version.revision),
         )
     } else {
-        (visit.t("promote"), ReviewedChange::Promote(Box::new(chosen.version)))
+        (
+            visit.t("promote"),
+            ReviewedChange::Promote(Box::new(chosen.version)),
+        )
     };
     let dialog = ReviewDialog {
         frame: visit.frame(Section::Configs, title),

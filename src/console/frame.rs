@@ -1,4 +1,5 @@
-//! The layout that all pages share: navigation, the namespace switch, and the formats of numbers and times.
+//! The layout that all pages share: navigation, the namespace switch, and the formats of numbers
+//! and times.
 
 use std::fmt::Display;
 
@@ -79,31 +80,85 @@ pub(super) struct Frame<'a> {
 }
 
 impl Visit {
-    /// Builds the data for the layout around a page: title, user, switches, and links to the sections that the visitor
-    /// may see, with `section` as the current one.
+    /// Builds the data for the layout around a page: title, user, switches, and links to the
+    /// sections that the visitor may see, with `section` as the current one.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
         // All links keep a namespace that the URL names.
-        let named = Some(self.param("namespace")).filter(|id| *id != "*").unwrap_or_default();
+        let named = Some(self.param("namespace"))
+            .filter(|id| *id != "*")
+            .unwrap_or_default();
         let reads = |kind| self.principal.reads_some(kind, None);
         let all = [
-            (Section::Overview, icon("layout-dashboard"), self.t("overview"), true),
-            (Section::Services, icon("boxes"), self.t("services"), reads(ResourceKind::Services)),
-            (Section::Configs, icon("file-code"), self.t("configs"), reads(ResourceKind::Configs)),
+            (
+                Section::Overview,
+                icon("layout-dashboard"),
+                self.t("overview"),
+                true,
+            ),
+            (
+                Section::Services,
+                icon("boxes"),
+                self.t("services"),
+                reads(ResourceKind::Services),
+            ),
+            (
+                Section::Configs,
+                icon("file-code"),
+                self.t("configs"),
+                reads(ResourceKind::Configs),
+            ),
             (Section::Cluster, icon("server"), self.t("cluster"), true),
-            (Section::Origins, icon("arrow-left-right"), self.t("origins"), self.is_admin),
-            (Section::Problems, icon("stethoscope"), self.t("problems"), self.is_admin),
-            (Section::Namespaces, icon("layers"), self.t("namespaces"), true),
-            (Section::Users, icon("users"), self.t("users"), self.is_admin),
-            (Section::Audit, icon("scroll-text"), self.t("audit"), self.is_admin),
+            (
+                Section::Origins,
+                icon("arrow-left-right"),
+                self.t("origins"),
+                self.is_admin,
+            ),
+            (
+                Section::Problems,
+                icon("stethoscope"),
+                self.t("problems"),
+                self.is_admin,
+            ),
+            (
+                Section::Namespaces,
+                icon("layers"),
+                self.t("namespaces"),
+                true,
+            ),
+            (
+                Section::Users,
+                icon("users"),
+                self.t("users"),
+                self.is_admin,
+            ),
+            (
+                Section::Audit,
+                icon("scroll-text"),
+                self.t("audit"),
+                self.is_admin,
+            ),
         ];
-        let sections = all.into_iter().filter(|(.., is_seen)| *is_seen).map(|(of, icon, name, _)| NavLink {
-            href: links::in_namespace(of.path(), named),
-            icon,
-            name,
-            is_here: of == section,
-        });
-        let other = if self.language == Language::English { Language::Chinese } else { Language::English }.code();
-        let separator = if self.uri.query().is_some_and(|query| !query.is_empty()) { '&' } else { '?' };
+        let sections =
+            all.into_iter()
+                .filter(|(.., is_seen)| *is_seen)
+                .map(|(of, icon, name, _)| NavLink {
+                    href: links::in_namespace(of.path(), named),
+                    icon,
+                    name,
+                    is_here: of == section,
+                });
+        let other = if self.language == Language::English {
+            Language::Chinese
+        } else {
+            Language::English
+        }
+        .code();
+        let separator = if self.uri.query().is_some_and(|query| !query.is_empty()) {
+            '&'
+        } else {
+            '?'
+        };
         let here = self.uri.path_and_query().map_or("", |here| here.as_str());
         Frame {
             language: self.language,
@@ -135,7 +190,9 @@ impl Frame<'_> {
 
     /// The markup for a time in milliseconds since 1970.
     pub(super) fn time(&self, at: impl Borrow<Millis>) -> Timestamp {
-        Timestamp { moment: moment(*at.borrow()) }
+        Timestamp {
+            moment: moment(*at.borrow()),
+        }
     }
 
     /// A number with a comma between thousands.
@@ -154,7 +211,8 @@ impl Frame<'_> {
         }
     }
 
-    /// Whether the namespace of the page is missing in the switch, because nothing exists in it yet.
+    /// Whether the namespace of the page is missing in the switch, because nothing exists in it
+    /// yet.
     pub(super) fn is_unlisted_namespace(&self) -> bool {
         self.namespaces.iter().all(|one| one.id != self.namespace)
     }
@@ -169,11 +227,19 @@ pub(super) struct Pager {
 }
 
 impl Pager {
-    /// Builds the links to the previous and the next page for page `number`, from 1, of a list with `entries` entries.
-    /// They lead to `path`, with `query` and the parameter `page`.
+    /// Builds the links to the previous and the next page for page `number`, from 1, of a list with
+    /// `entries` entries. They lead to `path`, with `query` and the parameter `page`.
     pub(super) fn new(path: &str, query: &[(&str, &str)], number: usize, entries: usize) -> Self {
         let count = entries.div_ceil(PAGE_SIZE).max(1);
-        let link = |number: usize| url(path, query.iter().copied().chain([("page", number.to_string().as_str())]));
+        let link = |number: usize| {
+            url(
+                path,
+                query
+                    .iter()
+                    .copied()
+                    .chain([("page", number.to_string().as_str())]),
+            )
+        };
         Self {
             number,
             count,
@@ -184,7 +250,9 @@ impl Pager {
 
     /// The entries of a whole list that are on this page.
     pub(super) fn part_of<'a, T>(&self, all: &'a [T]) -> &'a [T] {
-        all.chunks(PAGE_SIZE).nth(self.number - 1).unwrap_or_default()
+        all.chunks(PAGE_SIZE)
+            .nth(self.number - 1)
+            .unwrap_or_default()
     }
 }
 

@@ -1,18 +1,21 @@
 //! The web console: pages for people who operate a registry.
 //!
-//! A browser asks for `/console/service?service=orders`. [`router`] passes the request to `visit.rs`, which
-//! authenticates the session cookie or redirects to the login page, and chooses the language. `service.rs` then asks
-//! the API for the instances, subscribers and history of the service, and fills `templates/service.html`, with the
-//! navigation from `frame.rs`. If the API refuses a request, the visitor gets an error page instead. Either response
-//! leaves with the security headers.
+//! A browser asks for `/console/service?service=orders`. [`router`] passes the request to
+//! `visit.rs`, which authenticates the session cookie or redirects to the login page, and chooses
+//! the language. `service.rs` then asks the API for the instances, subscribers and history of the
+//! service, and fills `templates/service.html`, with the navigation from `frame.rs`. If the API
+//! refuses a request, the visitor gets an error page instead. Either response leaves with the
+//! security headers.
 //!
-//! The console is a client of the public API. To render a page, it sends requests to the handlers of the API in the
-//! same process, with the login of the visitor (`visit.rs`). So it can show and change nothing that the API does not
-//! allow. It reads the responses with the types of `roster_schema`. Changes are requests of the browser to the API
-//! (`assets/forms.js`). Pages have no state: each one is in its URL.
+//! The console is a client of the public API. To render a page, it sends requests to the handlers
+//! of the API in the same process, with the login of the visitor (`visit.rs`). So it can show and
+//! change nothing that the API does not allow. It reads the responses with the types of
+//! `roster_schema`. Changes are requests of the browser to the API (`assets/forms.js`). Pages have
+//! no state: each one is in its URL.
 //!
-//! `templates/parts.html` has what several pages share, such as dialogs. The texts are in `src/locales/*/console.ftl`.
-//! `vendor/` has the stylesheet, the editor and the chart library, which other projects maintain.
+//! `templates/parts.html` has what several pages share, such as dialogs. The texts are in
+//! `src/locales/*/console.ftl`. `vendor/` has the stylesheet, the editor and the chart library,
+//! which other projects maintain.
 
 mod accounts;
 mod assets;
@@ -64,9 +67,11 @@ roster_model::catalog!("console");
 
 /// Where the pages are.
 const ROOT: &str = "/console/";
-/// Pages load nothing from other hosts, run only the script of the console, and cannot be shown inside other pages.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-                      form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+/// Pages load nothing from other hosts, run only the script of the console, and cannot be shown
+/// inside other pages.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors \
+                      'none'";
 
 /// What all pages need.
 pub(crate) struct Console {
@@ -84,35 +89,53 @@ const PAGES: [(&str, Renderer); 17] = [
     (ROOT, OVERVIEW),
     ("/console/services", |visit| Box::pin(services::show(visit))),
     ("/console/service", |visit| Box::pin(service::show(visit))),
-    ("/console/service/change", |visit| Box::pin(changes::show(visit))),
-    ("/console/service/settings", |visit| Box::pin(service_settings::show(visit))),
+    ("/console/service/change", |visit| {
+        Box::pin(changes::show(visit))
+    }),
+    ("/console/service/settings", |visit| {
+        Box::pin(service_settings::show(visit))
+    }),
     ("/console/history", |visit| Box::pin(history::show(visit))),
     ("/console/configs", |visit| Box::pin(configs::list(visit))),
-    ("/console/configs/change", |visit| Box::pin(config_changes::show(visit))),
+    ("/console/configs/change", |visit| {
+        Box::pin(config_changes::show(visit))
+    }),
     ("/console/config", |visit| Box::pin(config::show(visit))),
-    ("/console/config/review", |visit| Box::pin(config_review::of_version(visit))),
+    ("/console/config/review", |visit| {
+        Box::pin(config_review::of_version(visit))
+    }),
     ("/console/problems", |visit| Box::pin(problems::show(visit))),
     ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
     ("/console/origins", |visit| Box::pin(origins::show(visit))),
-    ("/console/namespaces", |visit| Box::pin(namespaces::show(visit))),
+    ("/console/namespaces", |visit| {
+        Box::pin(namespaces::show(visit))
+    }),
     ("/console/users", |visit| Box::pin(accounts::show(visit))),
     ("/console/account", |visit| Box::pin(accounts::own(visit))),
     ("/console/audit", |visit| Box::pin(audit::show(visit))),
 ];
 
-/// The contents of dialogs that show what a request would change. The browser posts the body of that request, but these
-/// change nothing.
+/// The contents of dialogs that show what a request would change. The browser posts the body of
+/// that request, but these change nothing.
 const PREVIEWS: [(&str, Renderer); 2] = [
-    ("/console/config/review", |visit| Box::pin(config_review::of_draft(visit))),
-    ("/console/configs/import", |visit| Box::pin(config_changes::preview_import(visit))),
+    ("/console/config/review", |visit| {
+        Box::pin(config_review::of_draft(visit))
+    }),
+    ("/console/configs/import", |visit| {
+        Box::pin(config_changes::preview_import(visit))
+    }),
 ];
 
 impl Console {
-    /// Sends a request to the handlers of the public API in this process, without a socket. Returns the status and the
-    /// whole body. The request must carry the visitor's token itself, because none is added here.
+    /// Sends a request to the handlers of the public API in this process, without a socket. Returns
+    /// the status and the whole body. The request must carry the visitor's token itself, because
+    /// none is added here.
     async fn call(&self, request: Request) -> (StatusCode, Result<Bytes, axum::Error>) {
         let Ok(response) = self.api.clone().oneshot(request).await;
-        (response.status(), to_bytes(response.into_body(), usize::MAX).await)
+        (
+            response.status(),
+            to_bytes(response.into_body(), usize::MAX).await,
+        )
     }
 }
 
@@ -121,44 +144,92 @@ impl Console {
 pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
     let context = &settings.context;
     let timeout = settings.timeout;
-    let console = Arc::new(Console { api: router.clone(), authorizer });
-    let handler = |respond: Box<dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync>| {
+    let console = Arc::new(Console {
+        api: router.clone(),
+        authorizer,
+    });
+    let handler = |respond: Box<
+        dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync,
+    >| {
         let console = console.clone();
-        BoxHandler::new(move |request| Box::pin(protected(timeout, respond(console.clone(), request))))
+        BoxHandler::new(move |request| {
+            Box::pin(protected(timeout, respond(console.clone(), request)))
+        })
     };
-    let page = |render| handler(Box::new(move |console, request| Box::pin(visit::serve(console, request, render))));
+    let page = |render| {
+        handler(Box::new(move |console, request| {
+            Box::pin(visit::serve(console, request, render))
+        }))
+    };
     for (path, render) in PAGES {
         router = page(render).mount(router, Get, path);
     }
     for (path, render) in PREVIEWS {
         router = page(render).mount(router, Post, path);
     }
-    for path in context.and_root().flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}"))) {
+    for path in context
+        .and_root()
+        .flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}")))
+    {
         router = page(OVERVIEW).mount(router, Get, &path);
     }
-    for path in [context.prefix(), "/console"].into_iter().filter(|path| !path.is_empty()) {
+    for path in [context.prefix(), "/console"]
+        .into_iter()
+        .filter(|path| !path.is_empty())
+    {
         let redirect = (StatusCode::FOUND, [(header::LOCATION, format!("{path}/"))]);
-        router = BoxHandler::new(move |_| Box::pin(ready(redirect.clone().into_response()))).mount(router, Get, path);
+        router = BoxHandler::new(move |_| Box::pin(ready(redirect.clone().into_response())))
+            .mount(router, Get, path);
     }
     for (method, path, handler) in [
-        (Get, "/console/login", handler(Box::new(|console, request| Box::pin(ready(login::show(&console, &request)))))),
-        (Post, "/console/login", handler(Box::new(|console, request| Box::pin(login::log_in(console, request))))),
+        (
+            Get,
+            "/console/login",
+            handler(Box::new(|console, request| {
+                Box::pin(ready(login::show(&console, &request)))
+            })),
+        ),
+        (
+            Post,
+            "/console/login",
+            handler(Box::new(|console, request| {
+                Box::pin(login::log_in(console, request))
+            })),
+        ),
         (
             Get,
             login::SIGN_IN_PATH,
-            handler(Box::new(|console, request| Box::pin(login::begin_sign_in(console, request)))),
+            handler(Box::new(|console, request| {
+                Box::pin(login::begin_sign_in(console, request))
+            })),
         ),
-        (Get, CALLBACK_PATH, handler(Box::new(|console, request| Box::pin(login::finish_sign_in(console, request))))),
-        (Post, "/console/logout", handler(Box::new(|console, request| Box::pin(login::log_out(console, request))))),
-        (Get, "/console/assets/{name}", BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))))),
+        (
+            Get,
+            CALLBACK_PATH,
+            handler(Box::new(|console, request| {
+                Box::pin(login::finish_sign_in(console, request))
+            })),
+        ),
+        (
+            Post,
+            "/console/logout",
+            handler(Box::new(|console, request| {
+                Box::pin(login::log_out(console, request))
+            })),
+        ),
+        (
+            Get,
+            "/console/assets/{name}",
+            BoxHandler::new(|request| Box::pin(ready(assets::serve(&request)))),
+        ),
     ] {
         router = handler.mount(router, method, path);
     }
     router.with_state(())
 }
 
-/// Awaits a response of the console, or answers with status 408 after `timeout`. Adds the security headers, and forbids
-/// caching.
+/// Awaits a response of the console, or answers with status 408 after `timeout`. Adds the security
+/// headers, and forbids caching.
 async fn protected(timeout: Duration, response: BoxFuture<'static, Response>) -> Response {
     let mut response = in_time(timeout, response).await;
     for (name, value) in [
@@ -167,7 +238,9 @@ async fn protected(timeout: Duration, response: BoxFuture<'static, Response>) ->
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-store"),
     ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
     }
     response
 }

@@ -8,12 +8,20 @@ pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a 
     let mut encoded = form_urlencoded::Serializer::new(String::new());
     encoded.extend_pairs(query.into_iter().filter(|(_, value)| !value.is_empty()));
     let query = encoded.finish();
-    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
+    if query.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path}?{query}")
+    }
 }
 
 /// The names of a service as query parameters, for URLs of both the API and the console.
 pub(super) fn service_query(service: &ServiceName) -> [(&'static str, &str); 3] {
-    [("namespace", &service.namespace), ("group", &service.group), ("service", &service.name)]
+    [
+        ("namespace", &service.namespace),
+        ("group", &service.group),
+        ("service", &service.name),
+    ]
 }
 
 /// The page of a service.
@@ -23,7 +31,12 @@ pub(super) fn service(service: &ServiceName) -> String {
 
 /// The history of one instance of a service.
 pub(super) fn instance(service: &ServiceName, ip: &str, port: u16) -> String {
-    url("/console/history", service_query(service).into_iter().chain([("ip", ip), ("port", &port.to_string())]))
+    url(
+        "/console/history",
+        service_query(service)
+            .into_iter()
+            .chain([("ip", ip), ("port", &port.to_string())]),
+    )
 }
 
 /// The history of all instances at an IP address.
@@ -43,7 +56,11 @@ pub(super) fn in_namespace(path: &str, namespace: &str) -> String {
 
 /// Formats `ip:port`, with brackets around an IPv6 address.
 pub(super) fn address(ip: &str, port: u16) -> String {
-    HostPort { host: ip.into(), port }.to_string()
+    HostPort {
+        host: ip.into(),
+        port,
+    }
+    .to_string()
 }
 
 /// The `host:port` of a client, taken from its id.

@@ -1,4 +1,5 @@
-//! Login, single sign-on and logout. The session is a token of the API in a cookie that scripts cannot read.
+//! Login, single sign-on and logout. The session is a token of the API in a cookie that scripts
+//! cannot read.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -43,8 +44,16 @@ impl<'a> LoginPage<'a> {
     fn new(console: &Console, headers: &HeaderMap, to: &'a str) -> Self {
         let to = inside(to);
         // At the host of the callback, which must get the cookie of the attempt.
-        let single_sign_on = console_url(console).map(|console| url(&console.with_path(SIGN_IN_PATH), [("to", to)]));
-        Self { language: language_of(headers), assets: Assets::get(), to, user: "", error: "", single_sign_on }
+        let single_sign_on =
+            console_url(console).map(|console| url(&console.with_path(SIGN_IN_PATH), [("to", to)]));
+        Self {
+            language: language_of(headers),
+            assets: Assets::get(),
+            to,
+            user: "",
+            error: "",
+            single_sign_on,
+        }
     }
 }
 
@@ -64,7 +73,8 @@ struct NacosLogin {
 const FORM_BYTES: usize = 16 * 1024;
 /// The page that sends the browser to the provider of single sign-on.
 pub(super) const SIGN_IN_PATH: &str = "/console/login/provider";
-/// The cookie with a [`SignInAttempt`] and the page to show afterwards, and how many seconds a sign-in may take.
+/// The cookie with a [`SignInAttempt`] and the page to show afterwards, and how many seconds a
+/// sign-in may take.
 const ATTEMPT_COOKIE: &str = "roster-sign-in";
 const ATTEMPT_SECONDS: u64 = 600;
 /// A longer target would not fit into that cookie.
@@ -78,15 +88,18 @@ fn render_login(status: StatusCode, page: &LoginPage<'_>) -> Response {
     }
 }
 
-/// Returns the redirect target `to` if it is a page of the console, and the overview otherwise. So a link to the login
-/// cannot lead to another site.
+/// Returns the redirect target `to` if it is a page of the console, and the overview otherwise. So
+/// a link to the login cannot lead to another site.
 fn inside(to: &str) -> &str {
-    let is_inside = to.starts_with(ROOT) && to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    let is_inside = to.starts_with(ROOT)
+        && to
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_inside { to } else { ROOT }
 }
 
-/// The page after a login: the overview, unless the user may not read services in the default namespace. Then it is the
-/// list of services or of configs, whichever the user may read.
+/// The page after a login: the overview, unless the user may not read services in the default
+/// namespace. Then it is the list of services or of configs, whichever the user may read.
 fn first_page(user: &Principal) -> &'static str {
     match [ResourceKind::Services, ResourceKind::Configs].map(|kind| user.reads_some(kind, None)) {
         _ if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) => ROOT,
@@ -96,33 +109,53 @@ fn first_page(user: &Principal) -> &'static str {
     }
 }
 
-/// `GET /console/login?to=`: the login form. Redirects to the page `to` at once if authentication is off.
+/// `GET /console/login?to=`: the login form. Redirects to the page `to` at once if authentication
+/// is off.
 pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
     let params = params(request.uri());
-    let to = params.iter().find(|(name, _)| name == "to").map_or("", |(_, to)| to.as_str());
+    let to = params
+        .iter()
+        .find(|(name, _)| name == "to")
+        .map_or("", |(_, to)| to.as_str());
     if console.authorizer.mode() == AuthMode::Off {
         return Redirect::to(inside(to)).into_response();
     }
-    render_login(StatusCode::OK, &LoginPage::new(console, request.headers(), to))
+    render_login(
+        StatusCode::OK,
+        &LoginPage::new(console, request.headers(), to),
+    )
 }
 
-/// `GET /console/login/provider?to=`: sends the browser to the provider, and keeps the secrets of this attempt in a
-/// cookie. So any node can take the callback.
+/// `GET /console/login/provider?to=`: sends the browser to the provider, and keeps the secrets of
+/// this attempt in a cookie. So any node can take the callback.
 pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
     let (Parts { uri, headers, .. }, _) = request.into_parts();
-    let to = params(&uri).into_iter().find(|(name, _)| name == "to").map_or(ROOT.to_owned(), |(_, to)| to);
+    let to = params(&uri)
+        .into_iter()
+        .find(|(name, _)| name == "to")
+        .map_or(ROOT.to_owned(), |(_, to)| to);
     if inside(&to) != to {
         let page = LoginPage::new(&console, &headers, ROOT);
-        return render_login(StatusCode::BAD_REQUEST, &LoginPage { error: &page.language.t("foreign-target"), ..page });
+        return render_login(
+            StatusCode::BAD_REQUEST,
+            &LoginPage {
+                error: &page.language.t("foreign-target"),
+                ..page
+            },
+        );
     }
     match console.authorizer.begin_sign_in().await {
         Ok((page, attempt)) => {
             let kept =
-                serde_json::to_vec(&(attempt, if to.len() > TARGET_BYTES { ROOT } else { &to })).expect("only texts");
+                serde_json::to_vec(&(attempt, if to.len() > TARGET_BYTES { ROOT } else { &to }))
+                    .expect("only texts");
             let kept: String = form_urlencoded::byte_serialize(&kept).collect();
             let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
             (
-                [(header::SET_COOKIE, private_cookie(ATTEMPT_COOKIE, &kept, ATTEMPT_SECONDS, is_secure))],
+                [(
+                    header::SET_COOKIE,
+                    private_cookie(ATTEMPT_COOKIE, &kept, ATTEMPT_SECONDS, is_secure),
+                )],
                 Redirect::to(&page),
             )
                 .into_response()
@@ -131,20 +164,42 @@ pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request<Body>)
     }
 }
 
-/// `GET /console/login/callback?code=&state=`: completes a sign-in, stores the token in the session cookie, and
-/// redirects to the wanted page. Shows the login form with the error if that fails.
+/// `GET /console/login/callback?code=&state=`: completes a sign-in, stores the token in the session
+/// cookie, and redirects to the wanted page. Shows the login form with the error if that fails.
 pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
-    let (Parts { uri, headers, extensions, .. }, _) = request.into_parts();
-    let kept =
-        cookie(&headers, ATTEMPT_COOKIE).and_then(|kept| serde_json::from_str::<(SignInAttempt, String)>(&kept).ok());
+    let (
+        Parts {
+            uri,
+            headers,
+            extensions,
+            ..
+        },
+        _,
+    ) = request.into_parts();
+    let kept = cookie(&headers, ATTEMPT_COOKIE)
+        .and_then(|kept| serde_json::from_str::<(SignInAttempt, String)>(&kept).ok());
     let (attempt, to) = kept.map_or((None, ROOT.to_owned()), |(attempt, to)| (Some(attempt), to));
     let address = ClientAddress::of(&extensions);
-    let sender = console.authorizer.authenticate_token(Credentials::None, address).with_agent(agent(&headers));
-    match console.authorizer.finish_sign_in(attempt, &params(&uri), &sender).await {
+    let sender = console
+        .authorizer
+        .authenticate_token(Credentials::None, address)
+        .with_agent(agent(&headers));
+    match console
+        .authorizer
+        .finish_sign_in(attempt, &params(&uri), &sender)
+        .await
+    {
         Ok(login) => {
             let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
-            let ended = AppendHeaders([(header::SET_COOKIE, private_cookie(ATTEMPT_COOKIE, "", 0, is_secure))]);
-            (ended, enter(&console, &login.token, address, &to, is_secure)).into_response()
+            let ended = AppendHeaders([(
+                header::SET_COOKIE,
+                private_cookie(ATTEMPT_COOKIE, "", 0, is_secure),
+            )]);
+            (
+                ended,
+                enter(&console, &login.token, address, &to, is_secure),
+            )
+                .into_response()
         }
         Err(error) => failed_sign_in(&console, &headers, &to, &error),
     }
@@ -154,77 +209,158 @@ pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>
 fn failed_sign_in(console: &Console, headers: &HeaderMap, to: &str, error: &AuthError) -> Response {
     let page = LoginPage::new(console, headers, to);
     let (status, error) = match error {
-        AuthError::Oidc(error @ OidcError::Unavailable(_)) => {
-            (StatusCode::SERVICE_UNAVAILABLE, error.message(page.language))
-        }
+        AuthError::Oidc(error @ OidcError::Unavailable(_)) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            error.message(page.language),
+        ),
         AuthError::Oidc(error) => (StatusCode::FORBIDDEN, error.message(page.language)),
         other => (StatusCode::SERVICE_UNAVAILABLE, other.to_string()),
     };
-    render_login(status, &LoginPage { error: &error, ..page })
+    render_login(
+        status,
+        &LoginPage {
+            error: &error,
+            ..page
+        },
+    )
 }
 
 /// Stores a new token in the session cookie, and redirects to the page `to`.
 fn enter(console: &Console, token: &str, address: IpAddr, to: &str, is_secure: bool) -> Response {
-    let user = console.authorizer.authenticate_token(Credentials::Token(token), address);
-    let to = if inside(to) == ROOT { first_page(&user) } else { inside(to) };
-    ([(header::SET_COOKIE, private_cookie(SESSION_COOKIE, token, LIFETIME, is_secure))], Redirect::to(to))
+    let user = console
+        .authorizer
+        .authenticate_token(Credentials::Token(token), address);
+    let to = if inside(to) == ROOT {
+        first_page(&user)
+    } else {
+        inside(to)
+    };
+    (
+        [(
+            header::SET_COOKIE,
+            private_cookie(SESSION_COOKIE, token, LIFETIME, is_secure),
+        )],
+        Redirect::to(to),
+    )
         .into_response()
 }
 
-/// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and redirects to the wanted
-/// page. Shows the form again with an error if the login fails, or if a page of another site has sent it.
+/// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and
+/// redirects to the wanted page. Shows the form again with an error if the login fails, or if a
+/// page of another site has sent it.
 pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Response {
-    let (Parts { uri, headers, extensions, .. }, body) = request.into_parts();
-    let Ok(form) = to_bytes(body, FORM_BYTES).await else { return StatusCode::PAYLOAD_TOO_LARGE.into_response() };
-    let [username, password, to] = ["username", "password", "to"]
-        .map(|field| form_urlencoded::parse(&form).find(|(name, _)| name == field).unwrap_or_default().1.into_owned());
+    let (
+        Parts {
+            uri,
+            headers,
+            extensions,
+            ..
+        },
+        body,
+    ) = request.into_parts();
+    let Ok(form) = to_bytes(body, FORM_BYTES).await else {
+        return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+    };
+    let [username, password, to] = ["username", "password", "to"].map(|field| {
+        form_urlencoded::parse(&form)
+            .find(|(name, _)| name == field)
+            .unwrap_or_default()
+            .1
+            .into_owned()
+    });
     let language = language_of(&headers);
     let again = |status, error: &str| {
-        render_login(status, &LoginPage { user: &username, error, ..LoginPage::new(&console, &headers, &to) })
+        render_login(
+            status,
+            &LoginPage {
+                user: &username,
+                error,
+                ..LoginPage::new(&console, &headers, &to)
+            },
+        )
     };
     if !is_from_own_page(&uri, &headers) {
         return again(StatusCode::FORBIDDEN, &language.t("other-site"));
     }
-    let form = url("", [("username", username.as_str()), ("password", &password)]);
-    let request =
-        Request::post("/v3/auth/user/login").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-    let mut request =
-        request.body(Body::from(form.trim_start_matches('?').to_owned())).expect("a request with plain headers");
-    request.extensions_mut().insert(ClientAddress(ClientAddress::of(&extensions)));
-    request.headers_mut().extend(headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone())));
+    let form = url(
+        "",
+        [("username", username.as_str()), ("password", &password)],
+    );
+    let request = Request::post("/v3/auth/user/login")
+        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    let mut request = request
+        .body(Body::from(form.trim_start_matches('?').to_owned()))
+        .expect("a request with plain headers");
+    request
+        .extensions_mut()
+        .insert(ClientAddress(ClientAddress::of(&extensions)));
+    request.headers_mut().extend(
+        headers
+            .get(header::USER_AGENT)
+            .map(|agent| (header::USER_AGENT, agent.clone())),
+    );
     let (status, body) = console.call(request).await;
     match &serde_json::from_slice(&body.unwrap_or_default()) {
-        Ok(NacosLogin { access_token: token }) if status.is_success() => {
-            enter(&console, token, ClientAddress::of(&extensions), &to, came_over_tls(&headers))
-        }
+        Ok(NacosLogin {
+            access_token: token,
+        }) if status.is_success() => enter(
+            &console,
+            token,
+            ClientAddress::of(&extensions),
+            &to,
+            came_over_tls(&headers),
+        ),
         _ if status.is_server_error() => again(status, &language.t("login-unavailable")),
         _ => again(StatusCode::FORBIDDEN, &language.t("login-failed")),
     }
 }
 
-/// `POST /console/logout`: revokes the session's token on all nodes, removes the cookie, and leads to the login page.
-/// The cookie is removed even if revoking fails. A request from a page of another site only gets status 403.
+/// `POST /console/logout`: revokes the session's token on all nodes, removes the cookie, and leads
+/// to the login page. The cookie is removed even if revoking fails. A request from a page of
+/// another site only gets status 403.
 pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Response {
-    let (Parts { uri, headers, extensions, .. }, _) = request.into_parts();
+    let (
+        Parts {
+            uri,
+            headers,
+            extensions,
+            ..
+        },
+        _,
+    ) = request.into_parts();
     if !is_from_own_page(&uri, &headers) {
         return StatusCode::FORBIDDEN.into_response();
     }
-    let request = Request::post("/roster/v1/access/logout").extension(ClientAddress(ClientAddress::of(&extensions)));
-    let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
-    let (status, _) = console.call(request.expect("the token comes from a header")).await;
-    let cookie = [(header::SET_COOKIE, private_cookie(SESSION_COOKIE, "", 0, came_over_tls(&headers)))];
+    let request = Request::post("/roster/v1/access/logout")
+        .extension(ClientAddress(ClientAddress::of(&extensions)));
+    let request = request
+        .header("accesstoken", session_token(&headers).unwrap_or_default())
+        .body(Body::empty());
+    let (status, _) = console
+        .call(request.expect("the token comes from a header"))
+        .await;
+    let cookie = [(
+        header::SET_COOKIE,
+        private_cookie(SESSION_COOKIE, "", 0, came_over_tls(&headers)),
+    )];
     let language = language_of(&headers);
     if status.is_server_error() {
         let error = language.t("logout-failed");
-        let page = LoginPage { error: &error, ..LoginPage::new(&console, &headers, ROOT) };
+        let page = LoginPage {
+            error: &error,
+            ..LoginPage::new(&console, &headers, ROOT)
+        };
         return (cookie, render_login(status, &page)).into_response();
     }
     (cookie, Redirect::to("/console/login")).into_response()
 }
 
-/// Whether `Origin` or `Referer` shows that the page of a form was loaded over TLS, which also works behind a proxy.
+/// Whether `Origin` or `Referer` shows that the page of a form was loaded over TLS, which also
+/// works behind a proxy.
 fn came_over_tls(headers: &HeaderMap) -> bool {
-    let page = [header::ORIGIN, header::REFERER].into_iter().find_map(|name| headers.get(name));
+    let page = [header::ORIGIN, header::REFERER]
+        .into_iter()
+        .find_map(|name| headers.get(name));
     page.is_some_and(|page| page.as_bytes().starts_with(b"https:"))
 }
 
@@ -240,10 +376,18 @@ mod tests {
 
     #[test]
     fn a_login_leads_only_to_pages_of_the_console() {
-        assert_eq!(inside("/console/services?name=a"), "/console/services?name=a");
-        for other in
-            ["", "/", "https://evil.example.com/console/", "//evil.example.com", "/console/\r\nx", "/console\\"]
-        {
+        assert_eq!(
+            inside("/console/services?name=a"),
+            "/console/services?name=a"
+        );
+        for other in [
+            "",
+            "/",
+            "https://evil.example.com/console/",
+            "//evil.example.com",
+            "/console/\r\nx",
+            "/console\\",
+        ] {
             assert_eq!(inside(other), ROOT, "{other}");
         }
     }
@@ -251,11 +395,16 @@ mod tests {
     #[test]
     fn the_cookie_needs_tls_if_the_page_had_it() {
         let cookie = |origin: &'static str| {
-            let headers = [(header::ORIGIN, origin.parse().expect("text"))].into_iter().collect();
+            let headers = [(header::ORIGIN, origin.parse().expect("text"))]
+                .into_iter()
+                .collect();
             private_cookie(SESSION_COOKIE, "t", 5, came_over_tls(&headers))
         };
         let common = "roster-session=t; Path=/; Max-Age=5; HttpOnly; SameSite=Lax";
         assert_eq!(cookie("http://127.0.0.1:8848"), common);
-        assert_eq!(cookie("https://registry.example.com"), format!("{common}; Secure"));
+        assert_eq!(
+            cookie("https://registry.example.com"),
+            format!("{common}; Secure")
+        );
     }
 }

@@ -17,5 +17,8 @@ struct NamespacesPage<'a> {
 
 /// `GET /console/namespaces`: the namespaces in which the visitor may read something.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    Ok(NamespacesPage { frame: visit.frame(Section::Namespaces, visit.t("namespaces")) }.render()?)
+    Ok(NamespacesPage {
+        frame: visit.frame(Section::Namespaces, visit.t("namespaces")),
+    }
+    .render()?)
 }

@@ -41,12 +41,25 @@ impl OriginsPage<'_> {
     /// The steps of a migration in the order of the guide, and which of them are done.
     fn stages(&self, nacos: &OriginStatus) -> [MigrationStage; 4] {
         let is_copied = nacos.state != OriginState::Copying;
-        let have_moved = is_copied && nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
+        let have_moved =
+            is_copied && nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
         [
-            MigrationStage { name: self.frame.t("step-copy"), is_done: is_copied },
-            MigrationStage { name: self.frame.t("step-move"), is_done: have_moved },
-            MigrationStage { name: self.frame.t("step-switch"), is_done: nacos.configs_switched },
-            MigrationStage { name: self.frame.t("step-finish"), is_done: false },
+            MigrationStage {
+                name: self.frame.t("step-copy"),
+                is_done: is_copied,
+            },
+            MigrationStage {
+                name: self.frame.t("step-move"),
+                is_done: have_moved,
+            },
+            MigrationStage {
+                name: self.frame.t("step-switch"),
+                is_done: nacos.configs_switched,
+            },
+            MigrationStage {
+                name: self.frame.t("step-finish"),
+                is_done: false,
+            },
         ]
     }
 
@@ -65,7 +78,13 @@ impl OriginsPage<'_> {
 
 /// `GET /console/origins`: the status of the migration, of linked sites, and of Kubernetes.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let mut all: Vec<OriginStatus> = visit.ask("/roster/v1/origins", [("clients", "true")]).await?;
+    let mut all: Vec<OriginStatus> = visit
+        .ask("/roster/v1/origins", [("clients", "true")])
+        .await?;
     all.sort_by_key(|origin| origin.name != Origin::NACOS);
-    Ok(OriginsPage { frame: visit.frame(Section::Origins, visit.t("origins")), all }.render()?)
+    Ok(OriginsPage {
+        frame: visit.frame(Section::Origins, visit.t("origins")),
+        all,
+    }
+    .render()?)
 }

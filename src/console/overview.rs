@@ -2,7 +2,9 @@
 
 use askama::Template;
 use roster_model::{Action, ResourceKind};
-use roster_schema::{DoctorFinding, DoctorReport, ErrorCode, IncidentList, LossIncident, ServiceSearchResult};
+use roster_schema::{
+    DoctorFinding, DoctorReport, ErrorCode, IncidentList, LossIncident, ServiceSearchResult,
+};
 
 use crate::{
     charts::Charts,
@@ -35,9 +37,15 @@ struct OverviewPage<'a> {
 }
 
 impl OverviewPage<'_> {
-    /// The number of services in the incidents after the first [`INCIDENTS`]. The page only counts these services.
+    /// The number of services in the incidents after the first [`INCIDENTS`]. The page only counts
+    /// these services.
     fn hidden_losses(&self) -> usize {
-        self.losses.iter().flat_map(|losses| &losses.incidents).skip(INCIDENTS).map(|one| one.services.len()).sum()
+        self.losses
+            .iter()
+            .flat_map(|losses| &losses.incidents)
+            .skip(INCIDENTS)
+            .map(|one| one.services.len())
+            .sum()
     }
 
     /// Whether at least one service of an incident has no callable instance left.
@@ -45,8 +53,8 @@ impl OverviewPage<'_> {
         incident.services.iter().any(|one| one.outage)
     }
 
-    /// The page of an incident's only service, or else the history of the host that its services share. `None` if there
-    /// is neither.
+    /// The page of an incident's only service, or else the history of the host that its services
+    /// share. `None` if there is neither.
     fn href(&self, incident: &LossIncident) -> Option<String> {
         match incident.services.as_slice() {
             [one] => Some(links::service(&one.service)),
@@ -55,12 +63,17 @@ impl OverviewPage<'_> {
     }
 }
 
-/// `GET /console/`: losses, failing services, nodes, graphs and recent events, and for admins the problems of this
-/// node.
+/// `GET /console/`: losses, failing services, nodes, graphs and recent events, and for admins the
+/// problems of this node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let problems = async {
         if visit.is_admin {
-            visit.ask("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await
+            visit
+                .ask(
+                    "/roster/v1/doctor",
+                    [("here", "true"), ("recorded", "false")],
+                )
+                .await
         } else {
             Ok(DoctorReport::default())
         }
@@ -69,13 +82,23 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let failing = visit.ask::<ServiceSearchResult>("/roster/v1/services/search", failing);
     let losses = visit.ask_unless(ErrorCode::RecorderOff, "/roster/v1/losses", []);
     let charts = Charts::of_cluster(visit);
-    let (losses, charts, cluster, failing, problems, events) =
-        tokio::join!(losses, charts, ClusterSummary::read(visit), failing, problems, EventTable::latest(visit, []));
+    let (losses, charts, cluster, failing, problems, events) = tokio::join!(
+        losses,
+        charts,
+        ClusterSummary::read(visit),
+        failing,
+        problems,
+        EventTable::latest(visit, [])
+    );
     let failing = failing?;
     let frame = visit.frame(Section::Overview, visit.t("overview"));
     let page = OverviewPage {
         is_empty: has_no_service(&failing)
-            && visit.principal.may_some(Action::Write, ResourceKind::Services, Some(frame.namespace)),
+            && visit.principal.may_some(
+                Action::Write,
+                ResourceKind::Services,
+                Some(frame.namespace),
+            ),
         frame,
         cluster: cluster?,
         losses: losses?,
@@ -83,7 +106,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         figures: key_figures(visit, "*", &failing),
         failing,
         // Services that nobody can call have their own list.
-        findings: problems?.findings.into_iter().filter(|finding| finding.kind != "none_callable").collect(),
+        findings: problems?
+            .findings
+            .into_iter()
+            .filter(|finding| finding.kind != "none_callable")
+            .collect(),
         events: events?,
     };
     Ok(page.render()?)

@@ -1,4 +1,5 @@
-//! What is wrong with the cluster and its clients, and what to do. The texts are those of `roster doctor`.
+//! What is wrong with the cluster and its clients, and what to do. The texts are those of
+//! `roster doctor`.
 
 use askama::Template;
 use roster_schema::{DoctorFinding, DoctorReport};
@@ -16,9 +17,13 @@ struct ProblemsPage<'a> {
     findings: Vec<DoctorFinding>,
 }
 
-/// `GET /console/problems`: the findings of `roster doctor`. The page does not refresh itself, because each request
-/// makes all nodes run their checks.
+/// `GET /console/problems`: the findings of `roster doctor`. The page does not refresh itself,
+/// because each request makes all nodes run their checks.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let DoctorReport { findings, .. } = visit.ask("/roster/v1/doctor", []).await?;
-    Ok(ProblemsPage { frame: visit.frame(Section::Problems, visit.t("problems")), findings }.render()?)
+    Ok(ProblemsPage {
+        frame: visit.frame(Section::Problems, visit.t("problems")),
+        findings,
+    }
+    .render()?)
 }

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use roster_schema::{
-    DependencyList, ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, ServiceName, SubscriberList,
+    DependencyList, ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, ServiceName,
+    SubscriberList,
 };
 
 use crate::{
@@ -16,8 +17,8 @@ use crate::{
     widgets::{Badge, KeyFigure, Texts},
 };
 
-/// The text `ip:port/cluster`, which identifies an instance in its service. Forms send this text to name the selected
-/// instances.
+/// The text `ip:port/cluster`, which identifies an instance in its service. Forms send this text to
+/// name the selected instances.
 pub(super) fn instance_key(host: &Host) -> String {
     format!("{}:{}/{}", host.ip, host.port, host.cluster_name)
 }
@@ -32,8 +33,15 @@ pub(super) fn instance_state(frame: &Frame<'_>, enabled: bool, healthy: bool) ->
 }
 
 /// Like [`instance_state`], but says so if the instance is drained.
-pub(super) fn detailed_state(frame: &Frame<'_>, InstanceDetail { host, drained, .. }: &InstanceDetail) -> Badge {
-    if *drained { Badge::idle(frame.t("drained")) } else { instance_state(frame, host.enabled, host.healthy) }
+pub(super) fn detailed_state(
+    frame: &Frame<'_>,
+    InstanceDetail { host, drained, .. }: &InstanceDetail,
+) -> Badge {
+    if *drained {
+        Badge::idle(frame.t("drained"))
+    } else {
+        instance_state(frame, host.enabled, host.healthy)
+    }
 }
 
 #[derive(Template)]
@@ -54,8 +62,9 @@ struct ServicePage<'a> {
     pager: Pager,
 }
 
-/// `GET /console/service?namespace=&group=&service=&address=&page=`: the instances, subscribers, dependencies and
-/// history of a service. For a service that is gone it shows only the history, if there is one.
+/// `GET /console/service?namespace=&group=&service=&address=&page=`: the instances, subscribers,
+/// dependencies and history of a service. For a service that is gone it shows only the history, if
+/// there is one.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
     let names = service_query(&service);
@@ -63,7 +72,11 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let number = visit.page_number();
     let size = PAGE_SIZE.to_string();
     let wanted = number.to_string();
-    let query = names.into_iter().chain([("address", address), ("pageNo", &wanted), ("pageSize", &size)]);
+    let query = names.into_iter().chain([
+        ("address", address),
+        ("pageNo", &wanted),
+        ("pageSize", &size),
+    ]);
     let (all, readers, dependencies, charts, events) = tokio::join!(
         visit.ask::<InstancePage>("/roster/v1/services/instances", query),
         visit.ask::<SubscriberList>("/roster/v1/services/subscribers", names),
@@ -82,7 +95,13 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         all => all?,
     };
     let readers = readers?;
-    let InstanceTotals { instances, healthy, callable, missing, .. } = all.totals;
+    let InstanceTotals {
+        instances,
+        healthy,
+        callable,
+        missing,
+        ..
+    } = all.totals;
     let page = ServicePage {
         frame: visit.frame(Section::Services, service.name.as_str()),
         state: service_state(visit.language, [instances, healthy, callable], missing > 0),
@@ -91,12 +110,21 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             KeyFigure::new(visit.t("healthy"), healthy, "#instances"),
             KeyFigure::new(visit.t("callable"), callable, "#instances"),
             KeyFigure::of_failures(visit.t("missing"), missing, "#instances"),
-            KeyFigure::new(visit.t("subscribers"), readers.count as usize, "#subscribers"),
+            KeyFigure::new(
+                visit.t("subscribers"),
+                readers.count as usize,
+                "#subscribers",
+            ),
         ],
         may_change: visit.may_change(&service),
         graph: DependencyGraph::new(dependencies?),
         charts: charts?,
-        pager: Pager::new("/console/service", &[&names[..], &[("address", address)]].concat(), number, all.count),
+        pager: Pager::new(
+            "/console/service",
+            &[&names[..], &[("address", address)]].concat(),
+            number,
+            all.count,
+        ),
         readers,
         events: events?,
         service: &service,

@@ -1,4 +1,5 @@
-//! The settings of a service: its protection threshold, its health checks, and its policy for linked sites.
+//! The settings of a service: its protection threshold, its health checks, and its policy for
+//! linked sites.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use crate::{
     widgets::Texts,
 };
 
-/// The most instances whose clusters are offered for health checks. It is the largest page of the API.
+/// The most instances whose clusters are offered for health checks. It is the largest page of the
+/// API.
 const INSTANCES: &str = "1000";
 
 #[derive(Template)]
@@ -30,29 +32,52 @@ struct SettingsPage<'a> {
     policy: &'a str,
 }
 
-/// `GET /console/service/settings?namespace=&group=&service=&cluster=`: forms for the settings of a service, with the
-/// health check of one of its clusters.
+/// `GET /console/service/settings?namespace=&group=&service=&cluster=`: forms for the settings of a
+/// service, with the health check of one of its clusters.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
     if !visit.may_change(&service) {
         return Err(PageError::Forbidden);
     }
     let names = service_query(&service);
-    let all: InstancePage =
-        visit.ask("/roster/v1/services/instances", names.into_iter().chain([("pageSize", INSTANCES)])).await?;
-    let clusters: BTreeSet<&str> = all.instances.iter().map(|one| one.host.cluster_name.as_str()).collect();
+    let all: InstancePage = visit
+        .ask(
+            "/roster/v1/services/instances",
+            names.into_iter().chain([("pageSize", INSTANCES)]),
+        )
+        .await?;
+    let clusters: BTreeSet<&str> = all
+        .instances
+        .iter()
+        .map(|one| one.host.cluster_name.as_str())
+        .collect();
     let chosen = Some(visit.param("cluster")).filter(|name| !name.is_empty());
-    let chosen = chosen.or(clusters.first().copied()).unwrap_or(DEFAULT_CLUSTER);
+    let chosen = chosen
+        .or(clusters.first().copied())
+        .unwrap_or(DEFAULT_CLUSTER);
     let of_cluster = |cluster| [names[0], names[1], names[2], ("cluster", cluster)];
-    let check =
-        if all.ephemeral { None } else { Some(visit.ask("/roster/v1/services/check", of_cluster(chosen)).await?) };
+    let check = if all.ephemeral {
+        None
+    } else {
+        Some(
+            visit
+                .ask("/roster/v1/services/check", of_cluster(chosen))
+                .await?,
+        )
+    };
     let page = SettingsPage {
         frame: visit.frame(Section::Services, visit.t("settings")),
         service: &service,
         all: &all,
-        clusters: clusters.iter().map(|name| (*name, url("/console/service/settings", of_cluster(name)))).collect(),
+        clusters: clusters
+            .iter()
+            .map(|name| (*name, url("/console/service/settings", of_cluster(name))))
+            .collect(),
         check,
-        policy: all.metadata.get(SitePolicy::LABEL).map_or("reserve", |policy| policy),
+        policy: all
+            .metadata
+            .get(SitePolicy::LABEL)
+            .map_or("reserve", |policy| policy),
     };
     Ok(page.render()?)
 }

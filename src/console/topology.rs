@@ -1,4 +1,5 @@
-//! The picture of the cluster: the nodes on an ellipse, and a line between each pair that shows who reaches whom.
+//! The picture of the cluster: the nodes on an ellipse, and a line between each pair that shows who
+//! reaches whom.
 
 use std::f64::consts::{PI, TAU};
 
@@ -14,7 +15,8 @@ pub(super) struct PlacedNode<'a> {
     pub(super) node: &'a NodeRow,
     pub(super) x: i32,
     pub(super) y: i32,
-    /// Whether its label is above it. That keeps labels outside of the ellipse, away from the lines.
+    /// Whether its label is above it. That keeps labels outside of the ellipse, away from the
+    /// lines.
     pub(super) is_label_above: bool,
 }
 
@@ -22,7 +24,8 @@ pub(super) struct PlacedNode<'a> {
 pub(super) struct TopologyEdge {
     /// The SVG path. If only one node hears the other, it leads from the sender to the receiver.
     pub(super) path: String,
-    /// The CSS class: `good` if both hear each other, `weak` if only one does, and `bad` if neither is known to.
+    /// The CSS class: `good` if both hear each other, `weak` if only one does, and `bad` if neither
+    /// is known to.
     pub(super) color: &'static str,
 }
 
@@ -36,42 +39,71 @@ pub(super) struct Topology<'a> {
 
 /// Whether `receiver` says that it gets the heartbeats of `sender`.
 fn hears(receiver: &NodeRow, sender: &NodeRow) -> bool {
-    receiver.report.as_ref().is_some_and(|report| !report.unreachable.iter().any(|address| *address == sender.address))
+    receiver.report.as_ref().is_some_and(|report| {
+        !report
+            .unreachable
+            .iter()
+            .any(|address| *address == sender.address)
+    })
 }
 
 impl<'a> Topology<'a> {
     pub(super) fn new(all: &'a [NodeRow]) -> Self {
         let count = all.len() as f64;
         // The ellipse grows with the cluster, so that neighbours do not overlap.
-        let radius_y = if all.len() > 2 { (22.0 * count).max(110.0) } else { 0.0 };
-        let radius_x = if all.len() > 1 { (50.0 * count).clamp(220.0, 380.0) } else { 0.0 };
+        let radius_y = if all.len() > 2 {
+            (22.0 * count).max(110.0)
+        } else {
+            0.0
+        };
+        let radius_x = if all.len() > 1 {
+            (50.0 * count).clamp(220.0, 380.0)
+        } else {
+            0.0
+        };
         let first_angle = if all.len() == 2 { -PI / 2.0 } else { 0.0 };
         let mut nodes = Vec::new();
         for (place, node) in all.iter().enumerate() {
             let (sin, cos) = (first_angle + TAU * place as f64 / count).sin_cos();
             let x = WIDTH / 2 + (radius_x * sin) as i32;
             let y = MARGIN + (radius_y * (1.0 - cos)) as i32;
-            nodes.push(PlacedNode { node, x, y, is_label_above: radius_y > 0.0 && cos > 0.0 });
+            nodes.push(PlacedNode {
+                node,
+                x,
+                y,
+                is_label_above: radius_y > 0.0 && cos > 0.0,
+            });
         }
         let mut edges = Vec::new();
         for (place, one) in nodes.iter().enumerate() {
             for other in &nodes[place + 1..] {
-                let (from, to, color) = match (hears(other.node, one.node), hears(one.node, other.node)) {
-                    (true, true) => (one, other, "good"),
-                    // The other end has not answered, so it is gone as far as anybody knows.
-                    _ if one.node.report.is_none() || other.node.report.is_none() => (one, other, "bad"),
-                    (true, false) => (one, other, "weak"),
-                    (false, true) => (other, one, "weak"),
-                    (false, false) => (one, other, "bad"),
-                };
+                let (from, to, color) =
+                    match (hears(other.node, one.node), hears(one.node, other.node)) {
+                        (true, true) => (one, other, "good"),
+                        // The other end has not answered, so it is gone as far as anybody knows.
+                        _ if one.node.report.is_none() || other.node.report.is_none() => {
+                            (one, other, "bad")
+                        }
+                        (true, false) => (one, other, "weak"),
+                        (false, true) => (other, one, "weak"),
+                        (false, false) => (one, other, "bad"),
+                    };
                 // The point in the middle carries the arrow.
                 let middle = ((from.x + to.x) / 2, (from.y + to.y) / 2);
-                let path = format!("M{} {}L{} {}L{} {}", from.x, from.y, middle.0, middle.1, to.x, to.y);
+                let path = format!(
+                    "M{} {}L{} {}L{} {}",
+                    from.x, from.y, middle.0, middle.1, to.x, to.y
+                );
                 edges.push(TopologyEdge { path, color });
             }
         }
         let height = nodes.iter().map(|node| node.y).max().unwrap_or_default() + MARGIN;
-        Self { width: WIDTH, height, nodes, edges }
+        Self {
+            width: WIDTH,
+            height,
+            nodes,
+            edges,
+        }
     }
 }
 
@@ -83,7 +115,8 @@ mod tests {
     use crate::widgets::Badge;
 
     fn node(address: &str, unreachable: Option<&[&str]>) -> NodeRow {
-        let unreachable = unreachable.map(|all| all.iter().map(|address| (*address).to_owned()).collect());
+        let unreachable =
+            unreachable.map(|all| all.iter().map(|address| (*address).to_owned()).collect());
         NodeRow {
             address: address.into(),
             is_this: false,
@@ -95,18 +128,31 @@ mod tests {
             remark: None,
             heard: None,
             behind: 0,
-            report: unreachable.map(|unreachable| NodeReport { unreachable, ..NodeReport::default() }),
+            report: unreachable.map(|unreachable| NodeReport {
+                unreachable,
+                ..NodeReport::default()
+            }),
         }
     }
 
     #[test]
     fn lines_show_who_hears_whom() {
-        let nodes = [node("a", Some(&["b"])), node("b", Some(&[])), node("c", Some(&[])), node("d", None)];
+        let nodes = [
+            node("a", Some(&["b"])),
+            node("b", Some(&[])),
+            node("c", Some(&[])),
+            node("d", None),
+        ];
         let picture = Topology::new(&nodes);
         let colors: Vec<&str> = picture.edges.iter().map(|edge| edge.color).collect();
         assert_eq!(colors, ["weak", "good", "bad", "good", "bad", "bad"]);
         let sender = &picture.nodes[0];
-        assert!(picture.edges[0].path.starts_with(&format!("M{} {}L", sender.x, sender.y)), "b hears a");
+        assert!(
+            picture.edges[0]
+                .path
+                .starts_with(&format!("M{} {}L", sender.x, sender.y)),
+            "b hears a"
+        );
     }
 
     #[test]
@@ -115,7 +161,9 @@ mod tests {
             let nodes: Vec<NodeRow> = (0..count).map(|_| node("a", None)).collect();
             let placed = Topology::new(&nodes).nodes;
             for (place, one) in placed.iter().enumerate() {
-                let is_apart = |other: &PlacedNode<'_>| (one.x - other.x).abs() > 100 || (one.y - other.y).abs() > 60;
+                let is_apart = |other: &PlacedNode<'_>| {
+                    (one.x - other.x).abs() > 100 || (one.y - other.y).abs() > 60
+                };
                 assert!(placed[place + 1..].iter().all(is_apart), "{count} nodes");
             }
         }

@@ -1,11 +1,15 @@
-//! A request for a page: its principal and language, and calls of the public API in the name of the visitor.
+//! A request for a page: its principal and language, and calls of the public API in the name of the
+//! visitor.
 
 use std::sync::Arc;
 
 use askama::Template;
 use axum::{
     body::{Body, Bytes},
-    http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header, request::Parts},
+    http::{
+        Extensions, HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header,
+        request::Parts,
+    },
     response::{Html, IntoResponse, Redirect, Response},
 };
 use compact_str::CompactString;
@@ -25,7 +29,8 @@ use crate::{
     widgets::Texts,
 };
 
-/// Headers of the browser that the API uses: for its protection against other sites, and for the audit trail.
+/// Headers of the browser that the API uses: for its protection against other sites, and for the
+/// audit trail.
 const PASSED_ON: [HeaderName; 2] = [header::HOST, header::USER_AGENT];
 
 /// The cookie with the language that the visitor chose.
@@ -74,9 +79,11 @@ pub(super) struct Visit {
     pub(super) uri: Uri,
     /// The namespace of pages that name none.
     pub(super) home: String,
-    /// The namespaces in which the visitor may read something, the default one first. Empty while the node is loading.
+    /// The namespaces in which the visitor may read something, the default one first. Empty while
+    /// the node is loading.
     pub(super) namespaces: Vec<NamespaceEntry>,
-    /// The unread body of a POST, and what the server knows about the connection that it comes from.
+    /// The unread body of a POST, and what the server knows about the connection that it comes
+    /// from.
     body: Mutex<Option<(Body, Extensions)>>,
     params: Vec<(String, String)>,
     headers: HeaderMap,
@@ -85,31 +92,64 @@ pub(super) struct Visit {
 
 /// The parameters in the query of a URL.
 pub(super) fn params(uri: &Uri) -> Vec<(String, String)> {
-    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect()
+    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+        .into_owned()
+        .collect()
 }
 
 /// The decoded value of a cookie.
 pub(super) fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
-    let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
-    let pairs = lines.flat_map(|line| line.split(';')).flat_map(|pair| form_urlencoded::parse(pair.trim().as_bytes()));
-    pairs.filter(|(key, _)| key == name).map(|(_, value)| value.into_owned()).next()
+    let lines = headers
+        .get_all(header::COOKIE)
+        .into_iter()
+        .filter_map(|line| line.to_str().ok());
+    let pairs = lines
+        .flat_map(|line| line.split(';'))
+        .flat_map(|pair| form_urlencoded::parse(pair.trim().as_bytes()));
+    pairs
+        .filter(|(key, _)| key == name)
+        .map(|(_, value)| value.into_owned())
+        .next()
 }
 
-/// The language for a request: the one that the visitor chose, or else the first known one in `Accept-Language`.
+/// The language for a request: the one that the visitor chose, or else the first known one in
+/// `Accept-Language`.
 pub(super) fn language_of(headers: &HeaderMap) -> Language {
-    let accepted = headers.get(header::ACCEPT_LANGUAGE).and_then(|value| value.to_str().ok());
-    Language::accepted(cookie(headers, LANGUAGE_COOKIE).as_deref().or(accepted).unwrap_or_default())
+    let accepted = headers
+        .get(header::ACCEPT_LANGUAGE)
+        .and_then(|value| value.to_str().ok());
+    Language::accepted(
+        cookie(headers, LANGUAGE_COOKIE)
+            .as_deref()
+            .or(accepted)
+            .unwrap_or_default(),
+    )
 }
 
-/// If the URL has a choice of the visitor, the parameter `language` or `switch`, returns a redirect that moves it into a
-/// cookie. So the choice stays, and URLs can be shared without it.
+/// If the URL has a choice of the visitor, the parameter `language` or `switch`, returns a redirect
+/// that moves it into a cookie. So the choice stays, and URLs can be shared without it.
 fn remember_choice(uri: &Uri, params: &[(String, String)]) -> Option<Response> {
-    let (name, chosen) = params.iter().rfind(|(name, _)| name == "language" || name == "switch")?;
-    let others = params.iter().filter(|(other, _)| other != name).map(|(name, value)| (name.as_str(), value.as_str()));
-    let cookie = if name == "language" { LANGUAGE_COOKIE } else { NAMESPACE_COOKIE };
+    let (name, chosen) = params
+        .iter()
+        .rfind(|(name, _)| name == "language" || name == "switch")?;
+    let others = params
+        .iter()
+        .filter(|(other, _)| other != name)
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let cookie = if name == "language" {
+        LANGUAGE_COOKIE
+    } else {
+        NAMESPACE_COOKIE
+    };
     let chosen: String = form_urlencoded::byte_serialize(chosen.as_bytes()).collect();
     let cookie = format!("{cookie}={chosen}; Path=/; Max-Age=31536000; SameSite=Lax");
-    Some(([(header::SET_COOKIE, cookie)], Redirect::to(&url(uri.path(), others))).into_response())
+    Some(
+        (
+            [(header::SET_COOKIE, cookie)],
+            Redirect::to(&url(uri.path(), others)),
+        )
+            .into_response(),
+    )
 }
 
 impl Texts for Visit {
@@ -119,9 +159,9 @@ impl Texts for Visit {
 }
 
 impl Visit {
-    /// Authenticates the visitor by the session cookie, and chooses the language. `Err` is the response to send instead
-    /// of the page: a redirect to the login, status 503, or a redirect that stores a choice of the
-    /// visitor.
+    /// Authenticates the visitor by the session cookie, and chooses the language. `Err` is the
+    /// response to send instead of the page: a redirect to the login, status 503, or a redirect
+    /// that stores a choice of the visitor.
     fn new(console: &Arc<Console>, parts: Parts, body: Body) -> Result<Self, Box<Response>> {
         let params = params(&parts.uri);
         if let Some(redirect) = remember_choice(&parts.uri, &params) {
@@ -129,16 +169,25 @@ impl Visit {
         }
         let token = session_token(&parts.headers);
         let login = token.map_or(Credentials::None, Credentials::Token);
-        let principal = console.authorizer.authenticate_token(login, ClientAddress::of(&parts.extensions));
+        let principal = console
+            .authorizer
+            .authenticate_token(login, ClientAddress::of(&parts.extensions));
         let principal = principal.with_agent(agent(&parts.headers));
         let authorized = match token {
-            // A visitor without a token is about to log in. Skip the check, so that no refusal is recorded.
+            // A visitor without a token is about to log in. Skip the check, so that no refusal is
+            // recorded.
             None if console.authorizer.mode() == AuthMode::On => Err(AuthError::NoLogin),
             _ => principal.require_login(OperationId::GetCluster),
         };
         authorized.map_err(|why| match why {
-            AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
-                let wanted = parts.uri.path_and_query().map_or("", |wanted| wanted.as_str());
+            AuthError::NoLogin
+            | AuthError::Token(_)
+            | AuthError::Denied(_)
+            | AuthError::Oidc(_) => {
+                let wanted = parts
+                    .uri
+                    .path_and_query()
+                    .map_or("", |wanted| wanted.as_str());
                 Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
             }
             why => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
@@ -151,7 +200,10 @@ impl Visit {
             headers.insert("accesstoken", token);
         }
         let language = language_of(&parts.headers);
-        headers.insert(header::ACCEPT_LANGUAGE, HeaderValue::from_static(language.code()));
+        headers.insert(
+            header::ACCEPT_LANGUAGE,
+            HeaderValue::from_static(language.code()),
+        );
         Ok(Self {
             language,
             console: console.clone(),
@@ -169,26 +221,40 @@ impl Visit {
 
     /// The parameter `name` of the page, trimmed. Empty if it is missing.
     pub(super) fn param(&self, name: &str) -> &str {
-        self.params.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim())
+        self.params
+            .iter()
+            .find(|(key, _)| key == name)
+            .map_or("", |(_, value)| value.trim())
     }
 
-    /// All values of the query parameter `name`, as they are in the URL. Unlike `param`, this does not trim them.
+    /// All values of the query parameter `name`, as they are in the URL. Unlike `param`, this does
+    /// not trim them.
     pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.params.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.params
+            .iter()
+            .filter(move |(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// The parameter `namespace`, or the visitor's home namespace if it is missing.
     pub(super) fn namespace(&self) -> &str {
-        Some(self.param("namespace")).filter(|given| !given.is_empty()).unwrap_or(&self.home)
+        Some(self.param("namespace"))
+            .filter(|given| !given.is_empty())
+            .unwrap_or(&self.home)
     }
 
     /// The address of this node, as the browser knows it.
     pub(super) fn host(&self) -> &str {
-        let host = self.headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        host.or(self.uri.authority().map(|authority| authority.as_str())).unwrap_or_default()
+        let host = self
+            .headers
+            .get(header::HOST)
+            .and_then(|host| host.to_str().ok());
+        host.or(self.uri.authority().map(|authority| authority.as_str()))
+            .unwrap_or_default()
     }
 
-    /// The service that the URL names. The defaults are the visitor's home namespace and the default group.
+    /// The service that the URL names. The defaults are the visitor's home namespace and the
+    /// default group.
     pub(super) fn service(&self) -> ServiceName {
         ServiceName {
             namespace: self.namespace().into(),
@@ -207,28 +273,45 @@ impl Visit {
     }
 
     fn group(&self) -> &str {
-        Some(self.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP)
+        Some(self.param("group"))
+            .filter(|group| !group.is_empty())
+            .unwrap_or(DEFAULT_GROUP)
     }
 
-    /// Whether the visitor may change a service and its instances. Pages have no buttons that the API would refuse.
+    /// Whether the visitor may change a service and its instances. Pages have no buttons that the
+    /// API would refuse.
     pub(super) fn may_change(&self, service: &ServiceName) -> bool {
         let service = ServiceKey::new(&service.namespace, &service.group, &service.name);
-        service.is_ok_and(|service| self.principal.filter(OperationId::OverrideInstance, service).is_some())
+        service.is_ok_and(|service| {
+            self.principal
+                .filter(OperationId::OverrideInstance, service)
+                .is_some()
+        })
     }
 
-    /// Reads the visitor's namespaces, and checks `home`. It stays the one that the visitor chose, if that is among
-    /// them. Otherwise it is the first one in which the visitor may read services, or else configs.
+    /// Reads the visitor's namespaces, and checks `home`. It stays the one that the visitor chose,
+    /// if that is among them. Otherwise it is the first one in which the visitor may read services,
+    /// or else configs.
     async fn load_namespaces(&mut self) {
         // A node that is loading has no list, but can still show its cluster.
-        self.namespaces = self.ask("/roster/v1/namespaces", []).await.unwrap_or_default();
+        self.namespaces = self
+            .ask("/roster/v1/namespaces", [])
+            .await
+            .unwrap_or_default();
         let mut ids = self.namespaces.iter().map(|one| one.id.as_str());
         if !ids.clone().any(|id| id == self.home) {
-            let with_services = ids.clone().find(|id| self.principal.reads_some(ResourceKind::Services, Some(id)));
-            self.home = with_services.or(ids.next()).unwrap_or(DEFAULT_NAMESPACE).to_owned();
+            let with_services = ids
+                .clone()
+                .find(|id| self.principal.reads_some(ResourceKind::Services, Some(id)));
+            self.home = with_services
+                .or(ids.next())
+                .unwrap_or(DEFAULT_NAMESPACE)
+                .to_owned();
         }
     }
 
-    /// The parameter `page` of a paged list, from 1. It is 1 if the parameter is missing or invalid.
+    /// The parameter `page` of a paged list, from 1. It is 1 if the parameter is missing or
+    /// invalid.
     pub(super) fn page_number(&self) -> usize {
         self.param("page").parse().unwrap_or(1).max(1)
     }
@@ -239,13 +322,20 @@ impl Visit {
         path: &str,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<T, PageError> {
-        let request = Request::get(url(path, query)).extension(ClientAddress(self.principal.address()));
-        let body = self.send(request.body(Body::empty()).map_err(|error| broken(path, &error))?).await?;
+        let request =
+            Request::get(url(path, query)).extension(ClientAddress(self.principal.address()));
+        let body = self
+            .send(
+                request
+                    .body(Body::empty())
+                    .map_err(|error| broken(path, &error))?,
+            )
+            .await?;
         serde_json::from_slice(&body).map_err(|error| broken(path, &error))
     }
 
-    /// Calls the API like [`Visit::ask`], but returns `None` if it refuses with the code `absent`. That is no error for
-    /// the page, which only leaves out a part.
+    /// Calls the API like [`Visit::ask`], but returns `None` if it refuses with the code `absent`.
+    /// That is no error for the page, which only leaves out a part.
     pub(super) async fn ask_unless<'a, T: DeserializeOwned>(
         &self,
         absent: ErrorCode,
@@ -258,17 +348,19 @@ impl Visit {
         }
     }
 
-    /// Posts the body of the visitor's request to the API, and parses the response. The API reads the body from the
-    /// connection, so its limits for size and memory apply.
+    /// Posts the body of the visitor's request to the API, and parses the response. The API reads
+    /// the body from the connection, so its limits for size and memory apply.
     pub(super) async fn forward<T: DeserializeOwned>(&self, path: &str) -> Result<T, PageError> {
         let (body, extensions) = self.body.lock().take().unwrap_or_default();
-        let mut request = Request::post(path).body(body).map_err(|error| broken(path, &error))?;
+        let mut request = Request::post(path)
+            .body(body)
+            .map_err(|error| broken(path, &error))?;
         *request.extensions_mut() = extensions;
         serde_json::from_slice(&self.send(request).await?).map_err(|error| broken(path, &error))
     }
 
-    /// Sends a request to the API in this process, as the visitor, and returns the body of the response. A status other
-    /// than 2xx becomes `PageError::Api`.
+    /// Sends a request to the API in this process, as the visitor, and returns the body of the
+    /// response. A status other than 2xx becomes `PageError::Api`.
     async fn send(&self, mut request: Request<Body>) -> Result<Bytes, PageError> {
         *request.headers_mut() = self.headers.clone();
         let (status, body) = self.console.call(request).await;
@@ -276,8 +368,10 @@ impl Visit {
         if status.is_success() {
             return Ok(body);
         }
-        let plain =
-            |_| ErrorResponse { message: String::from_utf8_lossy(&body).into_owned(), ..ErrorResponse::default() };
+        let plain = |_| ErrorResponse {
+            message: String::from_utf8_lossy(&body).into_owned(),
+            ..ErrorResponse::default()
+        };
         Err(PageError::Api(ErrorResponse {
             code: status.as_u16(),
             ..serde_json::from_slice(&body).unwrap_or_else(plain)
@@ -285,8 +379,8 @@ impl Visit {
     }
 }
 
-/// The error for a call of `path` that failed inside the console, for example because the response has an unexpected
-/// form.
+/// The error for a call of `path` that failed inside the console, for example because the response
+/// has an unexpected form.
 fn broken(path: &str, error: &dyn std::fmt::Display) -> PageError {
     PageError::Page(format!("{path}: {error}"))
 }
@@ -298,8 +392,13 @@ struct ErrorPage<'a> {
     message: String,
 }
 
-/// Answers a request for a page: authenticates the visitor, calls `render`, and turns its error into an error page.
-pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render: Renderer) -> Response {
+/// Answers a request for a page: authenticates the visitor, calls `render`, and turns its error
+/// into an error page.
+pub(super) async fn serve(
+    console: Arc<Console>,
+    request: Request<Body>,
+    render: Renderer,
+) -> Response {
     let (parts, body) = request.into_parts();
     let mut visit = match Visit::new(&console, parts, body) {
         Ok(visit) => visit,
@@ -308,8 +407,14 @@ pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render:
     visit.load_namespaces().await;
     let (status, message) = match render(&visit).await {
         Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
-        Err(PageError::Api(error)) => (StatusCode::from_u16(error.code).unwrap_or_default(), error.message),
-        Err(PageError::Forbidden) => (StatusCode::FORBIDDEN, visit.t("read-only-user").into_owned()),
+        Err(PageError::Api(error)) => (
+            StatusCode::from_u16(error.code).unwrap_or_default(),
+            error.message,
+        ),
+        Err(PageError::Forbidden) => (
+            StatusCode::FORBIDDEN,
+            visit.t("read-only-user").into_owned(),
+        ),
         Err(error @ PageError::Page(_)) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
     let title = match status {
@@ -317,8 +422,16 @@ pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render:
         StatusCode::NOT_FOUND => visit.t("not-found"),
         _ => visit.t("failed"),
     };
-    let shown = ErrorPage { frame: visit.frame(Section::None, title), message }.render();
-    (status, Html(shown.unwrap_or_else(|error| error.to_string()))).into_response()
+    let shown = ErrorPage {
+        frame: visit.frame(Section::None, title),
+        message,
+    }
+    .render();
+    (
+        status,
+        Html(shown.unwrap_or_else(|error| error.to_string())),
+    )
+        .into_response()
 }
 
 #[cfg(test)]
@@ -328,11 +441,20 @@ mod tests {
     #[test]
     fn the_choice_of_the_visitor_counts_more_than_the_browser() {
         let code = |pairs: &[(header::HeaderName, &'static str)]| {
-            let headers = pairs.iter().map(|(name, value)| (name.clone(), value.parse().expect("text"))).collect();
+            let headers = pairs
+                .iter()
+                .map(|(name, value)| (name.clone(), value.parse().expect("text")))
+                .collect();
             language_of(&headers).code()
         };
         assert_eq!(code(&[]), "en");
         assert_eq!(code(&[(header::ACCEPT_LANGUAGE, "zh-CN,en;q=0.5")]), "zh");
-        assert_eq!(code(&[(header::ACCEPT_LANGUAGE, "zh"), (header::COOKIE, "a=b; roster-language=en")]), "en");
+        assert_eq!(
+            code(&[
+                (header::ACCEPT_LANGUAGE, "zh"),
+                (header::COOKIE, "a=b; roster-language=en")
+            ]),
+            "en"
+        );
     }
 }

@@ -15,7 +15,8 @@ pub(super) trait Texts {
     /// The language of the page.
     fn language(&self) -> Language;
 
-    /// The text `id` from `src/locales/*/console.ftl`. Always write the id as a literal, so that a test can find it.
+    /// The text `id` from `src/locales/*/console.ftl`. Always write the id as a literal, so that a
+    /// test can find it.
     fn t(&self, id: &str) -> Label {
         CATALOG.format(self.language(), id, &[])
     }
@@ -32,9 +33,13 @@ impl Texts for Language {
     }
 }
 
-/// An icon of Lucide, by its name. `vendor/update` collects the icons in use into `templates/icons.html`.
+/// An icon of Lucide, by its name. `vendor/update` collects the icons in use into
+/// `templates/icons.html`.
 #[derive(Template)]
-#[template(ext = "html", source = r##"<svg class="icon" aria-hidden="true"><use href="#icon-{{ name }}"/></svg>"##)]
+#[template(
+    ext = "html",
+    source = r##"<svg class="icon" aria-hidden="true"><use href="#icon-{{ name }}"/></svg>"##
+)]
 pub(super) struct Icon {
     name: &'static str,
 }
@@ -47,7 +52,10 @@ pub(super) fn icon(name: &'static str) -> Icon {
 
 /// A time. The browser shows it in the time zone of the visitor.
 #[derive(Template)]
-#[template(ext = "html", source = r#"<time datetime="{{ moment }}">{{ moment }}</time>"#)]
+#[template(
+    ext = "html",
+    source = r#"<time datetime="{{ moment }}">{{ moment }}</time>"#
+)]
 pub(super) struct Timestamp {
     pub(super) moment: String,
 }
@@ -56,7 +64,10 @@ impl HtmlSafe for Timestamp {}
 
 /// A state in a word, with the color of its meaning.
 #[derive(Template)]
-#[template(ext = "html", source = r#"<span class="state {{ color }}">{{ label }}</span>"#)]
+#[template(
+    ext = "html",
+    source = r#"<span class="state {{ color }}">{{ label }}</span>"#
+)]
 pub(super) struct Badge {
     pub(super) label: Label,
     /// The CSS class of the color.
@@ -68,22 +79,34 @@ impl HtmlSafe for Badge {}
 impl Badge {
     /// Green: it works.
     pub(super) fn good(label: Label) -> Self {
-        Self { label, color: "good" }
+        Self {
+            label,
+            color: "good",
+        }
     }
 
     /// Amber: it works in part, or is about to change.
     pub(super) fn weak(label: Label) -> Self {
-        Self { label, color: "weak" }
+        Self {
+            label,
+            color: "weak",
+        }
     }
 
     /// Red: it has failed.
     pub(super) fn bad(label: Label) -> Self {
-        Self { label, color: "bad" }
+        Self {
+            label,
+            color: "bad",
+        }
     }
 
     /// Gray: it is out of use on purpose.
     pub(super) fn idle(label: Label) -> Self {
-        Self { label, color: "idle" }
+        Self {
+            label,
+            color: "idle",
+        }
     }
 }
 
@@ -103,12 +126,20 @@ impl KeyFigure {
     }
 
     pub(super) fn text(label: Label, value: impl Into<String>, href: impl Into<String>) -> Self {
-        Self { label, value: value.into(), href: href.into(), is_alarming: false }
+        Self {
+            label,
+            value: value.into(),
+            href: href.into(),
+            is_alarming: false,
+        }
     }
 
     /// The number of things that are wrong. It is red unless it is 0.
     pub(super) fn of_failures(label: Label, count: usize, href: impl Into<String>) -> Self {
-        Self { is_alarming: count > 0, ..Self::new(label, count, href) }
+        Self {
+            is_alarming: count > 0,
+            ..Self::new(label, count, href)
+        }
     }
 }
 
@@ -131,6 +162,9 @@ mod tests {
 
     #[test]
     fn thousands_are_separated() {
-        assert_eq!([0, 999, 1_000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
+        assert_eq!(
+            [0, 999, 1_000, 1_234_567].map(grouped),
+            ["0", "999", "1,000", "1,234,567"]
+        );
     }
 }

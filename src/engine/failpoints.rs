@@ -1,6 +1,7 @@
 //! Failpoints: injected bugs, to prove that `roster chaos` and the tests find them.
 //!
-//! They exist only in debug builds with the feature `failpoints`. The environment variable `FAILPOINT` names the bug of a process.
+//! They exist only in debug builds with the feature `failpoints`. The environment variable
+//! `FAILPOINT` names the bug of a process.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +32,8 @@ pub enum Bug {
     AcknowledgeBeforeCommit,
     /// The store acknowledges data before it is durable.
     SkipSync,
-    /// Sometimes a change of another node's client is lost, and the comparison of the nodes does not find it.
+    /// Sometimes a change of another node's client is lost, and the comparison of the nodes does
+    /// not find it.
     DropSync,
     /// When a node dies, its clients are removed at once instead of after their lease.
     ForgetLease,
@@ -45,24 +47,32 @@ impl Bug {
         *PLANTED == self.as_ref()
     }
 
-    /// Whether to trigger a rare bug now: true on every 20th call if the bug is planted, and never otherwise.
+    /// Whether to trigger a rare bug now: true on every 20th call if the bug is planted, and never
+    /// otherwise.
     pub(crate) fn shows(self) -> bool {
         self.is_planted() && TIMES.fetch_add(1, Relaxed) % RARELY == RARELY - 1
     }
 }
 
-/// Returns `new`, the encoded list to push for a service. If [`Bug::PushOldView`] is planted, it sometimes returns the
-/// list from two changes ago instead, to prove that the tests notice a stale push.
+/// Returns `new`, the encoded list to push for a service. If [`Bug::PushOldView`] is planted, it
+/// sometimes returns the list from two changes ago instead, to prove that the tests notice a stale
+/// push.
 pub(crate) fn hosts(service: &ServiceKey, new: Bytes) -> Bytes {
     static BEFORE: Mutex<BTreeMap<String, [Bytes; 2]>> = Mutex::new(BTreeMap::new());
     if !Bug::PushOldView.is_planted() {
         return new;
     }
     let mut all = BEFORE.lock().expect("nothing here panics");
-    let [older, old] = all.entry(service.name.to_string()).or_insert_with(|| [new.clone(), new.clone()]);
+    let [older, old] = all
+        .entry(service.name.to_string())
+        .or_insert_with(|| [new.clone(), new.clone()]);
     if *old == new {
         return new;
     }
     let oldest = replace(older, replace(old, new.clone()));
-    if Bug::PushOldView.shows() { oldest } else { new }
+    if Bug::PushOldView.shows() {
+        oldest
+    } else {
+        new
+    }
 }

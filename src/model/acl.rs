@@ -18,7 +18,8 @@ pub const FIRST_ADMIN: &str = "nacos";
 pub struct User {
     /// The name for the login.
     pub name: CompactString,
-    /// The hash of the password. Its beginning names the algorithm: `$argon2id$`, or `$2a$` for users from Nacos.
+    /// The hash of the password. Its beginning names the algorithm: `$argon2id$`, or `$2a$` for
+    /// users from Nacos.
     pub password: CompactString,
     /// Its tokens that ended with a logout.
     #[serde(default, skip_serializing_if = "Logouts::is_empty")]
@@ -28,7 +29,11 @@ pub struct User {
 impl User {
     /// A user whose password has this hash.
     pub fn new(name: &str, hash: &str) -> Self {
-        Self { name: name.into(), password: hash.into(), logouts: Logouts::default() }
+        Self {
+            name: name.into(),
+            password: hash.into(),
+            logouts: Logouts::default(),
+        }
     }
 }
 
@@ -50,8 +55,9 @@ impl Logouts {
         }
     }
 
-    /// Whether a token must be refused because of a logout. Once there are `limits::LOGOUTS`, a token that expires
-    /// before all of them also counts as logged out, because its logout may be forgotten.
+    /// Whether a token must be refused because of a logout. Once there are `limits::LOGOUTS`, a
+    /// token that expires before all of them also counts as logged out, because its logout may be
+    /// forgotten.
     pub fn contains(&self, token: &TokenId) -> bool {
         self.0.contains(token) || (self.0.len() >= limits::LOGOUTS && self.0.first() > Some(token))
     }
@@ -131,15 +137,15 @@ impl Action {
         }
     }
 
-    /// Whether a permission with this action allows `needed`. `ReadWrite` allows all actions, and `Write` does not
-    /// allow `Read`.
+    /// Whether a permission with this action allows `needed`. `ReadWrite` allows all actions, and
+    /// `Write` does not allow `Read`.
     pub fn includes(self, needed: Self) -> bool {
         self == Self::ReadWrite || self == needed
     }
 }
 
-/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/config`. In each part, `*`
-/// stands for any text.
+/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/config`.
+/// In each part, `*` stands for any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Resource(CompactString);
 
@@ -149,8 +155,8 @@ const MAX_RESOURCE_BYTES: usize = 512;
 /// The text is not a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "the resource must be namespace:group:naming/service or namespace:group:config/config, where * stands for any text, \
-     such as dev:*:*"
+    "the resource must be namespace:group:naming/service or namespace:group:config/config, where \
+     * stands for any text, such as dev:*:*"
 )]
 pub struct ResourceError;
 
@@ -160,7 +166,11 @@ impl std::str::FromStr for Resource {
     fn from_str(text: &str) -> Result<Self, ResourceError> {
         let resource = Self(text.into());
         let (_, group, _) = resource.parts();
-        if group.is_empty() || text.len() > MAX_RESOURCE_BYTES { Err(ResourceError) } else { Ok(resource) }
+        if group.is_empty() || text.len() > MAX_RESOURCE_BYTES {
+            Err(ResourceError)
+        } else {
+            Ok(resource)
+        }
     }
 }
 
@@ -174,7 +184,8 @@ pub enum ResourceKind {
 }
 
 impl ResourceKind {
-    /// The text that precedes the name of a service or config in a permission's resource: `naming/` or `config/`.
+    /// The text that precedes the name of a service or config in a permission's resource: `naming/`
+    /// or `config/`.
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Services => "naming/",
@@ -189,14 +200,21 @@ impl Resource {
         &self.0
     }
 
-    /// Splits the resource into its patterns for the namespace, the group, and the kind with the name
-    /// (`naming/orders`). Groups and names may contain `:`. In `*` and `namespace:*` the missing parts are `*`. In
-    /// other texts with too few parts they are empty.
+    /// Splits the resource into its patterns for the namespace, the group, and the kind with the
+    /// name (`naming/orders`). Groups and names may contain `:`. In `*` and `namespace:*` the
+    /// missing parts are `*`. In other texts with too few parts they are empty.
     fn parts(&self) -> (&str, &str, &str) {
         let Some((namespace, rest)) = self.0.split_once(':') else {
-            return if self.0 == "*" { ("*", "*", "*") } else { (&self.0, "", "") };
+            return if self.0 == "*" {
+                ("*", "*", "*")
+            } else {
+                (&self.0, "", "")
+            };
         };
-        let at = rest.find(":naming/").or_else(|| rest.find(":config/")).or_else(|| rest.rfind(':'));
+        let at = rest
+            .find(":naming/")
+            .or_else(|| rest.find(":config/"))
+            .or_else(|| rest.rfind(':'));
         match at {
             Some(at) => (namespace, &rest[..at], &rest[at + 1..]),
             None if rest == "*" => (namespace, "*", "*"),
@@ -204,26 +222,37 @@ impl Resource {
         }
     }
 
-    /// Whether this resource can match any service or config (`kind`) in a namespace, whatever its group and name.
-    /// `None` stands for any namespace.
+    /// Whether this resource can match any service or config (`kind`) in a namespace, whatever its
+    /// group and name. `None` stands for any namespace.
     pub fn touches(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         let (own_namespace, _, own) = self.parts();
-        let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
-        (own == "*" || own.starts_with(kind.prefix())) && namespace.is_none_or(|id| matches_pattern(own_namespace, id))
+        let own_namespace = if own_namespace.is_empty() {
+            DEFAULT_NAMESPACE
+        } else {
+            own_namespace
+        };
+        (own == "*" || own.starts_with(kind.prefix()))
+            && namespace.is_none_or(|id| matches_pattern(own_namespace, id))
     }
 
-    /// The one namespace that the resource names. `None` if that part has a `*`, or is empty (which matches the default
-    /// namespace).
+    /// The one namespace that the resource names. `None` if that part has a `*`, or is empty (which
+    /// matches the default namespace).
     pub fn namespace(&self) -> Option<&str> {
         Some(self.parts().0).filter(|id| !id.is_empty() && !id.contains('*'))
     }
 
-    /// Whether the patterns of this resource match a service or a config. An argument `*` asks for all namespaces,
-    /// groups or names, so only a pattern that allows all of them matches it.
+    /// Whether the patterns of this resource match a service or a config. An argument `*` asks for
+    /// all namespaces, groups or names, so only a pattern that allows all of them matches it.
     pub fn contains(&self, kind: ResourceKind, namespace: &str, group: &str, name: &str) -> bool {
         let (own_namespace, own_group, own) = self.parts();
-        let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
-        let own = own.strip_prefix(kind.prefix()).or_else(|| (own == "*").then_some(own));
+        let own_namespace = if own_namespace.is_empty() {
+            DEFAULT_NAMESPACE
+        } else {
+            own_namespace
+        };
+        let own = own
+            .strip_prefix(kind.prefix())
+            .or_else(|| (own == "*").then_some(own));
         matches_pattern(own_namespace, namespace)
             && matches_pattern(own_group, group)
             && own.is_some_and(|own| matches_pattern(own, name))
@@ -232,8 +261,12 @@ impl Resource {
 
 /// Whether a whole text matches a pattern, in which `*` stands for any text.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
-    let Some(mut left) = text.strip_prefix(start) else { return false };
+    let Some((start, rest)) = pattern.split_once('*') else {
+        return pattern == text;
+    };
+    let Some(mut left) = text.strip_prefix(start) else {
+        return false;
+    };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
     for part in middle.split('*') {
         match left.find(part) {
@@ -251,8 +284,8 @@ pub struct TokenKeys {
     pub current: Box<[u8]>,
     /// Keys whose tokens are still valid, and until when, in milliseconds since 1970.
     pub previous: Vec<(Box<[u8]>, Millis)>,
-    /// Users that were deleted or got another password. Their tokens from Nacos are refused, because these do not say
-    /// which password they are for.
+    /// Users that were deleted or got another password. Their tokens from Nacos are refused,
+    /// because these do not say which password they are for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub changed_users: BTreeSet<CompactString>,
 }
@@ -295,9 +328,11 @@ pub enum AccessOperation {
         /// When the tokens of all earlier keys end at the latest.
         until: Millis,
     },
-    /// Adds a permission to a role that single sign-on gives, and that therefore needs no local user.
+    /// Adds a permission to a role that single sign-on gives, and that therefore needs no local
+    /// user.
     AddExternalPermission(Permission),
-    /// Ends a token of an external identity, and forgets the logouts of all tokens that have expired.
+    /// Ends a token of an external identity, and forgets the logouts of all tokens that have
+    /// expired.
     #[expect(missing_docs, reason = "described below")]
     LogOutExternal {
         /// The issuer and the subject.
@@ -309,14 +344,16 @@ pub enum AccessOperation {
 }
 
 impl AccessOperation {
-    /// Names the user or role that the operation changes, such as `role dev of user bob`, for the audit trail. `None`
-    /// for changes of token keys.
+    /// Names the user or role that the operation changes, such as `role dev of user bob`, for the
+    /// audit trail. `None` for changes of token keys.
     pub fn subject(&self) -> Option<String> {
         Some(match self {
             Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {
                 format!("user {}", user.name)
             }
-            Self::DeleteUser(user) | Self::LogOut(user, _) | Self::LogOutExternal { name: user, .. } => {
+            Self::DeleteUser(user)
+            | Self::LogOut(user, _)
+            | Self::LogOutExternal { name: user, .. } => {
                 format!("user {user}")
             }
             Self::AddRole(RoleMember { role, user }) | Self::RemoveRole(role, Some(user)) => {
@@ -331,13 +368,17 @@ impl AccessOperation {
     }
 }
 
-/// Fails if the name of a new user or role is blank or too long, or has a colon or a newline. The error is a message
-/// for people, which calls the parameter `what`.
+/// Fails if the name of a new user or role is blank or too long, or has a colon or a newline. The
+/// error is a message for people, which calls the parameter `what`.
 pub fn check_account_name(what: &str, name: &str) -> Result<(), String> {
     // HTTP Basic separates the name from the password with a colon.
     let limit = super::limits::ACCOUNT_NAME;
     let is_legal = !name.trim().is_empty() && name.len() <= limit && !name.contains([':', '\n']);
-    if is_legal { Ok(()) } else { Err(format!("{what} must have 1 to {limit} bytes and no colon")) }
+    if is_legal {
+        Ok(())
+    } else {
+        Err(format!("{what} must have 1 to {limit} bytes and no colon"))
+    }
 }
 
 /// Why a change of users, roles or permissions is refused.
@@ -362,7 +403,10 @@ pub enum AccessError {
     #[error("have admin user cannot use it")]
     AdminExists,
     /// There are as many entries as there may be.
-    #[error("there are {0} users, roles or permissions of this kind, which is the limit; delete some first")]
+    #[error(
+        "there are {0} users, roles or permissions of this kind, which is the limit; delete some \
+         first"
+    )]
     TooMany(usize),
 }
 
@@ -371,22 +415,44 @@ mod tests {
     use super::*;
 
     fn contains(resource: &str, service: (&str, &str, &str)) -> bool {
-        resource.parse::<Resource>().expect("legal").contains(ResourceKind::Services, service.0, service.1, service.2)
+        resource.parse::<Resource>().expect("legal").contains(
+            ResourceKind::Services,
+            service.0,
+            service.1,
+            service.2,
+        )
     }
 
     #[test]
     fn stars_stand_for_any_text_within_their_part() {
         let orders = ("dev", "shop", "orders");
-        for resource in ["dev:*:*", "dev:shop:*", "dev:shop:naming/orders", "dev:*:naming/*", "*:*:*", "*", "dev:*"] {
+        for resource in [
+            "dev:*:*",
+            "dev:shop:*",
+            "dev:shop:naming/orders",
+            "dev:*:naming/*",
+            "*:*:*",
+            "*",
+            "dev:*",
+        ] {
             assert!(contains(resource, orders), "{resource}");
         }
-        for resource in ["prod:*:*", "dev:shop:naming/order", "dev:shop:config/*", "dev:sho:naming/*", "d:*:*", ":*:*"]
-        {
+        for resource in [
+            "prod:*:*",
+            "dev:shop:naming/order",
+            "dev:shop:config/*",
+            "dev:sho:naming/*",
+            "d:*:*",
+            ":*:*",
+        ] {
             assert!(!contains(resource, orders), "{resource}");
         }
         assert!(contains("dev:s*p:naming/o*d*s", orders));
         assert!(!contains("dev:s*p:naming/o*x*s", orders));
-        assert!(!contains("dev:shop:naming/orders*s", orders), "both ends need their own text");
+        assert!(
+            !contains("dev:shop:naming/orders*s", orders),
+            "both ends need their own text"
+        );
     }
 
     #[test]
@@ -418,13 +484,23 @@ mod tests {
 
     #[test]
     fn services_and_configs_have_permissions_of_their_own() {
-        let contains =
-            |resource: &str, kind| resource.parse::<Resource>().expect("legal").contains(kind, "dev", "g", "a");
+        let contains = |resource: &str, kind| {
+            resource
+                .parse::<Resource>()
+                .expect("legal")
+                .contains(kind, "dev", "g", "a")
+        };
         use ResourceKind::{Configs, Services};
-        for (resource, services, configs) in
-            [("dev:*:*", true, true), ("dev:*:config/*", false, true), ("dev:g:naming/a", true, false)]
-        {
-            assert_eq!((contains(resource, Services), contains(resource, Configs)), (services, configs), "{resource}");
+        for (resource, services, configs) in [
+            ("dev:*:*", true, true),
+            ("dev:*:config/*", false, true),
+            ("dev:g:naming/a", true, false),
+        ] {
+            assert_eq!(
+                (contains(resource, Services), contains(resource, Configs)),
+                (services, configs),
+                "{resource}"
+            );
         }
     }
 }

@@ -4,16 +4,16 @@ use compact_str::CompactString;
 
 use crate::limits;
 
-/// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and leases, and to
-/// recognize a client after it reconnected.
+/// How a client describes itself (Nacos `ClientAttributes`). Used for lists, message limits and
+/// leases, and to recognize a client after it reconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     /// The SDK with its version, such as `Nacos-Java-Client:v2.5.1`.
     pub agent: CompactString,
     /// The application. May be empty.
     pub app: CompactString,
-    /// The IP address that a client with a connection names as its own. It stays the same behind any proxy. May be
-    /// empty.
+    /// The IP address that a client with a connection names as its own. It stays the same behind
+    /// any proxy. May be empty.
     pub host: CompactString,
 }
 
@@ -36,9 +36,13 @@ pub enum Sdk {
 }
 
 impl Sdk {
-    /// The SDK family of a user agent such as `Nacos-Java-Client:v2.5.1`. [`Sdk::Other`] if it is not recognized.
+    /// The SDK family of a user agent such as `Nacos-Java-Client:v2.5.1`. [`Sdk::Other`] if it is
+    /// not recognized.
     pub fn of(agent: &str) -> Self {
-        match agent.strip_prefix("Nacos-").and_then(|rest| rest.split_once("-Client")) {
+        match agent
+            .strip_prefix("Nacos-")
+            .and_then(|rest| rest.split_once("-Client"))
+        {
             Some(("Java", _)) => Self::Java,
             Some(("Go", _)) => Self::Go,
             Some(("Python", _)) => Self::Python,
@@ -48,8 +52,8 @@ impl Sdk {
         }
     }
 
-    /// Whether this SDK may connect to another node after a `ConnectResetRequest`, so that rebalancing can move its
-    /// connections. Python 3.2.0 and Rust 0.8.3 ignore that request.
+    /// Whether this SDK may connect to another node after a `ConnectResetRequest`, so that
+    /// rebalancing can move its connections. Python 3.2.0 and Rust 0.8.3 ignore that request.
     pub fn obeys_resets(self) -> bool {
         !matches!(self, Self::Python | Self::Rust)
     }
@@ -61,15 +65,22 @@ fn cut(text: &str) -> CompactString {
 }
 
 impl Attributes {
-    /// The attributes of a client with this SDK and application. Long texts are truncated, because they are kept as
-    /// long as the client exists.
+    /// The attributes of a client with this SDK and application. Long texts are truncated, because
+    /// they are kept as long as the client exists.
     pub fn new(agent: &str, app: &str) -> Self {
-        Self { agent: cut(agent), app: cut(app), host: CompactString::default() }
+        Self {
+            agent: cut(agent),
+            app: cut(app),
+            host: CompactString::default(),
+        }
     }
 
     /// Adds the IP address that the client reports as its own.
     pub fn on_host(self, host: &str) -> Self {
-        Self { host: cut(host), ..self }
+        Self {
+            host: cut(host),
+            ..self
+        }
     }
 
     /// The family of its SDK.
@@ -77,10 +88,15 @@ impl Attributes {
         Sdk::of(&self.agent)
     }
 
-    /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect again and again.
+    /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect
+    /// again and again.
     pub fn message_limit(&self) -> usize {
         let reads_more = matches!(self.sdk(), Sdk::Java | Sdk::Go);
-        if reads_more { limits::LARGE_CLIENT_MESSAGE_BYTES } else { limits::CLIENT_MESSAGE_BYTES }
+        if reads_more {
+            limits::LARGE_CLIENT_MESSAGE_BYTES
+        } else {
+            limits::CLIENT_MESSAGE_BYTES
+        }
     }
 }
 
@@ -92,7 +108,12 @@ mod tests {
     fn long_words_are_cut_between_characters() {
         let attributes = Attributes::new(&"é".repeat(1_000), "a".repeat(255).as_str());
         assert_eq!((attributes.agent.len(), attributes.app.len()), (256, 255));
-        assert_eq!(Attributes::new(&format!("a{}", "é".repeat(1_000)), "").agent.len(), 255);
+        assert_eq!(
+            Attributes::new(&format!("a{}", "é".repeat(1_000)), "")
+                .agent
+                .len(),
+            255
+        );
     }
 
     #[test]

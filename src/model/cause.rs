@@ -10,7 +10,8 @@ use crate::{Millis, NodeId};
 /// Why a connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CloseReason {
-    /// The transport ended without a word of the client: its process was killed or crashed, or the network failed.
+    /// The transport ended without a word of the client: its process was killed or crashed, or the
+    /// network failed.
     TransportBroke,
     /// The client closed the transport.
     TransportEnded,
@@ -61,7 +62,8 @@ impl CloseReason {
         }
     }
 
-    /// Whether the client is probably alive and will register again. Its instances then get a lease.
+    /// Whether the client is probably alive and will register again. Its instances then get a
+    /// lease.
     pub fn expects_reconnect(self) -> bool {
         match self {
             Self::Silent
@@ -105,7 +107,8 @@ pub enum Cause {
     Heard,
     /// The client sent no heartbeat for this long.
     Silence(Millis),
-    /// The node of the client was down or left, and the client did not come to another node during its lease.
+    /// The node of the client was down or left, and the client did not come to another node during
+    /// its lease.
     LeaseOver(NodeId),
     /// The client had registered the same again at another node, and ended that.
     Replaced,
@@ -127,16 +130,23 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The cause to record for a client's write: its origin for an imported instance, and [`Cause::Client`] otherwise.
+    /// The cause to record for a client's write: its origin for an imported instance, and
+    /// [`Cause::Client`] otherwise.
     pub fn of_write(client: &super::ClientId) -> Self {
-        client.origin().map_or(Self::Client, |origin| Self::Origin(Box::new(origin.into())))
+        client
+            .origin()
+            .map_or(Self::Client, |origin| Self::Origin(Box::new(origin.into())))
     }
 
-    /// Whether a change with this cause came from another node, Raft or the disk, or is made by each node on its own.
-    /// If so, this node must not version and replicate it as its own write.
+    /// Whether a change with this cause came from another node, Raft or the disk, or is made by
+    /// each node on its own. If so, this node must not version and replicate it as its own write.
     pub fn is_replicated(&self) -> bool {
         match self {
-            Cause::Client | Cause::Request(_) | Cause::Closed(_) | Cause::Heard | Cause::Silence(_) => false,
+            Cause::Client
+            | Cause::Request(_)
+            | Cause::Closed(_)
+            | Cause::Heard
+            | Cause::Silence(_) => false,
             Cause::Instead | Cause::Origin(_) => false,
             Cause::LeaseOver(_)
             | Cause::ReconnectLeaseOver(_)
@@ -148,7 +158,8 @@ impl Cause {
         }
     }
 
-    /// Whether a publication ended because its lease ran out, after it had lost its node or its connection.
+    /// Whether a publication ended because its lease ran out, after it had lost its node or its
+    /// connection.
     pub fn is_lease_over(&self) -> bool {
         matches!(self, Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_))
     }
@@ -180,8 +191,8 @@ impl Cause {
         }
     }
 
-    /// Unwraps a cause that another node reported. Returns the original cause, and the reporting node, which is `None`
-    /// if the cause is local.
+    /// Unwraps a cause that another node reported. Returns the original cause, and the reporting
+    /// node, which is `None` if the cause is local.
     pub fn origin(&self) -> (&Cause, Option<NodeId>) {
         match self {
             Cause::Reported(node, Some(cause)) => (cause.origin().0, Some(*node)),

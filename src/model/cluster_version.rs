@@ -1,11 +1,13 @@
-//! The cluster version: which kinds of Raft entries all members understand. It follows that of etcd.
+//! The cluster version: which kinds of Raft entries all members understand. It follows that of
+//! etcd.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A set of kinds and fields of Raft data. Each version includes the earlier ones. That of a cluster only grows.
+/// A set of kinds and fields of Raft data. Each version includes the earlier ones. That of a
+/// cluster only grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u32);
 
@@ -16,7 +18,8 @@ impl ClusterVersion {
     pub(crate) const ORIGINS: Self = Self(2);
     /// Adds non-voters, and deduplicates the proposals of more nodes.
     pub const NON_VOTERS: Self = Self(3);
-    /// That of Roster 0.2.0. It adds encryption at rest, single sign-on, and the time of the last backup.
+    /// That of Roster 0.2.0. It adds encryption at rest, single sign-on, and the time of the last
+    /// backup.
     pub const ENCRYPTION: Self = Self(4);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
     pub const NEWEST: Self = Self::ENCRYPTION;
@@ -37,8 +40,9 @@ impl fmt::Display for ClusterVersion {
 /// A binary does not understand the data of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "the data has cluster version {data}, and the binary understands only versions up to {binary}. Use a newer release of Roster, \
-     or restore a backup from before the upgrade (docs/reference/compatibility.md)"
+    "the data has cluster version {data}, and the binary understands only versions up to \
+     {binary}. Use a newer release of Roster, or restore a backup from before the upgrade \
+     (docs/reference/compatibility.md)"
 )]
 pub struct BinaryTooOld {
     /// The version of the data.
@@ -50,6 +54,10 @@ pub struct BinaryTooOld {
 impl BinaryTooOld {
     /// Fails if `data` is newer than `binary`.
     pub fn check(data: ClusterVersion, binary: ClusterVersion) -> Result<(), Self> {
-        if data > binary { Err(Self { data, binary }) } else { Ok(()) }
+        if data > binary {
+            Err(Self { data, binary })
+        } else {
+            Ok(())
+        }
     }
 }

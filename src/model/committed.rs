@@ -1,17 +1,17 @@
 //! The values in the Raft state machine, with their keys and changes.
 //!
-//! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`]. `engine/state_machine/apply.rs` says how
-//! proposals change it, and `engine/node/committed.rs` what a change does to the node. The log, the disk and snapshots
-//! need no change.
+//! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`].
+//! `engine/state_machine/apply.rs` says how proposals change it, and `engine/node/committed.rs`
+//! what a change does to the node. The log, the disk and snapshots need no change.
 
 use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Logouts, Millis,
-    Namespace, Origin, Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys,
-    User,
+    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime,
+    Instance, Logouts, Millis, Namespace, Origin, Override, Permission, Requester, RoleMember,
+    ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -19,13 +19,28 @@ use crate::{
 #[expect(missing_docs, reason = "the fields are named after their types")]
 pub enum CommittedValue {
     /// What operators set on a service.
-    Service { service: ServiceKey, ephemeral: bool, metadata: ServiceMetadata },
+    Service {
+        service: ServiceKey,
+        ephemeral: bool,
+        metadata: ServiceMetadata,
+    },
     /// What operators set on a cluster of a service.
-    Cluster { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
+    Cluster {
+        service: ServiceKey,
+        cluster: CompactString,
+        metadata: ClusterMetadata,
+    },
     /// What operators set on an instance, persistent or not.
-    Override { service: ServiceKey, address: Address, value: Override },
+    Override {
+        service: ServiceKey,
+        address: Address,
+        value: Override,
+    },
     /// A persistent instance.
-    Instance { service: ServiceKey, instance: Box<Instance> },
+    Instance {
+        service: ServiceKey,
+        instance: Box<Instance>,
+    },
     /// A namespace.
     Namespace(Namespace),
     /// A switch that an operator set.
@@ -43,12 +58,17 @@ pub enum CommittedValue {
     /// A config as it was before a change.
     FormerConfig(Box<FormerConfig>),
     /// An instance that is about to stop. Lists do not show what was registered before `at`.
-    Drained { service: ServiceKey, address: Address, at: HybridTime },
+    Drained {
+        service: ServiceKey,
+        address: Address,
+        at: HybridTime,
+    },
     /// The cluster version, once it was raised.
     ClusterVersion(ClusterVersion),
     /// An origin of imported instances.
     Origin(Box<Origin>),
-    /// The digest that a value had when it was last equal in Roster and in the source of a migration.
+    /// The digest that a value had when it was last equal in Roster and in the source of a
+    /// migration.
     Copied(Box<CommittedKey>, u64),
     /// When the last scheduled backup was complete, in milliseconds since 1970.
     LastBackup(Millis),
@@ -145,14 +165,18 @@ impl CommittedValue {
     pub fn key(&self) -> CommittedKey {
         match self {
             CommittedValue::Service { service, .. } => CommittedKey::Service(service.clone()),
-            CommittedValue::Cluster { service, cluster, .. } => CommittedKey::Cluster(service.clone(), cluster.clone()),
-            CommittedValue::Override { service, address, .. } => {
-                CommittedKey::Override(service.clone(), address.clone())
-            }
-            CommittedValue::Drained { service, address, .. } => CommittedKey::Drained(service.clone(), address.clone()),
-            CommittedValue::Instance { service, instance, .. } => {
-                CommittedKey::Instance(service.clone(), instance.ip.clone(), instance.port)
-            }
+            CommittedValue::Cluster {
+                service, cluster, ..
+            } => CommittedKey::Cluster(service.clone(), cluster.clone()),
+            CommittedValue::Override {
+                service, address, ..
+            } => CommittedKey::Override(service.clone(), address.clone()),
+            CommittedValue::Drained {
+                service, address, ..
+            } => CommittedKey::Drained(service.clone(), address.clone()),
+            CommittedValue::Instance {
+                service, instance, ..
+            } => CommittedKey::Instance(service.clone(), instance.ip.clone(), instance.port),
             CommittedValue::Namespace(namespace) => CommittedKey::Namespace(namespace.id.clone()),
             CommittedValue::Switch(switch) => CommittedKey::Switch(switch.name.clone()),
             CommittedValue::User(user) => CommittedKey::User(user.name.clone()),
@@ -164,15 +188,17 @@ impl CommittedValue {
             CommittedValue::ExternalLogouts(name, _) => CommittedKey::ExternalLogouts(name.clone()),
             CommittedValue::Origin(origin) => CommittedKey::Origin(origin.name.clone()),
             CommittedValue::Copied(key, _) => CommittedKey::Copied(key.clone()),
-            CommittedValue::Config(config) => CommittedKey::Config(config.key.clone(), config.audience.gray_name()),
+            CommittedValue::Config(config) => {
+                CommittedKey::Config(config.key.clone(), config.audience.gray_name())
+            }
             CommittedValue::FormerConfig(former) => {
                 CommittedKey::FormerConfig(former.config.key.clone(), former.end.revision)
             }
         }
     }
 
-    /// The namespace that this value belongs to, for the backup and restore of one namespace. `None` for values of the
-    /// whole cluster, for former versions of configs, and for drains.
+    /// The namespace that this value belongs to, for the backup and restore of one namespace.
+    /// `None` for values of the whole cluster, for former versions of configs, and for drains.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             CommittedValue::Service { service, .. }
@@ -185,8 +211,8 @@ impl CommittedValue {
         }
     }
 
-    /// Makes the content of a config point into `encoded`, the encoding of this value, so that it is in memory only
-    /// once. Other values are returned unchanged.
+    /// Makes the content of a config point into `encoded`, the encoding of this value, so that it
+    /// is in memory only once. Other values are returned unchanged.
     pub fn sharing(mut self, encoded: &Bytes) -> Self {
         match &mut self {
             CommittedValue::Config(config) => config.content.share(encoded),

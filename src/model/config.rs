@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    ClusterVersion, ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName,
-    check_param, config_content::md5_of, limits, name::or_default,
+    ClusterVersion, ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis,
+    ParamError, ParamName, check_param, config_content::md5_of, limits, name::or_default,
 };
 
 /// Names a config.
@@ -23,8 +23,9 @@ pub struct ConfigKey {
 }
 
 impl ConfigKey {
-    /// Builds a validated key. A blank namespace or group becomes the default one. Fails if `id` is blank, if a part is
-    /// too long or has illegal characters, or if `id` or `group` is `.` or `..`.
+    /// Builds a validated key. A blank namespace or group becomes the default one. Fails if `id` is
+    /// blank, if a part is too long or has illegal characters, or if `id` or `group` is `.` or
+    /// `..`.
     pub fn new(namespace: &str, group: &str, id: &str) -> Result<Self, ParamError> {
         let namespace = or_default(namespace, DEFAULT_NAMESPACE);
         let group = or_default(group, DEFAULT_GROUP);
@@ -35,18 +36,29 @@ impl ConfigKey {
             return Err(ParamError::Blank("dataId"));
         }
         // Both are names of files in exports and in the caches of SDKs.
-        match [("dataId", id), ("group", group)].into_iter().find(|(_, name)| matches!(*name, "." | "..")) {
+        match [("dataId", id), ("group", group)]
+            .into_iter()
+            .find(|(_, name)| matches!(*name, "." | ".."))
+        {
             Some((param, _)) => Err(ParamError::Characters(param)),
-            None => Ok(Self { namespace: namespace.into(), group: group.into(), id: id.into() }),
+            None => Ok(Self {
+                namespace: namespace.into(),
+                group: group.into(),
+                id: id.into(),
+            }),
         }
     }
 
     /// A key that sorts before all configs of a namespace, as the start of a range.
     pub fn first(namespace: &str) -> Self {
-        Self { namespace: namespace.into(), ..Self::default() }
+        Self {
+            namespace: namespace.into(),
+            ..Self::default()
+        }
     }
 
-    /// Whether Nacos clients with an encryption plug-in encrypt this config. They decide that by its name.
+    /// Whether Nacos clients with an encryption plug-in encrypt this config. They decide that by
+    /// its name.
     pub fn is_cipher(&self) -> bool {
         self.id.starts_with("cipher-")
     }
@@ -80,13 +92,21 @@ pub struct ChangedBy {
 impl ChangedBy {
     /// A change at `at`, asked for from the address `from`. `user` is None if nobody had to log in.
     pub fn new(at: Millis, user: Option<CompactString>, from: IpAddr) -> Self {
-        Self { at, user: user.unwrap_or_default(), address: format_compact!("{from}"), ..Self::default() }
+        Self {
+            at,
+            user: user.unwrap_or_default(),
+            address: format_compact!("{from}"),
+            ..Self::default()
+        }
     }
 
-    /// The name to show as the maker of the change: the author that the request named, or else the user who was logged
-    /// in. `None` if there is neither.
+    /// The name to show as the maker of the change: the author that the request named, or else the
+    /// user who was logged in. `None` if there is neither.
     pub fn name(&self) -> Option<&str> {
-        [&self.author, &self.user].into_iter().find(|name| !name.is_empty()).map(CompactString::as_str)
+        [&self.author, &self.user]
+            .into_iter()
+            .find(|name| !name.is_empty())
+            .map(CompactString::as_str)
     }
 
     /// Fails if the author or the message is too long.
@@ -114,19 +134,30 @@ impl Audience {
     /// What is before the tag in the name of other gray releases.
     pub const TAG_PREFIX: &str = "tag_";
 
-    /// The audience of a request: a beta for `addresses`, a gray release for `tag`, or all clients if both are empty.
-    /// Fails if both are given, or one is invalid.
+    /// The audience of a request: a beta for `addresses`, a gray release for `tag`, or all clients
+    /// if both are empty. Fails if both are given, or one is invalid.
     pub fn new(addresses: &str, tag: &str) -> Result<Self, ConfigError> {
         ConfigError::check_length("betaIps", addresses, limits::BETA_ADDRESSES)?;
         match (addresses.trim(), tag.trim()) {
             ("", "") => Ok(Self::All),
-            (addresses, "") if addresses.split(',').any(|one| one.trim().contains([' ', '\n', '/', '*', ';'])) => {
-                Err(ConfigError::Invalid("betaIps are single addresses, separated by commas".into()))
+            (addresses, "")
+                if addresses
+                    .split(',')
+                    .any(|one| one.trim().contains([' ', '\n', '/', '*', ';'])) =>
+            {
+                Err(ConfigError::Invalid(
+                    "betaIps are single addresses, separated by commas".into(),
+                ))
             }
             (addresses, "") => Ok(Self::Beta(addresses.into())),
             ("", tag) if check_param(ParamName::Group, tag).is_ok() => Ok(Self::Tag(tag.into())),
-            ("", _) => Err(ConfigError::Invalid(format!("a tag has up to {} letters, digits and _-.:", limits::GROUP))),
-            _ => Err(ConfigError::Invalid("a gray release has either betaIps or a tag".into())),
+            ("", _) => Err(ConfigError::Invalid(format!(
+                "a tag has up to {} letters, digits and _-.:",
+                limits::GROUP
+            ))),
+            _ => Err(ConfigError::Invalid(
+                "a gray release has either betaIps or a tag".into(),
+            )),
         }
     }
 
@@ -143,7 +174,9 @@ impl Audience {
     pub fn includes(&self, client: &Recipient) -> bool {
         match self {
             Self::All => true,
-            Self::Beta(addresses) => addresses.split(',').any(|address| address.trim() == client.address),
+            Self::Beta(addresses) => addresses
+                .split(',')
+                .any(|address| address.trim() == client.address),
             Self::Tag(tag) => *tag == client.tag,
         }
     }
@@ -180,21 +213,36 @@ pub struct Config {
 }
 
 impl Config {
-    /// An uncommitted config for all clients, with its content compressed and hashed. Its serial and revision are 0.
-    /// Does not validate it.
-    pub fn new(key: ConfigKey, content: &str, attributes: ConfigAttributes, changed: ChangedBy) -> Self {
+    /// An uncommitted config for all clients, with its content compressed and hashed. Its serial
+    /// and revision are 0. Does not validate it.
+    pub fn new(
+        key: ConfigKey,
+        content: &str,
+        attributes: ConfigAttributes,
+        changed: ChangedBy,
+    ) -> Self {
         let md5 = md5_of(content);
         let content = ConfigContent::new(content);
-        Self { key, audience: Audience::All, serial: 0, revision: 0, md5, attributes, changed, content }
+        Self {
+            key,
+            audience: Audience::All,
+            serial: 0,
+            revision: 0,
+            md5,
+            attributes,
+            changed,
+            content,
+        }
     }
 
     /// Whether both have the same content, attributes and audience.
     pub fn has_same_content(&self, other: &Self) -> bool {
-        (&self.content, &self.attributes, &self.audience) == (&other.content, &other.attributes, &other.audience)
+        (&self.content, &self.attributes, &self.audience)
+            == (&other.content, &other.attributes, &other.audience)
     }
 
-    /// Fails for an empty content, for attributes that Nacos refuses, and for too long an author or message. Does not
-    /// check the size of the content.
+    /// Fails for an empty content, for attributes that Nacos refuses, and for too long an author or
+    /// message. Does not check the size of the content.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.content.is_empty() {
             return Err(ConfigError::Invalid("the content is empty".into()));
@@ -202,29 +250,37 @@ impl Config {
         self.attributes.check().and_then(|()| self.changed.check())
     }
 
-    /// Fails if this version has no data key, although a plug-in of the clients has encrypted one of `stored`, which are
-    /// the current config and its gray releases. The secret would be stored in the clear, and clients would fail to
-    /// decrypt it. An unchanged ciphertext passes, because it keeps its key. So does everything in a cluster whose
-    /// `version` allows members that do not know this rule.
+    /// Fails if this version has no data key, although a plug-in of the clients has encrypted one
+    /// of `stored`, which are the current config and its gray releases. The secret would be stored
+    /// in the clear, and clients would fail to decrypt it. An unchanged ciphertext passes, because
+    /// it keeps its key. So does everything in a cluster whose `version` allows members that do not
+    /// know this rule.
     pub fn check_data_key(
         &self,
         stored: impl IntoIterator<Item = impl Borrow<Self>>,
         version: ClusterVersion,
     ) -> Result<(), ConfigError> {
-        let Self { key, attributes, .. } = self;
-        if !key.is_cipher() || attributes.data_key.is_some() || version < ClusterVersion::ENCRYPTION {
+        let Self {
+            key, attributes, ..
+        } = self;
+        if !key.is_cipher() || attributes.data_key.is_some() || version < ClusterVersion::ENCRYPTION
+        {
             return Ok(());
         }
-        let encrypted: Vec<_> =
-            stored.into_iter().filter(|known| known.borrow().attributes.data_key.is_some()).collect();
-        let is_unchanged =
-            |known: &Self| known.md5 == self.md5 && known.audience.gray_name() == self.audience.gray_name();
+        let encrypted: Vec<_> = stored
+            .into_iter()
+            .filter(|known| known.borrow().attributes.data_key.is_some())
+            .collect();
+        let is_unchanged = |known: &Self| {
+            known.md5 == self.md5 && known.audience.gray_name() == self.audience.gray_name()
+        };
         if encrypted.is_empty() || encrypted.iter().any(|known| is_unchanged(known.borrow())) {
             return Ok(());
         }
         Err(ConfigError::Invalid(format!(
-            "{key} is encrypted by a plug-in of its clients, and the new content has no encryptedDataKey. Publish it with a \
-             client that has the plug-in. To store it in the clear, remove the config first"
+            "{key} is encrypted by a plug-in of its clients, and the new content has no \
+             encryptedDataKey. Publish it with a client that has the plug-in. To store it in the \
+             clear, remove the config first"
         )))
     }
 }
@@ -262,14 +318,18 @@ pub enum Precondition {
 }
 
 impl Precondition {
-    /// The precondition for the `casMd5` of a Nacos request: the config has this MD5 or does not exist. An empty text
-    /// sets no precondition.
+    /// The precondition for the `casMd5` of a Nacos request: the config has this MD5 or does not
+    /// exist. An empty text sets no precondition.
     pub fn of_nacos(md5: &str) -> Self {
-        if md5.is_empty() { Self::None } else { Self::Md5OrAbsent(md5.into()) }
+        if md5.is_empty() {
+            Self::None
+        } else {
+            Self::Md5OrAbsent(md5.into())
+        }
     }
 
-    /// Whether the precondition allows a change of a config whose current MD5 is `md5`. Pass an empty text if the
-    /// config does not exist.
+    /// Whether the precondition allows a change of a config whose current MD5 is `md5`. Pass an
+    /// empty text if the config does not exist.
     pub fn holds(&self, md5: &str) -> bool {
         match self {
             Self::None => true,
@@ -281,10 +341,16 @@ impl Precondition {
 
 /// A change of a config.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
+#[expect(
+    missing_docs,
+    reason = "a field has a comment if its name and type do not explain it"
+)]
 pub enum ConfigOperation {
     /// Sets the content of a config for its audience.
-    Publish { config: Box<Config>, expected: Precondition },
+    Publish {
+        config: Box<Config>,
+        expected: Precondition,
+    },
     /// Removes a config with its gray releases, or stops one gray release. Former versions stay.
     Remove {
         key: ConfigKey,
@@ -298,13 +364,21 @@ pub enum ConfigOperation {
 impl ConfigOperation {
     /// Builds the operation that publishes `config`, without a precondition.
     pub fn publish(config: Config) -> Self {
-        Self::Publish { config: Box::new(config), expected: Precondition::None }
+        Self::Publish {
+            config: Box::new(config),
+            expected: Precondition::None,
+        }
     }
 
-    /// Builds the operation that stops the gray release `gray` or, if that is empty, removes the whole config. It has
-    /// no precondition.
+    /// Builds the operation that stops the gray release `gray` or, if that is empty, removes the
+    /// whole config. It has no precondition.
     pub fn remove(key: ConfigKey, gray: &str, by: ChangedBy) -> Self {
-        Self::Remove { key, gray: gray.into(), by: Box::new(by), expected: Precondition::None }
+        Self::Remove {
+            key,
+            gray: gray.into(),
+            by: Box::new(by),
+            expected: Precondition::None,
+        }
     }
 
     /// The same change with a precondition.
@@ -334,8 +408,8 @@ pub enum ConfigError {
     TooLong(usize, usize),
     /// All configs together would be too long.
     #[error(
-        "all configs together may have {0} bytes, and this would be more; remove some, or raise the setting \
-         `config_total_bytes` of the nodes"
+        "all configs together may have {0} bytes, and this would be more; remove some, or raise \
+         the setting `config_total_bytes` of the nodes"
     )]
     Full(usize),
     /// An attribute or a gray release is invalid.
@@ -343,7 +417,10 @@ pub enum ConfigError {
     Invalid(String),
     /// The namespace would have more configs than its quota. Never part of an outcome.
     #[serde(skip)]
-    #[error("namespace {0} may have {1} configs; remove some, or raise the setting `config_quota` of the nodes")]
+    #[error(
+        "namespace {0} may have {1} configs; remove some, or raise the setting `config_quota` of \
+         the nodes"
+    )]
     Quota(CompactString, usize),
 }
 
@@ -353,7 +430,11 @@ impl ConfigError {
 
     /// Refuses a text with more than `limit` characters, in the words of Nacos.
     pub(super) fn check_length(name: &str, text: &str, limit: usize) -> Result<(), Self> {
-        if text.chars().count() > limit { Err(Self::Invalid(format!("too long {name}, over {limit}"))) } else { Ok(()) }
+        if text.chars().count() > limit {
+            Err(Self::Invalid(format!("too long {name}, over {limit}")))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -365,18 +446,31 @@ mod tests {
     fn an_empty_namespace_and_group_are_the_defaults() {
         let key = ConfigKey::new("", " ", "a.yaml").expect("legal");
         assert_eq!(key.to_string(), "public:DEFAULT_GROUP:a.yaml");
-        assert_eq!(ConfigKey::new("", "", " "), Err(ParamError::Blank("dataId")));
+        assert_eq!(
+            ConfigKey::new("", "", " "),
+            Err(ParamError::Blank("dataId"))
+        );
         assert!(ConfigKey::new("", "", "shop.Orders:1.0::provider:shop").is_ok());
         assert!(
-            [("", "a b"), ("", ".."), ("..", "a")].iter().all(|(group, id)| ConfigKey::new("", group, id).is_err())
+            [("", "a b"), ("", ".."), ("..", "a")]
+                .iter()
+                .all(|(group, id)| ConfigKey::new("", group, id).is_err())
         );
     }
 
     #[test]
     fn a_beta_is_for_whole_addresses() {
         let beta = Audience::new("10.0.0.11, 10.0.0.2", "").expect("legal");
-        let includes = |address: &str| beta.includes(&Recipient { address: address.into(), tag: "beta".into() });
-        assert_eq!(["10.0.0.11", "10.0.0.2", "10.0.0.1"].map(includes), [true, true, false]);
+        let includes = |address: &str| {
+            beta.includes(&Recipient {
+                address: address.into(),
+                tag: "beta".into(),
+            })
+        };
+        assert_eq!(
+            ["10.0.0.11", "10.0.0.2", "10.0.0.1"].map(includes),
+            [true, true, false]
+        );
         assert!(Audience::new("10.0.0.1", "blue").is_err() && Audience::new("", "a b").is_err());
         assert!(Audience::new("10.0.0.0/24", "").is_err());
     }

@@ -13,7 +13,8 @@ pub enum Consistency {
     /// The node answers with what it has.
     #[default]
     Local,
-    /// The answer has all changes of persistent instances and settings that were acknowledged before, on any node.
+    /// The answer has all changes of persistent instances and settings that were acknowledged
+    /// before, on any node.
     Strong,
 }
 

@@ -4,8 +4,19 @@ use compact_str::CompactString;
 use serde::Deserialize;
 use thiserror::Error;
 
-/// First segments of paths that the node always serves at the root. A context path cannot start with them.
-const TAKEN: [&str; 9] = ["roster", "console", "metrics", "actuator", "serverlist", "index.html", "v1", "v2", "v3"];
+/// First segments of paths that the node always serves at the root. A context path cannot start
+/// with them.
+const TAKEN: [&str; 9] = [
+    "roster",
+    "console",
+    "metrics",
+    "actuator",
+    "serverlist",
+    "index.html",
+    "v1",
+    "v2",
+    "v3",
+];
 
 /// A context path. Empty for the root; otherwise it starts with a slash and does not end with one.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -17,7 +28,8 @@ pub struct ContextPath(CompactString);
 pub enum ContextPathError {
     /// It has characters that are not allowed, or empty segments.
     #[error(
-        "`{0}` is not a valid path: write / or a path such as /nacos or /registry/nacos, with letters, digits, . - _ ~"
+        "`{0}` is not a valid path: write / or a path such as /nacos or /registry/nacos, with \
+         letters, digits, . - _ ~"
     )]
     Form(String),
     /// The node serves other pages there.
@@ -31,8 +43,8 @@ impl ContextPath {
         &self.0
     }
 
-    /// The context path and the empty prefix, for routes that are served under both. Only one item if the context path
-    /// is the root.
+    /// The context path and the empty prefix, for routes that are served under both. Only one item
+    /// if the context path is the root.
     pub fn and_root(&self) -> impl Iterator<Item = &str> {
         let root = (!self.0.is_empty()).then_some("");
         [self.prefix()].into_iter().chain(root)
@@ -40,7 +52,8 @@ impl ContextPath {
 
     /// Removes the context path from `path`. `None` if `path` is not below it.
     pub fn strip<'a>(&self, path: &'a str) -> Option<&'a str> {
-        path.strip_prefix(self.prefix()).filter(|rest| rest.starts_with('/'))
+        path.strip_prefix(self.prefix())
+            .filter(|rest| rest.starts_with('/'))
     }
 }
 
@@ -65,7 +78,10 @@ impl std::str::FromStr for ContextPath {
         if !inner.split('/').all(is_name) {
             return Err(ContextPathError::Form(text.to_owned()));
         }
-        match TAKEN.into_iter().find(|taken| inner.split('/').next() == Some(taken)) {
+        match TAKEN
+            .into_iter()
+            .find(|taken| inner.split('/').next() == Some(taken))
+        {
             Some(taken) => Err(ContextPathError::Taken(text.to_owned(), taken)),
             None => Ok(Self(compact_str::format_compact!("/{inner}"))),
         }
@@ -102,15 +118,32 @@ mod tests {
 
     #[test]
     fn an_invalid_path_is_refused_with_an_example() {
-        for text in
-            ["///", "/a//b", "/a b", "/{x}", "/a/*", "/../a", "/.", "http://x/nacos", "/a?b", "/a#b", "/注册", "/a%20"]
-        {
+        for text in [
+            "///",
+            "/a//b",
+            "/a b",
+            "/{x}",
+            "/a/*",
+            "/../a",
+            "/.",
+            "http://x/nacos",
+            "/a?b",
+            "/a#b",
+            "/注册",
+            "/a%20",
+        ] {
             let fault = text.parse::<ContextPath>().expect_err(text).to_string();
-            assert!(fault.contains(text) && fault.contains("/registry/nacos"), "{fault}");
+            assert!(
+                fault.contains(text) && fault.contains("/registry/nacos"),
+                "{fault}"
+            );
         }
         for text in ["/metrics", "roster/v1", "/v1", "/actuator/"] {
             let fault = text.parse::<ContextPath>().expect_err(text).to_string();
-            assert!(fault.contains(text) && fault.contains("always serves other pages"), "{fault}");
+            assert!(
+                fault.contains(text) && fault.contains("always serves other pages"),
+                "{fault}"
+            );
         }
     }
 
@@ -119,7 +152,11 @@ mod tests {
         let context = ContextPath::default();
         assert_eq!(context.strip("/nacos/v1/ns"), Some("/v1/ns"));
         assert_eq!(
-            (context.strip("/nacosv1/ns"), context.strip("/v1/ns"), context.strip("/nacos")),
+            (
+                context.strip("/nacosv1/ns"),
+                context.strip("/v1/ns"),
+                context.strip("/nacos")
+            ),
             (None, None, None)
         );
         let root: ContextPath = "/".parse().expect("legal");

@@ -9,8 +9,9 @@ use crate::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, limi
 /// Why a change was refused. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum RegistryError {
-    /// The client is not connected (Nacos `ClientManager.checkClientIsLegal`). All nodes never agree on a change of a
-    /// connected client, so this is never part of an [`Outcome`](crate::Outcome).
+    /// The client is not connected (Nacos `ClientManager.checkClientIsLegal`). All nodes never
+    /// agree on a change of a connected client, so this is never part of an
+    /// [`Outcome`](crate::Outcome).
     #[serde(skip)]
     #[error("Client [{0}] connection already disconnect, can't register ephemeral instance.")]
     ClientGone(ClientId),
@@ -34,13 +35,15 @@ pub enum RegistryError {
     NotEmpty(ServiceKey),
     /// The node already keeps as many bytes for this connection as it may.
     #[error(
-        "one connection may have {0} bytes of instances, subscriptions and configs on this node, and this would be more; deregister or \
-         unsubscribe something first, or use another connection"
+        "one connection may have {0} bytes of instances, subscriptions and configs on this node, \
+         and this would be more; deregister or unsubscribe something first, or use another \
+         connection"
     )]
     NoRoom(usize),
     /// An instance would have more bytes of labels than it may.
     #[error(
-        "an instance would have {0} bytes of labels that operators set, and may have {1}; remove some labels first"
+        "an instance would have {0} bytes of labels that operators set, and may have {1}; remove \
+         some labels first"
     )]
     LabelsTooLong(usize, usize),
     /// One change would set more bytes of labels than one entry of the log may have.
@@ -61,23 +64,25 @@ pub enum RegistryError {
     /// A change of a config is refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The client, or all clients of the node, watch as many patterns for names as they may. Like the first one, this
-    /// is never part of an outcome.
+    /// The client, or all clients of the node, watch as many patterns for names as they may. Like
+    /// the first one, this is never part of an outcome.
     #[serde(skip)]
     #[error("fuzzy watch pattern over limit")]
     TooManyPatterns,
-    /// Not all members may understand this kind of change: it needs the first version, and the cluster has the second.
-    /// Never part of an outcome.
+    /// Not all members may understand this kind of change: it needs the first version, and the
+    /// cluster has the second. Never part of an outcome.
     #[serde(skip)]
     #[error(
-        "this needs cluster version {0}, and the cluster has version {1}; all members must run, with the new release and \
-         without max_cluster_version. `roster doctor` shows which are ready"
+        "this needs cluster version {0}, and the cluster has version {1}; all members must run, \
+         with the new release and without max_cluster_version. `roster doctor` shows which are \
+         ready"
     )]
     NeedsUpgrade(ClusterVersion, ClusterVersion),
     /// The namespace would have more instances than its quota. Never part of an outcome.
     #[serde(skip)]
     #[error(
-        "namespace {0} may have {1} instances; deregister some, or raise the setting `instance_quota` of the nodes"
+        "namespace {0} may have {1} instances; deregister some, or raise the setting \
+         `instance_quota` of the nodes"
     )]
     InstanceQuota(CompactString, usize),
 }

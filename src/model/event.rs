@@ -1,20 +1,25 @@
 //! The events that the flight recorder stores.
 //!
-//! Events are stored and sent in MessagePack (`wire/raft.rs` says what that means for changes of these types).
+//! Events are stored and sent in MessagePack (`wire/raft.rs` says what that means for changes of
+//! these types).
 
 use std::sync::Arc;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, Requester, ServiceKey};
+use crate::{
+    Address, Cause, ClientId, HybridTime, Millis, NodeId, Override, Requester, ServiceKey,
+};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// When the node that has the event noted it. Different events of one node have different times.
+    /// When the node that has the event noted it. Different events of one node have different
+    /// times.
     pub at: HybridTime,
-    /// How far that time was ahead of the clock of the node, in milliseconds. It is for some time after a restart.
+    /// How far that time was ahead of the clock of the node, in milliseconds. It is for some time
+    /// after a restart.
     pub ahead: Millis,
     /// None if it is about nodes.
     #[serde(with = "shared")]
@@ -27,32 +32,69 @@ pub struct Event {
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
+#[expect(
+    missing_docs,
+    reason = "a field has a comment if its name and type do not explain it"
+)]
 pub enum EventKind {
     /// A client registered an instance. `published` identifies the registration on all nodes.
-    Registered { client: ClientId, agent: CompactString, published: HybridTime, cause: Cause },
+    Registered {
+        client: ClientId,
+        agent: CompactString,
+        published: HybridTime,
+        cause: Cause,
+    },
     /// A client registered an instance again, with something else.
-    Changed { client: ClientId, published: HybridTime, changes: InstanceDiff, cause: Cause },
+    Changed {
+        client: ClientId,
+        published: HybridTime,
+        changes: InstanceDiff,
+        cause: Cause,
+    },
     /// Heartbeats of an instance are missing, or it sends them again.
-    Health { client: ClientId, healthy: bool, cause: Cause },
+    Health {
+        client: ClientId,
+        healthy: bool,
+        cause: Cause,
+    },
     /// A registration ended. `zone` is where the instance ran, or empty. `healthy` ignores probes.
-    Ended { client: ClientId, published: HybridTime, cause: Cause, zone: CompactString, healthy: bool },
+    Ended {
+        client: ClientId,
+        published: HybridTime,
+        cause: Cause,
+        zone: CompactString,
+        healthy: bool,
+    },
     /// A health check found out that an instance works, or not.
-    Checked { healthy: bool, reason: CompactString, since: HybridTime, by: NodeId },
-    /// Somebody set weight, `enabled` and metadata of an instance, or took that back. `changes` is what lists show
-    /// differently.
-    Set { value: Option<Override>, changes: InstanceDiff, by: Option<Requester> },
+    Checked {
+        healthy: bool,
+        reason: CompactString,
+        since: HybridTime,
+        by: NodeId,
+    },
+    /// Somebody set weight, `enabled` and metadata of an instance, or took that back. `changes` is
+    /// what lists show differently.
+    Set {
+        value: Option<Override>,
+        changes: InstanceDiff,
+        by: Option<Requester>,
+    },
     /// A registration got what was set on its address before. It may be of another process.
     Inherited(Override),
     /// Somebody drained an instance at this time, or took that back.
-    Drained { at: Option<HybridTime>, by: Option<Requester> },
+    Drained {
+        at: Option<HybridTime>,
+        by: Option<Requester>,
+    },
     /// Lists of services show the service from now on, or not any more.
     Listed(bool),
     /// Somebody changed the settings of a service or of one of its clusters.
     Configured(Option<Requester>),
-    /// This node pushed the list of this revision. It waits for acks until the next [`EventKind::Acknowledged`].
+    /// This node pushed the list of this revision. It waits for acks until the next
+    /// [`EventKind::Acknowledged`].
     Pushed { revision: HybridTime },
-    /// All subscribers of the service at this node have acknowledged the list of this revision, or a later one.
+    /// All subscribers of the service at this node have acknowledged the list of this revision, or
+    /// a later one.
     Acknowledged {
         revision: HybridTime,
         subscribers: u32,
@@ -67,11 +109,16 @@ pub enum EventKind {
     Stopping,
     /// This many events could not be kept.
     Lost(u64),
-    /// The callers of the service get the instances of this site from now on. None: those of their own site.
+    /// The callers of the service get the instances of this site from now on. None: those of their
+    /// own site.
     Failover(Option<CompactString>),
-    /// An instance stays in the lists for up to `lease` milliseconds, although its client is not heard. `cause` is why
-    /// it will end then.
-    Held { client: ClientId, lease: Millis, cause: Cause },
+    /// An instance stays in the lists for up to `lease` milliseconds, although its client is not
+    /// heard. `cause` is why it will end then.
+    Held {
+        client: ClientId,
+        lease: Millis,
+        cause: Cause,
+    },
 }
 
 impl EventKind {
@@ -80,7 +127,9 @@ impl EventKind {
         match self {
             EventKind::Registered { .. } => "registered",
             EventKind::Changed { .. } => "changed",
-            EventKind::Health { healthy: true, .. } | EventKind::Checked { healthy: true, .. } => "healthy",
+            EventKind::Health { healthy: true, .. } | EventKind::Checked { healthy: true, .. } => {
+                "healthy"
+            }
             EventKind::Health { .. } | EventKind::Checked { .. } => "unhealthy",
             EventKind::Ended { .. } => "ended",
             EventKind::Held { .. } => "held",
@@ -103,8 +152,8 @@ impl EventKind {
         }
     }
 
-    /// Why a registration began, changed, was held or ended. `None` for all other events, including probe results and
-    /// overrides.
+    /// Why a registration began, changed, was held or ended. `None` for all other events, including
+    /// probe results and overrides.
     pub fn cause(&self) -> Option<&Cause> {
         match self {
             EventKind::Registered { cause, .. }
@@ -119,7 +168,9 @@ impl EventKind {
     /// The person or tool that asked for it, if there is one.
     pub fn requester(&self) -> Option<&Requester> {
         match self {
-            EventKind::Set { by, .. } | EventKind::Drained { by, .. } | EventKind::Configured(by) => by.as_ref(),
+            EventKind::Set { by, .. }
+            | EventKind::Drained { by, .. }
+            | EventKind::Configured(by) => by.as_ref(),
             _ => self.cause()?.requester(),
         }
     }
@@ -162,11 +213,16 @@ mod shared {
 
     use crate::ServiceKey;
 
-    pub(super) fn serialize<S: Serializer>(service: &Option<Arc<ServiceKey>>, to: S) -> Result<S::Ok, S::Error> {
+    pub(super) fn serialize<S: Serializer>(
+        service: &Option<Arc<ServiceKey>>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
         service.as_deref().serialize(to)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<ServiceKey>>, D::Error> {
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<Arc<ServiceKey>>, D::Error> {
         Ok(Option::<ServiceKey>::deserialize(from)?.map(Arc::new))
     }
 }

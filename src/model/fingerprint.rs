@@ -1,7 +1,7 @@
 //! Stable hashes, with which nodes compare their data.
 //!
-//! This is XXH3 with 64 bits over the parts in their order. Each text follows its length, and numbers are little
-//! endian.
+//! This is XXH3 with 64 bits over the parts in their order. Each text follows its length, and
+//! numbers are little endian.
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -10,7 +10,8 @@ use crate::{Instance, ServiceKey};
 /// The hash of one instance usually has no more bytes.
 const BUFFER: usize = 320;
 
-/// A hash in the making. The parts are collected first, because XXH3 is slow if it gets a few bytes at a time.
+/// A hash in the making. The parts are collected first, because XXH3 is slow if it gets a few bytes
+/// at a time.
 pub struct Fingerprint {
     buffer: [u8; BUFFER],
     used: usize,
@@ -20,7 +21,11 @@ pub struct Fingerprint {
 
 impl Default for Fingerprint {
     fn default() -> Self {
-        Self { buffer: [0; BUFFER], used: 0, stream: None }
+        Self {
+            buffer: [0; BUFFER],
+            used: 0,
+            stream: None,
+        }
     }
 }
 
@@ -28,7 +33,9 @@ impl Fingerprint {
     /// Adds bytes without their length.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
-        let Some(room) = self.buffer.get_mut(self.used..self.used + bytes.len()) else { return self.flush(bytes) };
+        let Some(room) = self.buffer.get_mut(self.used..self.used + bytes.len()) else {
+            return self.flush(bytes);
+        };
         room.copy_from_slice(bytes);
         self.used += bytes.len();
     }
@@ -52,7 +59,14 @@ impl Fingerprint {
     }
 
     /// Adds the namespace, the group and the name of a service.
-    pub fn service(&mut self, ServiceKey { namespace, group, name }: &ServiceKey) {
+    pub fn service(
+        &mut self,
+        ServiceKey {
+            namespace,
+            group,
+            name,
+        }: &ServiceKey,
+    ) {
         for part in [namespace, group, name] {
             self.text(part);
         }
@@ -74,7 +88,9 @@ impl Fingerprint {
     /// The hash of all that was added.
     pub fn finish(&self) -> u64 {
         let rest = &self.buffer[..self.used];
-        let Some(mut stream) = self.stream.clone() else { return xxh3_64(rest) };
+        let Some(mut stream) = self.stream.clone() else {
+            return xxh3_64(rest);
+        };
         stream.update(rest);
         stream.digest()
     }
@@ -87,12 +103,17 @@ mod tests {
     #[test]
     fn the_hash_does_not_depend_on_the_size_of_the_parts() {
         let all: Vec<u8> = (0..=u8::MAX).cycle().take(3 * BUFFER).collect();
-        for (length, part) in
-            [0, BUFFER, BUFFER + 1, all.len()].into_iter().flat_map(|n| [1, 7, 500].map(|part| (n, part)))
+        for (length, part) in [0, BUFFER, BUFFER + 1, all.len()]
+            .into_iter()
+            .flat_map(|n| [1, 7, 500].map(|part| (n, part)))
         {
             let mut hash = Fingerprint::default();
             all[..length].chunks(part).for_each(|part| hash.bytes(part));
-            assert_eq!(hash.finish(), xxh3_64(&all[..length]), "{length} bytes in parts of {part}");
+            assert_eq!(
+                hash.finish(),
+                xxh3_64(&all[..length]),
+                "{length} bytes in parts of {part}"
+            );
         }
     }
 }

@@ -6,8 +6,8 @@ use compact_str::CompactString;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
-/// `host:port`. The text is the same on all nodes: names are in lower case, IPs in their standard form, and IPv6 in
-/// brackets.
+/// `host:port`. The text is the same on all nodes: names are in lower case, IPs in their standard
+/// form, and IPv6 in brackets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     /// A name or an IP, without brackets.
@@ -42,10 +42,21 @@ impl FromStr for HostPort {
         let illegal = || HostPortError(text.to_owned());
         let (host, port) = text.trim().rsplit_once(':').ok_or_else(illegal)?;
         let digits = port.bytes().all(|byte| byte.is_ascii_digit());
-        let port = port.parse().ok().filter(|port| digits && *port != 0).ok_or_else(illegal)?;
-        let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        let port = port
+            .parse()
+            .ok()
+            .filter(|port| digits && *port != 0)
+            .ok_or_else(illegal)?;
+        let host = match host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'))
+        {
             Some(host) => {
-                let address: IpAddr = host.parse().ok().filter(IpAddr::is_ipv6).ok_or_else(illegal)?;
+                let address: IpAddr = host
+                    .parse()
+                    .ok()
+                    .filter(IpAddr::is_ipv6)
+                    .ok_or_else(illegal)?;
                 address.to_string()
             }
             None => host.to_ascii_lowercase(),
@@ -55,7 +66,10 @@ impl FromStr for HostPort {
         if host.is_empty() || host.len() > HOST_BYTES || !bare || !host.bytes().all(named) {
             return Err(illegal());
         }
-        Ok(Self { host: host.into(), port })
+        Ok(Self {
+            host: host.into(),
+            port,
+        })
     }
 }
 
@@ -75,8 +89,8 @@ impl Serialize for HostPort {
     }
 }
 
-/// A sort key that orders IPs numerically (`10.0.0.5` before `10.0.0.10`), and then by port. All host names get the
-/// same, smallest key, so a stable sort keeps their order.
+/// A sort key that orders IPs numerically (`10.0.0.5` before `10.0.0.10`), and then by port. All
+/// host names get the same, smallest key, so a stable sort keeps their order.
 pub fn numeric_order(host: &str, port: u16) -> (Option<std::net::IpAddr>, Option<u16>) {
     let ip = host.parse().ok();
     (ip, ip.map(|_| port))
@@ -100,9 +114,20 @@ mod tests {
 
     #[test]
     fn what_is_no_address_is_refused() {
-        for given in
-            ["", "a", "a:", ":1", "a:0", "a:65536", "a:+1", "::1:80", "[a]:1", "[1.2.3.4]:1", "a b:1", "[::1:1"]
-        {
+        for given in [
+            "",
+            "a",
+            "a:",
+            ":1",
+            "a:0",
+            "a:65536",
+            "a:+1",
+            "::1:80",
+            "[a]:1",
+            "[1.2.3.4]:1",
+            "a b:1",
+            "[::1:1",
+        ] {
             assert!(given.parse::<HostPort>().is_err(), "{given}");
         }
     }

@@ -36,7 +36,8 @@ pub struct Instance {
     /// Finite; not limited to a range, as on the gRPC side of Nacos.
     #[serde(skip_serializing_if = "is_default_weight")]
     pub weight: f64,
-    /// The health as the client registered it, or as its heartbeats show. Probes do not change this field.
+    /// The health as the client registered it, or as its heartbeats show. Probes do not change this
+    /// field.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub healthy: bool,
     /// A disabled instance is never shown to readers.
@@ -68,8 +69,8 @@ pub enum InstanceId {
     /// `<ip>#<port>#<cluster>#<group>@@<service>`, rendered when asked (Nacos generator `simple`).
     #[default]
     Derived,
-    /// Given by the client, or generated. Empty until it is generated. Boxed because few instances have one; a third
-    /// variant would make each instance 8 bytes longer.
+    /// Given by the client, or generated. Empty until it is generated. Boxed because few instances
+    /// have one; a third variant would make each instance 8 bytes longer.
     Given(Box<CompactString>),
 }
 
@@ -82,16 +83,21 @@ pub struct HeartBeat {
     pub timeout: Millis,
     /// Silence after which it is removed.
     pub delete_timeout: Millis,
-    /// Whether silence counts at all. Metadata `enableClientBeat=true` switches that off: the name says the opposite,
-    /// but so does Nacos (`InstanceEnableBeatCheckInterceptor`), and callers rely on it.
+    /// Whether silence counts at all. Metadata `enableClientBeat=true` switches that off: the name
+    /// says the opposite, but so does Nacos (`InstanceEnableBeatCheckInterceptor`), and callers
+    /// rely on it.
     pub expires: bool,
 }
 
-/// Why an instance may not be registered (Nacos `NamingUtils.checkInstanceIsLegal` and the id generators).
+/// Why an instance may not be registered (Nacos `NamingUtils.checkInstanceIsLegal` and the id
+/// generators).
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InstanceError {
     /// The beat interval exceeds one of the time-outs.
-    #[error("Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip delete timeout'.")]
+    #[error(
+        "Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip delete \
+         timeout'."
+    )]
     HeartBeat,
     /// The cluster name is allowed in queries, but not in registrations.
     #[error("Instance 'clusterName' should be characters with only 0-9a-zA-Z-. (current: {0})")]
@@ -104,20 +110,20 @@ pub enum InstanceError {
 pub struct IdGeneratorError;
 
 impl InstanceId {
-    /// A placeholder id for an instance that asks for the Nacos generator `snowflake`. The node replaces it with a
-    /// generated id when the instance is published.
+    /// A placeholder id for an instance that asks for the Nacos generator `snowflake`. The node
+    /// replaces it with a generated id when the instance is published.
     pub fn pending() -> Self {
         Self::Given(Box::default())
     }
 
-    /// Whether the id is still the placeholder [`InstanceId::pending`], which the node must replace with a generated
-    /// id.
+    /// Whether the id is still the placeholder [`InstanceId::pending`], which the node must replace
+    /// with a generated id.
     pub fn is_pending(&self) -> bool {
         matches!(self, Self::Given(id) if id.is_empty())
     }
 
-    /// The kind of id for an instance whose client gave none: derived by default, or pending if its metadata asks for
-    /// the generator `snowflake`. Fails for an unknown generator.
+    /// The kind of id for an instance whose client gave none: derived by default, or pending if its
+    /// metadata asks for the generator `snowflake`. Fails for an unknown generator.
     pub fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
         match metadata.get(ID_GENERATOR) {
             None | Some("simple" | "") => Ok(Self::Derived),
@@ -128,25 +134,33 @@ impl InstanceId {
 }
 
 impl Instance {
-    /// Where the instance runs: its label `zone`, or else its cluster. Empty if it has no such label and is in the
-    /// default cluster.
+    /// Where the instance runs: its label `zone`, or else its cluster. Empty if it has no such
+    /// label and is in the default cluster.
     pub fn zone(&self) -> &str {
-        let cluster = Some(self.cluster.as_str()).filter(|cluster| *cluster != super::DEFAULT_CLUSTER);
+        let cluster =
+            Some(self.cluster.as_str()).filter(|cluster| *cluster != super::DEFAULT_CLUSTER);
         self.metadata.get("zone").or(cluster).unwrap_or_default()
     }
 
-    /// Whether clients would call the instance: it is healthy and enabled, and its weight is above zero.
+    /// Whether clients would call the instance: it is healthy and enabled, and its weight is above
+    /// zero.
     pub fn is_callable(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0
     }
 
-    /// The heartbeat interval and timeouts from the instance's metadata. Missing or invalid values get the defaults of
-    /// Nacos: 5 s, 15 s and 30 s.
+    /// The heartbeat interval and timeouts from the instance's metadata. Missing or invalid values
+    /// get the defaults of Nacos: 5 s, 15 s and 30 s.
     pub fn heart_beat(&self) -> HeartBeat {
         HeartBeat {
             interval: self.own_beat_interval().unwrap_or(DEFAULT_BEAT_INTERVAL),
-            timeout: self.metadata.number(HEART_BEAT_TIMEOUT).unwrap_or(DEFAULT_BEAT_TIMEOUT),
-            delete_timeout: self.metadata.number(IP_DELETE_TIMEOUT).unwrap_or(DEFAULT_DELETE_TIMEOUT),
+            timeout: self
+                .metadata
+                .number(HEART_BEAT_TIMEOUT)
+                .unwrap_or(DEFAULT_BEAT_TIMEOUT),
+            delete_timeout: self
+                .metadata
+                .number(IP_DELETE_TIMEOUT)
+                .unwrap_or(DEFAULT_DELETE_TIMEOUT),
             expires: !self
                 .metadata
                 .get(ENABLE_CLIENT_BEAT)
@@ -154,10 +168,12 @@ impl Instance {
         }
     }
 
-    /// Whether the instance's metadata sets a valid heartbeat timeout or delete timeout. The timeouts of such an
-    /// instance are not extended when another node falls silent.
+    /// Whether the instance's metadata sets a valid heartbeat timeout or delete timeout. The
+    /// timeouts of such an instance are not extended when another node falls silent.
     pub fn has_own_timeouts(&self) -> bool {
-        [HEART_BEAT_TIMEOUT, IP_DELETE_TIMEOUT].iter().any(|key| self.metadata.number(key).is_some())
+        [HEART_BEAT_TIMEOUT, IP_DELETE_TIMEOUT]
+            .iter()
+            .any(|key| self.metadata.number(key).is_some())
     }
 
     /// The heartbeat interval in the instance's metadata, if it has one.
@@ -165,14 +181,18 @@ impl Instance {
         self.metadata.number(HEART_BEAT_INTERVAL)
     }
 
-    /// The value of `instanceIdGenerator` in lists: the generator that the metadata names, or `simple` if there is no
-    /// metadata at all. `None` if there is metadata without a generator.
+    /// The value of `instanceIdGenerator` in lists: the generator that the metadata names, or
+    /// `simple` if there is no metadata at all. `None` if there is metadata without a generator.
     pub fn id_generator(&self) -> Option<&str> {
-        if self.metadata.is_empty() { Some("simple") } else { self.metadata.get(ID_GENERATOR) }
+        if self.metadata.is_empty() {
+            Some("simple")
+        } else {
+            self.metadata.get(ID_GENERATOR)
+        }
     }
 
-    /// Fails if the heartbeat interval exceeds one of the timeouts, or if the cluster name is empty or has anything but
-    /// ASCII letters, digits and `-`. As in Nacos, batches skip this check.
+    /// Fails if the heartbeat interval exceeds one of the timeouts, or if the cluster name is empty
+    /// or has anything but ASCII letters, digits and `-`. As in Nacos, batches skip this check.
     pub fn check_legal(&self) -> Result<(), InstanceError> {
         let beat = self.heart_beat();
         if beat.timeout < beat.interval || beat.delete_timeout < beat.interval {
@@ -185,24 +205,36 @@ impl Instance {
         Ok(())
     }
 
-    /// The id that clients see: the given or generated one, or else `<ip>#<port>#<cluster>#<group>@@<service>`.
+    /// The id that clients see: the given or generated one, or else
+    /// `<ip>#<port>#<cluster>#<group>@@<service>`.
     pub fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
         fmt::from_fn(move |out| match &self.id {
             InstanceId::Given(id) => out.write_str(id),
             InstanceId::Derived => {
-                write!(out, "{}#{}#{}#{}", self.ip, self.port, self.cluster, service.grouped())
+                write!(
+                    out,
+                    "{}#{}#{}#{}",
+                    self.ip,
+                    self.port,
+                    self.cluster,
+                    service.grouped()
+                )
             }
         })
     }
 
     /// The approximate memory of the instance in bytes, including its texts and metadata.
     pub fn bytes(&self) -> usize {
-        let id = if let InstanceId::Given(id) = &self.id { id.len() } else { 0 };
+        let id = if let InstanceId::Given(id) = &self.id {
+            id.len()
+        } else {
+            0
+        };
         size_of::<Self>() + self.ip.len() + self.cluster.len() + id + self.metadata.kept_bytes()
     }
 
-    /// IP, port and cluster, which identify an instance within its service. If two instances share them, the newer
-    /// hides the older.
+    /// IP, port and cluster, which identify an instance within its service. If two instances share
+    /// them, the newer hides the older.
     pub fn address(&self) -> (&str, u16, &str) {
         (&self.ip, self.port, &self.cluster)
     }
@@ -241,20 +273,21 @@ impl Published {
         }
     }
 
-    /// The approximate memory of the instances plus a fixed overhead for the publication. It counts against the memory
-    /// limit of the client.
+    /// The approximate memory of the instances plus a fixed overhead for the publication. It counts
+    /// against the memory limit of the client.
     pub fn bytes(&self) -> usize {
         const PUBLICATION: usize = 512;
         self.instances().iter().map(Instance::bytes).sum::<usize>() + PUBLICATION
     }
 
-    /// The size for the flow control of replication: the number of instances or their KiB, whichever is greater.
-    /// Unrelated to the load balancing weight of an instance.
+    /// The size for the flow control of replication: the number of instances or their KiB,
+    /// whichever is greater. Unrelated to the load balancing weight of an instance.
     pub fn weight(&self) -> usize {
         self.instances().len().max(self.bytes() / 1024)
     }
 
-    /// The instances for changing in place, for example to fill in generated ids or to set their health.
+    /// The instances for changing in place, for example to fill in generated ids or to set their
+    /// health.
     pub fn instances_mut(&mut self) -> &mut [Instance] {
         match self {
             Published::One(instance) => std::slice::from_mut(instance),
@@ -268,8 +301,16 @@ mod tests {
     use super::*;
 
     fn with_metadata(pairs: &[(&str, &str)]) -> Instance {
-        let metadata = pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() }
+        let metadata = pairs
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        Instance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            metadata,
+            ..Instance::default()
+        }
     }
 
     #[test]
@@ -282,25 +323,49 @@ mod tests {
 
     #[test]
     fn heart_beat_times_are_ordered_or_refused() {
-        let refused = |pairs: &[(&str, &str)]| with_metadata(pairs).check_legal() == Err(InstanceError::HeartBeat);
+        let refused = |pairs: &[(&str, &str)]| {
+            with_metadata(pairs).check_legal() == Err(InstanceError::HeartBeat)
+        };
         assert!(!refused(&[]));
         assert!(refused(&[(HEART_BEAT_INTERVAL, "20000")]));
-        assert!(refused(&[(HEART_BEAT_TIMEOUT, "6000"), (IP_DELETE_TIMEOUT, "4000")]));
-        assert!(!refused(&[(HEART_BEAT_INTERVAL, "1000"), (HEART_BEAT_TIMEOUT, "6000"), (IP_DELETE_TIMEOUT, "4000")]));
+        assert!(refused(&[
+            (HEART_BEAT_TIMEOUT, "6000"),
+            (IP_DELETE_TIMEOUT, "4000")
+        ]));
+        assert!(!refused(&[
+            (HEART_BEAT_INTERVAL, "1000"),
+            (HEART_BEAT_TIMEOUT, "6000"),
+            (IP_DELETE_TIMEOUT, "4000")
+        ]));
         assert!(!refused(&[(HEART_BEAT_INTERVAL, "abc")]), "text is ignored");
     }
 
     #[test]
     fn an_instance_expires_unless_its_client_beat_is_enabled() {
         assert!(with_metadata(&[]).heart_beat().expires);
-        for (value, expires) in [("true", false), ("Yes", false), ("false", true), ("", true), ("1", true)] {
-            assert_eq!(with_metadata(&[(ENABLE_CLIENT_BEAT, value)]).heart_beat().expires, expires, "{value}");
+        for (value, expires) in [
+            ("true", false),
+            ("Yes", false),
+            ("false", true),
+            ("", true),
+            ("1", true),
+        ] {
+            assert_eq!(
+                with_metadata(&[(ENABLE_CLIENT_BEAT, value)])
+                    .heart_beat()
+                    .expires,
+                expires,
+                "{value}"
+            );
         }
     }
 
     #[test]
     fn a_cluster_with_an_underscore_reads_but_does_not_register() {
-        let instance = Instance { cluster: "c_1".into(), ..Instance::default() };
+        let instance = Instance {
+            cluster: "c_1".into(),
+            ..Instance::default()
+        };
         assert_eq!(
             instance.check_legal().expect_err("refused").to_string(),
             "Instance 'clusterName' should be characters with only 0-9a-zA-Z-. (current: c_1)"
@@ -310,13 +375,19 @@ mod tests {
     #[test]
     fn the_derived_id_has_nacos_form() {
         let key = ServiceKey::new("", "", "orders").expect("legal");
-        assert_eq!(with_metadata(&[]).display_id(&key).to_string(), "10.0.0.1#80#DEFAULT#DEFAULT_GROUP@@orders");
+        assert_eq!(
+            with_metadata(&[]).display_id(&key).to_string(),
+            "10.0.0.1#80#DEFAULT#DEFAULT_GROUP@@orders"
+        );
     }
 
     #[test]
     fn the_generator_is_named_as_nacos_names_it() {
         assert_eq!(with_metadata(&[]).id_generator(), Some("simple"));
         assert_eq!(with_metadata(&[("a", "b")]).id_generator(), None);
-        assert_eq!(with_metadata(&[(ID_GENERATOR, "snowflake")]).id_generator(), Some("snowflake"));
+        assert_eq!(
+            with_metadata(&[(ID_GENERATOR, "snowflake")]).id_generator(),
+            Some("snowflake")
+        );
     }
 }

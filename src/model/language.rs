@@ -16,11 +16,16 @@ pub enum Language {
 }
 
 impl Language {
-    /// The first supported language in an `Accept-Language` header, ignoring quality values. English if there is none.
+    /// The first supported language in an `Accept-Language` header, ignoring quality values.
+    /// English if there is none.
     pub fn accepted(header: &str) -> Self {
         let mut wanted = header.split(',').map(|one| one.trim().to_ascii_lowercase());
         let known = wanted.find(|one| one.starts_with("zh") || one.starts_with("en"));
-        if known.is_some_and(|one| one.starts_with("zh")) { Self::Chinese } else { Self::English }
+        if known.is_some_and(|one| one.starts_with("zh")) {
+            Self::Chinese
+        } else {
+            Self::English
+        }
     }
 
     /// The code of the language in HTML and HTTP.
@@ -47,25 +52,39 @@ pub struct Catalog {
     chinese: FluentBundle<FluentResource>,
 }
 
-/// Parses a Fluent file. Panics if it is malformed, which the tests notice because the files are embedded.
+/// Parses a Fluent file. Panics if it is malformed, which the tests notice because the files are
+/// embedded.
 fn bundle(language: Language, source: &str) -> FluentBundle<FluentResource> {
     let resource = FluentResource::try_new(source.to_owned()).map_err(|(_, errors)| errors);
-    let mut bundle = FluentBundle::new_concurrent(vec![language.code().parse().expect("a language code")]);
-    // The invisible marks around values are for right-to-left scripts. They would end up in logs and terminals.
+    let mut bundle =
+        FluentBundle::new_concurrent(vec![language.code().parse().expect("a language code")]);
+    // The invisible marks around values are for right-to-left scripts. They would end up in logs
+    // and terminals.
     bundle.set_use_isolating(false);
-    bundle.add_resource(resource.expect("valid Fluent syntax")).expect("no message is defined twice");
+    bundle
+        .add_resource(resource.expect("valid Fluent syntax"))
+        .expect("no message is defined twice");
     bundle
 }
 
 impl Catalog {
     /// Parses the contents of the two Fluent files of a crate.
     pub fn new(english: &str, chinese: &str) -> Self {
-        Self { english: bundle(Language::English, english), chinese: bundle(Language::Chinese, chinese) }
+        Self {
+            english: bundle(Language::English, english),
+            chinese: bundle(Language::Chinese, chinese),
+        }
     }
 
-    /// The message `id` in `language`, with `values` for its variables. A missing message or value is a mistake in the
-    /// code: it panics in tests, and a release shows the id or the name of the variable instead.
-    pub fn format(&self, language: Language, id: &str, values: &[(&str, &dyn Display)]) -> Cow<'_, str> {
+    /// The message `id` in `language`, with `values` for its variables. A missing message or value
+    /// is a mistake in the code: it panics in tests, and a release shows the id or the name of the
+    /// variable instead.
+    pub fn format(
+        &self,
+        language: Language,
+        id: &str,
+        values: &[(&str, &dyn Display)],
+    ) -> Cow<'_, str> {
         let bundle = match language {
             Language::English => &self.english,
             Language::Chinese => &self.chinese,
@@ -74,15 +93,22 @@ impl Catalog {
             debug_assert!(false, "there is no message {id} in {language:?}");
             return id.to_owned().into();
         };
-        let arguments: FluentArgs<'_> = values.iter().map(|(name, value)| (*name, value.to_string())).collect();
+        let arguments: FluentArgs<'_> = values
+            .iter()
+            .map(|(name, value)| (*name, value.to_string()))
+            .collect();
         let mut errors = Vec::new();
         let text = bundle.format_pattern(pattern, Some(&arguments), &mut errors);
-        debug_assert!(errors.is_empty(), "the message {id} in {language:?}: {errors:?}");
+        debug_assert!(
+            errors.is_empty(),
+            "the message {id} in {language:?}: {errors:?}"
+        );
         text
     }
 }
 
-/// Defines the [`Catalog`] of a crate as `CATALOG`, from the files `src/locales/LANGUAGE/NAME.ftl`. Use it in `lib.rs`.
+/// Defines the [`Catalog`] of a crate as `CATALOG`, from the files `src/locales/LANGUAGE/NAME.ftl`.
+/// Use it in `lib.rs`.
 #[macro_export]
 macro_rules! catalog {
     ($name:literal) => {
@@ -95,8 +121,9 @@ macro_rules! catalog {
     };
 }
 
-/// Formats a message from the catalog of the calling crate as a `String`. The variables of the message follow its id,
-/// under the names that they have in the code: `phrase!(language, "node-restarted", address)`.
+/// Formats a message from the catalog of the calling crate as a `String`. The variables of the
+/// message follow its id, under the names that they have in the code:
+/// `phrase!(language, "node-restarted", address)`.
 #[macro_export]
 #[expect(clippy::crate_in_macro_def, reason = "each crate has its own catalog")]
 macro_rules! phrase {

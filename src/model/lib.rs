@@ -1,17 +1,20 @@
-//! The types that all other crates use. Constructors validate, and refuse with the messages that Nacos clients know.
+//! The types that all other crates use. Constructors validate, and refuse with the messages that
+//! Nacos clients know.
 //!
-//! Follow one registration through them. A client, identified by a [`ClientId`], sends the name of a service and an
-//! address. [`ServiceKey::new`] validates the name, and the address becomes an [`Instance`]. If the instance is
-//! ephemeral, the node stores it in a [`Publication`], gives that a [`Version`], and replicates it to the other nodes
-//! as a [`PublicationState`]. If it is persistent, it enters the Raft log as a [`Proposal`]. Each node applies the
-//! proposal, which gives a [`CommittedChange`] for its registry and an [`Outcome`] for the caller. In both cases the
-//! flight recorder keeps an [`Event`] with the [`Cause`] of the change.
+//! Follow one registration through them. A client, identified by a [`ClientId`], sends the name of
+//! a service and an address. [`ServiceKey::new`] validates the name, and the address becomes an
+//! [`Instance`]. If the instance is ephemeral, the node stores it in a [`Publication`], gives that
+//! a [`Version`], and replicates it to the other nodes as a [`PublicationState`]. If it is
+//! persistent, it enters the Raft log as a [`Proposal`]. Each node applies the proposal, which
+//! gives a [`CommittedChange`] for its registry and an [`Outcome`] for the caller. In both cases
+//! the flight recorder keeps an [`Event`] with the [`Cause`] of the change.
 //!
 //! Start in `instance.rs` and `name.rs`.
 //!
-//! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service), `service_metadata.rs`, `probe.rs`.
-//! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine. `cluster_version.rs` says
-//!   which of them all members understand.
+//! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service),
+//!   `service_metadata.rs`, `probe.rs`.
+//! - Raft: `proposal.rs` goes into the log, `committed.rs` comes out of the state machine.
+//!   `cluster_version.rs` says which of them all members understand.
 //! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`.
 //! - `origin.rs`: migrations, linked sites and Kubernetes.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
@@ -52,8 +55,9 @@ mod switches;
 mod time;
 
 pub use acl::{
-    ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Logouts, Permission, Resource,
-    ResourceError, ResourceKind, RoleMember, TokenId, TokenKeys, User, check_account_name, matches_pattern,
+    ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Logouts,
+    Permission, Resource, ResourceError, ResourceKind, RoleMember, TokenId, TokenKeys, User,
+    check_account_name, matches_pattern,
 };
 pub use attributes::{Attributes, Sdk};
 pub use cause::{Cause, CloseReason, Requester};
@@ -62,8 +66,8 @@ pub use cluster_filter::ClusterFilter;
 pub use cluster_version::{BinaryTooOld, ClusterVersion};
 pub use committed::{CommittedChange, CommittedKey, CommittedValue};
 pub use config::{
-    Audience, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig, Precondition, Recipient,
-    VersionEnd,
+    Audience, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
+    Precondition, Recipient, VersionEnd,
 };
 pub use config_content::{ConfigAttributes, ConfigContent, ConfigFormat, md5_of};
 pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
@@ -76,19 +80,26 @@ pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, Instanc
 pub use language::{Catalog, Language};
 pub use metadata::Metadata;
 pub use name::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey, check_param, check_port,
-    is_namespace,
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey,
+    check_param, check_port, is_namespace,
 };
 pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
-pub use origin::{Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy};
-pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult};
-pub use proposal::{ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
+pub use origin::{
+    Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy,
+};
+pub use probe::{
+    HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult,
+};
+pub use proposal::{
+    ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,
+};
 pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use quota::{NamespaceQuotas, QuotaTable};
 pub use service_metadata::{
-    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
+    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
+    Selector, ServiceMetadata,
 };
 pub use steady::{SteadyClock, SteadyTime};
 pub use suffrage::Suffrage;

@@ -9,8 +9,9 @@ use crate::ParamError;
 
 /// Pairs of key and value, sorted by key, because the old Python client compares instances as text.
 ///
-/// Kept as one text, because a registry has millions of short labels: each key and each value after its length. A
-/// length is written in digits of 64, the lowest first, as characters below 128. All digits but the last have 64 added.
+/// Kept as one text, because a registry has millions of short labels: each key and each value after
+/// its length. A length is written in digits of 64, the lowest first, as characters below 128. All
+/// digits but the last have 64 added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata(Box<str>);
 
@@ -32,7 +33,13 @@ fn read<'a>(text: &mut &'a str) -> Option<&'a str> {
         digit @ ..64 => (1, usize::from(digit)),
         _ => {
             let digits = text.bytes().position(|digit| digit < 64)? + 1;
-            (digits, text.bytes().take(digits).rev().fold(0, |length, digit| length * 64 + usize::from(digit % 64)))
+            (
+                digits,
+                text.bytes()
+                    .take(digits)
+                    .rev()
+                    .fold(0, |length, digit| length * 64 + usize::from(digit % 64)),
+            )
         }
     };
     let (part, rest) = text[digits..].split_at(length);
@@ -43,11 +50,14 @@ fn read<'a>(text: &mut &'a str) -> Option<&'a str> {
 impl Metadata {
     /// The value of `key`.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.iter().find(|(candidate, _)| *candidate == key).map(|(_, value)| value)
+        self.iter()
+            .find(|(candidate, _)| *candidate == key)
+            .map(|(_, value)| value)
     }
 
-    /// The value of `key` if it has only decimal digits, as Nacos reads the `preserved.*` keys. A number above
-    /// `i64::MAX` becomes `i64::MAX`, because clients read it as a signed 64-bit number.
+    /// The value of `key` if it has only decimal digits, as Nacos reads the `preserved.*` keys. A
+    /// number above `i64::MAX` becomes `i64::MAX`, because clients read it as a signed 64-bit
+    /// number.
     pub(crate) fn number(&self, key: &str) -> Option<u64> {
         let text = self.get(key)?;
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -56,17 +66,24 @@ impl Metadata {
 
     /// Bytes of all keys and values.
     pub fn bytes(&self) -> usize {
-        self.iter().map(|(key, value)| key.len() + value.len()).sum()
+        self.iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum()
     }
 
-    /// The heap bytes of the packed pairs. Unlike [`Self::bytes`], this includes their length prefixes.
+    /// The heap bytes of the packed pairs. Unlike [`Self::bytes`], this includes their length
+    /// prefixes.
     pub(super) fn kept_bytes(&self) -> usize {
         self.0.len()
     }
 
     /// Refuses metadata of more than `max_bytes` bytes.
     pub fn check_length(&self, max_bytes: usize) -> Result<(), ParamError> {
-        if self.bytes() > max_bytes { Err(ParamError::Length("Metadata", max_bytes)) } else { Ok(()) }
+        if self.bytes() > max_bytes {
+            Err(ParamError::Length("Metadata", max_bytes))
+        } else {
+            Ok(())
+        }
     }
 
     /// All pairs, by key.
@@ -77,7 +94,9 @@ impl Metadata {
 
     /// A copy of the entries, for a response.
     pub fn to_map(&self) -> std::collections::BTreeMap<CompactString, CompactString> {
-        self.iter().map(|(key, value)| (key.into(), value.into())).collect()
+        self.iter()
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect()
     }
 
     /// A copy with the pairs of `over` added. They replace pairs with the same key.
@@ -93,7 +112,11 @@ impl Metadata {
     /// These pairs without the keys of `others`.
     pub(crate) fn without(&self, others: &Self) -> Self {
         let removed: BTreeSet<&str> = others.iter().map(|(key, _)| key).collect();
-        Self::from_pairs(self.iter().filter(|(key, _)| !removed.contains(key)).collect())
+        Self::from_pairs(
+            self.iter()
+                .filter(|(key, _)| !removed.contains(key))
+                .collect(),
+        )
     }
 
     /// Whether there is no pair.
@@ -105,7 +128,12 @@ impl Metadata {
     pub fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
         // The last value of a key wins, as in JSON. The sort is stable.
         pairs.sort_by_key(|(key, _)| *key);
-        let mut text = String::with_capacity(pairs.iter().map(|(key, value)| 2 + key.len() + value.len()).sum());
+        let mut text = String::with_capacity(
+            pairs
+                .iter()
+                .map(|(key, value)| 2 + key.len() + value.len())
+                .sum(),
+        );
         for (at, (key, value)) in pairs.iter().enumerate() {
             if pairs.get(at + 1).is_none_or(|(next, _)| next != key) {
                 write(&mut text, key);
@@ -119,7 +147,12 @@ impl Metadata {
 impl FromIterator<(CompactString, CompactString)> for Metadata {
     fn from_iter<T: IntoIterator<Item = (CompactString, CompactString)>>(pairs: T) -> Self {
         let pairs: Vec<_> = pairs.into_iter().collect();
-        Self::from_pairs(pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect())
+        Self::from_pairs(
+            pairs
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str()))
+                .collect(),
+        )
     }
 }
 
@@ -140,20 +173,32 @@ mod tests {
     use super::*;
 
     fn metadata(pairs: &[(&str, &str)]) -> Metadata {
-        pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
+        pairs
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect()
     }
 
     #[test]
     fn order_of_arrival_does_not_matter() {
-        assert_eq!(metadata(&[("b", "2"), ("a", "1")]), metadata(&[("a", "1"), ("b", "2")]));
+        assert_eq!(
+            metadata(&[("b", "2"), ("a", "1")]),
+            metadata(&[("a", "1"), ("b", "2")])
+        );
     }
 
     #[test]
     fn pairs_of_any_length_come_out_as_they_went_in() {
-        let texts: Vec<String> =
-            [0, 1, 63, 64, 65, 4_095, 4_096, 300_000].into_iter().map(|length| "é\0".repeat(length / 3 + 1)).collect();
-        let pairs: Vec<(&str, &str)> =
-            texts.iter().zip(texts.iter().rev()).map(|(key, value)| (&**key, &**value)).chain([("", "")]).collect();
+        let texts: Vec<String> = [0, 1, 63, 64, 65, 4_095, 4_096, 300_000]
+            .into_iter()
+            .map(|length| "é\0".repeat(length / 3 + 1))
+            .collect();
+        let pairs: Vec<(&str, &str)> = texts
+            .iter()
+            .zip(texts.iter().rev())
+            .map(|(key, value)| (&**key, &**value))
+            .chain([("", "")])
+            .collect();
         let mut expected = pairs.clone();
         expected.sort_unstable();
         expected.dedup_by_key(|(key, _)| *key);
@@ -162,7 +207,10 @@ mod tests {
 
     #[test]
     fn the_last_of_two_values_stands() {
-        assert_eq!(metadata(&[("a", "1"), ("b", "x"), ("a", "2")]).get("a"), Some("2"));
+        assert_eq!(
+            metadata(&[("a", "1"), ("b", "x"), ("a", "2")]).get("a"),
+            Some("2")
+        );
     }
 
     #[test]
@@ -174,7 +222,12 @@ mod tests {
 
     #[test]
     fn numbers_are_plain_digits() {
-        let values = metadata(&[("n", "15000"), ("signed", "-1"), ("empty", ""), ("huge", "99999999999999999999999")]);
+        let values = metadata(&[
+            ("n", "15000"),
+            ("signed", "-1"),
+            ("empty", ""),
+            ("huge", "99999999999999999999999"),
+        ]);
         assert_eq!(values.number("n"), Some(15_000));
         assert_eq!(values.number("signed"), None);
         assert_eq!(values.number("empty"), None);

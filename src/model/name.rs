@@ -1,7 +1,7 @@
 //! Names of services and the rules for parameters (Nacos `ParamCheckRule`).
 //!
-//! Nacos up to 2.2.3 also accepted letters of all scripts, and dots in namespaces. Roster does too, so that such data
-//! can move.
+//! Nacos up to 2.2.3 also accepted letters of all scripts, and dots in namespaces. Roster does too,
+//! so that such data can move.
 
 use std::fmt;
 
@@ -31,16 +31,20 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Builds a validated key. A blank namespace or group becomes the default one. Fails if a part is too long or has
-    /// illegal characters. A blank `name` passes, because clients may query it, so registrations must refuse it
-    /// themselves.
+    /// Builds a validated key. A blank namespace or group becomes the default one. Fails if a part
+    /// is too long or has illegal characters. A blank `name` passes, because clients may query it,
+    /// so registrations must refuse it themselves.
     pub fn new(namespace: &str, group: &str, name: &str) -> Result<Self, ParamError> {
         let namespace = or_default(namespace, DEFAULT_NAMESPACE);
         let group = or_default(group, DEFAULT_GROUP);
         check_param(ParamName::Namespace, namespace)?;
         check_param(ParamName::Service, name)?;
         check_param(ParamName::Group, group)?;
-        Ok(Self { namespace: namespace.into(), group: group.into(), name: name.into() })
+        Ok(Self {
+            namespace: namespace.into(),
+            group: group.into(),
+            name: name.into(),
+        })
     }
 
     /// `<group>@@<name>`, which Nacos calls the grouped name.
@@ -52,7 +56,11 @@ impl ServiceKey {
 /// An object in JSON. A tuple in Raft data and events, which have very many of them.
 impl Serialize for ServiceKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { namespace, group, name } = self;
+        let Self {
+            namespace,
+            group,
+            name,
+        } = self;
         if serializer.is_human_readable() {
             serializer.collect_map([("namespace", namespace), ("group", group), ("name", name)])
         } else {
@@ -64,7 +72,9 @@ impl Serialize for ServiceKey {
 impl TryFrom<(CompactString, CompactString, CompactString)> for ServiceKey {
     type Error = ParamError;
 
-    fn try_from((namespace, group, name): (CompactString, CompactString, CompactString)) -> Result<Self, ParamError> {
+    fn try_from(
+        (namespace, group, name): (CompactString, CompactString, CompactString),
+    ) -> Result<Self, ParamError> {
         Self::new(&namespace, &group, &name)
     }
 }
@@ -77,7 +87,11 @@ impl fmt::Display for ServiceKey {
 
 /// `value`, or `default` if it is blank.
 pub(super) fn or_default<'a>(value: &'a str, default: &'a str) -> &'a str {
-    if value.trim().is_empty() { default } else { value }
+    if value.trim().is_empty() {
+        default
+    } else {
+        value
+    }
 }
 
 /// A parameter with a rule.
@@ -117,28 +131,41 @@ pub enum ParamError {
 }
 
 impl ParamName {
-    /// The name of the parameter in error messages, its maximum length, and the test for its characters.
+    /// The name of the parameter in error messages, its maximum length, and the test for its
+    /// characters.
     fn rule(self) -> (&'static str, usize, fn(&str) -> bool) {
         match self {
             ParamName::Namespace => ("namespaceId/tenant", limits::NAMESPACE, is_namespace),
             ParamName::NamespaceName => ("namespaceShowName", limits::NAMESPACE_NAME, is_show_name),
             ParamName::Service => ("serviceName", limits::SERVICE_NAME, is_service_name),
-            ParamName::Group => ("group", limits::GROUP, |value| value.chars().all(is_group_char)),
-            ParamName::Config => ("dataId", limits::CONFIG, |value| value.chars().all(is_group_char)),
-            ParamName::Cluster => ("cluster", limits::CLUSTER, |value| value.chars().all(is_word)),
-            ParamName::Ip => ("ip", limits::IP, |value| !value.chars().any(is_space_or_ideograph)),
+            ParamName::Group => ("group", limits::GROUP, |value| {
+                value.chars().all(is_group_char)
+            }),
+            ParamName::Config => ("dataId", limits::CONFIG, |value| {
+                value.chars().all(is_group_char)
+            }),
+            ParamName::Cluster => ("cluster", limits::CLUSTER, |value| {
+                value.chars().all(is_word)
+            }),
+            ParamName::Ip => ("ip", limits::IP, |value| {
+                !value.chars().any(is_space_or_ideograph)
+            }),
         }
     }
 }
 
-/// Fails if a value is too long for this kind of parameter, or has illegal characters. A short blank value passes:
-/// callers check those that are required.
+/// Fails if a value is too long for this kind of parameter, or has illegal characters. A short
+/// blank value passes: callers check those that are required.
 pub fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
     let (name, longest, legal) = param.rule();
     if length(value) > longest {
         return Err(ParamError::Length(name, longest));
     }
-    if value.trim().is_empty() || legal(value) { Ok(()) } else { Err(ParamError::Characters(name)) }
+    if value.trim().is_empty() || legal(value) {
+        Ok(())
+    } else {
+        Err(ParamError::Characters(name))
+    }
 }
 
 /// Converts a port from a request. Fails unless it is between 0 and 65535.
@@ -148,7 +175,11 @@ pub fn check_port(port: i64) -> Result<u16, ParamError> {
 
 /// Length in UTF-16 units, as Java counts.
 fn length(text: &str) -> usize {
-    if text.is_ascii() { text.len() } else { text.encode_utf16().count() }
+    if text.is_ascii() {
+        text.len()
+    } else {
+        text.encode_utf16().count()
+    }
 }
 
 /// Whether the display name of a namespace has only legal characters.
@@ -161,13 +192,15 @@ fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '-'
 }
 
-/// Whether a character is allowed in a group or a `dataId`: a letter or digit of any script, or one of `_-.:`.
+/// Whether a character is allowed in a group or a `dataId`: a letter or digit of any script, or one
+/// of `_-.:`.
 fn is_group_char(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | ':')
 }
 
-/// Whether a namespace id has only letters, digits and `_-.`, and is not `.` or `..`. Does not check the length. A
-/// colon would end the namespace in a permission, and SDKs use the id as a directory name.
+/// Whether a namespace id has only letters, digits and `_-.`, and is not `.` or `..`. Does not
+/// check the length. A colon would end the namespace in a permission, and SDKs use the id as a
+/// directory name.
 pub fn is_namespace(id: &str) -> bool {
     id.chars().all(|c| is_group_char(c) && c != ':') && !matches!(id, "." | "..")
 }
@@ -178,23 +211,29 @@ fn is_space(c: char) -> bool {
 }
 
 impl ClusterVersion {
-    /// The lowest cluster version in which all nodes can decode a service with these names. Roster 0.1 had the stricter
-    /// rules of Nacos 2.3, so other names are refused until the cluster is upgraded.
+    /// The lowest cluster version in which all nodes can decode a service with these names. Roster
+    /// 0.1 had the stricter rules of Nacos 2.3, so other names are refused until the cluster is
+    /// upgraded.
     pub fn of_service(namespace: &str, group: &str, name: &str) -> Self {
-        let is_strict =
-            namespace.chars().all(is_word) && group.is_ascii() && !name.chars().skip(1).any(is_space_or_ideograph);
-        if is_strict { Self::FIRST } else { Self::ORIGINS }
+        let is_strict = namespace.chars().all(is_word)
+            && group.is_ascii()
+            && !name.chars().skip(1).any(is_space_or_ideograph);
+        if is_strict {
+            Self::FIRST
+        } else {
+            Self::ORIGINS
+        }
     }
 }
 
-/// Whether a character is ASCII white space or a common Chinese ideograph. Nacos 2.3 refuses both in addresses and
-/// service names.
+/// Whether a character is ASCII white space or a common Chinese ideograph. Nacos 2.3 refuses both
+/// in addresses and service names.
 fn is_space_or_ideograph(c: char) -> bool {
     is_space(c) || matches!(c, '\u{4E00}'..='\u{9FA5}')
 }
 
-/// Whether a service name is legal: no `@` or line break at its start, no `@@`, and no white space after the first
-/// character.
+/// Whether a service name is legal: no `@` or line break at its start, no `@@`, and no white space
+/// after the first character.
 fn is_service_name(name: &str) -> bool {
     let mut chars = name.chars();
     let first = chars.next();
@@ -219,7 +258,14 @@ mod tests {
 
     #[test]
     fn service_names_follow_the_recorded_edges() {
-        for name in ["x@", "订单服务", "é#$%/:*", " x", "x,y", "providers:a.B:1.0:"] {
+        for name in [
+            "x@",
+            "订单服务",
+            "é#$%/:*",
+            " x",
+            "x,y",
+            "providers:a.B:1.0:",
+        ] {
             assert!(legal(ParamName::Service, name), "{name:?}");
         }
         for name in ["@x", "a@@b", "a b", "x\t", "x@@", "\nx"] {
@@ -231,15 +277,22 @@ mod tests {
     fn lengths_are_counted_as_java_does() {
         assert!(legal(ParamName::Service, &"s".repeat(512)));
         assert_eq!(
-            check_param(ParamName::Service, &"s".repeat(513)).expect_err("long").to_string(),
+            check_param(ParamName::Service, &"s".repeat(513))
+                .expect_err("long")
+                .to_string(),
             "Param 'serviceName' is illegal, the param length should not exceed 512."
         );
-        assert!(!legal(ParamName::Service, &"😀".repeat(257)), "a supplementary character is two units");
+        assert!(
+            !legal(ParamName::Service, &"😀".repeat(257)),
+            "a supplementary character is two units"
+        );
     }
 
     #[test]
     fn the_other_alphabets() {
-        assert!(legal(ParamName::Namespace, "no-such_ns9") && legal(ParamName::Namespace, "shop.dev"));
+        assert!(
+            legal(ParamName::Namespace, "no-such_ns9") && legal(ParamName::Namespace, "shop.dev")
+        );
         assert!(!legal(ParamName::Namespace, "a:b") && !legal(ParamName::Namespace, ".."));
         assert!(legal(ParamName::Config, "订单.yaml"));
         assert!(legal(ParamName::Cluster, " ") && !legal(ParamName::Cluster, &" ".repeat(1_000)));
@@ -249,7 +302,11 @@ mod tests {
                 && !legal(ParamName::Cluster, "c.1")
                 && !legal(ParamName::Cluster, "c,d")
         );
-        assert!(legal(ParamName::Ip, "host.example") && legal(ParamName::Ip, "::1") && !legal(ParamName::Ip, "a b"));
+        assert!(
+            legal(ParamName::Ip, "host.example")
+                && legal(ParamName::Ip, "::1")
+                && !legal(ParamName::Ip, "a b")
+        );
     }
 
     #[test]

@@ -27,7 +27,8 @@ impl From<ConfigKey> for WatchedName {
     }
 }
 
-/// A pattern such as `public>>DEFAULT_GROUP>>order*`. Patterns of one namespace are neighbours in the order.
+/// A pattern such as `public>>DEFAULT_GROUP>>order*`. Patterns of one namespace are neighbours in
+/// the order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamePattern {
     /// The namespace, which has no wildcards.
@@ -52,8 +53,8 @@ enum PatternPart {
 }
 
 impl NamePattern {
-    /// Parses `namespace>>group>>name`, where group and name may begin or end with `*`. Never fails: a pattern with too
-    /// few parts matches nothing, and parts after the third are ignored.
+    /// Parses `namespace>>group>>name`, where group and name may begin or end with `*`. Never
+    /// fails: a pattern with too few parts matches nothing, and parts after the third are ignored.
     pub fn new(kind: ResourceKind, text: &str) -> Self {
         let mut parts = text.split(">>");
         let namespace = parts.next();
@@ -69,28 +70,42 @@ impl NamePattern {
         }
     }
 
-    /// Whether the pattern matches the name of a service or config: its kind, its namespace, its group and its name.
+    /// Whether the pattern matches the name of a service or config: its kind, its namespace, its
+    /// group and its name.
     pub fn matches(&self, name: &WatchedName) -> bool {
         let (kind, namespace, group, name) = match name {
-            WatchedName::Service(key) => (ResourceKind::Services, &key.namespace, &key.group, &key.name),
-            WatchedName::Config(key) => (ResourceKind::Configs, &key.namespace, &key.group, &key.id),
+            WatchedName::Service(key) => (
+                ResourceKind::Services,
+                &key.namespace,
+                &key.group,
+                &key.name,
+            ),
+            WatchedName::Config(key) => {
+                (ResourceKind::Configs, &key.namespace, &key.group, &key.id)
+            }
         };
         self.kind == kind && self.namespace == *namespace && self.matches_parts(group, name)
     }
 
-    /// Whether the pattern matches a group and a name. The caller must check the namespace and the kind.
+    /// Whether the pattern matches a group and a name. The caller must check the namespace and the
+    /// kind.
     pub fn matches_parts(&self, group: &str, name: &str) -> bool {
         self.group.matches(group) && self.name.matches(name)
     }
 
     /// The group of the pattern if it has no wildcard, so that a search can skip all other groups.
     pub fn group(&self) -> Option<&str> {
-        if let PatternPart::Is(group) = &self.group { Some(group) } else { None }
+        if let PatternPart::Is(group) = &self.group {
+            Some(group)
+        } else {
+            None
+        }
     }
 }
 
 impl PatternPart {
-    /// Parses a group or name with `*` at its start, its end or both. With `*` in the middle it matches nothing.
+    /// Parses a group or name with `*` at its start, its end or both. With `*` in the middle it
+    /// matches nothing.
     fn new(text: &str) -> Self {
         let inner = text.trim_matches('*');
         if inner.contains('*') {
@@ -140,7 +155,11 @@ mod tests {
             (">>*>>*", false),
             ("dev>>*>>*", false),
         ] {
-            assert_eq!(NamePattern::new(ResourceKind::Services, text).matches(&orders), expected, "{text}");
+            assert_eq!(
+                NamePattern::new(ResourceKind::Services, text).matches(&orders),
+                expected,
+                "{text}"
+            );
             assert!(!NamePattern::new(ResourceKind::Configs, text).matches(&orders));
         }
     }

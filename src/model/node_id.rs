@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use crate::{Millis, SteadyTime};
 
-/// 128 random bits that a node draws at its first start and keeps on disk. An address could not identify a node,
-/// because it can change and be reused.
+/// 128 random bits that a node draws at its first start and keeps on disk. An address could not
+/// identify a node, because it can change and be reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u128);
 
@@ -37,11 +37,14 @@ impl FromStr for NodeId {
         if !digits {
             return Err(NodeIdError);
         }
-        u128::from_str_radix(text, 16).map(Self).map_err(|_| NodeIdError)
+        u128::from_str_radix(text, 16)
+            .map(Self)
+            .map_err(|_| NodeIdError)
     }
 }
 
-/// One run of a node, from its start until it stops. A restarted node has forgotten what it published before.
+/// One run of a node, from its start until it stops. A restarted node has forgotten what it
+/// published before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation {
     /// The node.
@@ -54,20 +57,26 @@ impl Incarnation {
     /// Marks [`Incarnation::detached`] in `since`. No clock gets that far.
     const DETACHED: u64 = 1 << 63;
 
-    /// A placeholder owner for publications that `node` has given up, because their client may have moved to another
-    /// node after `since`. It equals no real incarnation, so it never counts as alive.
+    /// A placeholder owner for publications that `node` has given up, because their client may have
+    /// moved to another node after `since`. It equals no real incarnation, so it never counts as
+    /// alive.
     pub fn detached(node: NodeId, since: SteadyTime) -> Self {
-        Self { node, since: Self::DETACHED | since.0 }
+        Self {
+            node,
+            since: Self::DETACHED | since.0,
+        }
     }
 
-    /// Whether this is the placeholder owner of publications that a node has given up ([`Incarnation::detached`]).
+    /// Whether this is the placeholder owner of publications that a node has given up
+    /// ([`Incarnation::detached`]).
     pub fn is_detached(self) -> bool {
         self.since & Self::DETACHED != 0
     }
 
     /// From when the client may have been at another node, if this is [`Incarnation::detached`].
     pub fn detached_since(self) -> Option<SteadyTime> {
-        self.is_detached().then_some(SteadyTime(self.since & !Self::DETACHED))
+        self.is_detached()
+            .then_some(SteadyTime(self.since & !Self::DETACHED))
     }
 }
 
@@ -85,7 +94,12 @@ mod tests {
     fn an_id_reads_as_it_is_written() {
         let id = NodeId(0x17);
         assert_eq!(id.to_string().parse(), Ok(id));
-        for illegal in ["", "17", "+0000000000000000000000000000017", "g0000000000000000000000000000017"] {
+        for illegal in [
+            "",
+            "17",
+            "+0000000000000000000000000000017",
+            "g0000000000000000000000000000017",
+        ] {
             assert_eq!(illegal.parse::<NodeId>(), Err(NodeIdError), "{illegal}");
         }
     }

@@ -12,16 +12,18 @@ use crate::{CommittedKey, FormerConfig, Metadata, Millis, Proposal};
 pub struct Origin {
     /// [`Origin::NACOS`], [`Origin::KUBERNETES`], or the name of a site.
     pub name: CompactString,
-    /// None once it has ended. Only this removes its instances: a node that does not know an origin may just be behind.
+    /// None once it has ended. Only this removes its instances: a node that does not know an origin
+    /// may just be behind.
     pub settings: Option<OriginSettings>,
-    /// The origin label that this cluster puts on what it exports there, so that it is not imported back.
+    /// The origin label that this cluster puts on what it exports there, so that it is not imported
+    /// back.
     pub mark: CompactString,
     /// When the origin last answered, in milliseconds since 1970. `None` unless its data is stale.
     pub stale_since: Option<Millis>,
     /// Only for Nacos: whether configs are changed in Roster now.
     pub configs_switched: bool,
-    /// Grows each time this node sees the origin start, so that a bridge notices a new start with the same settings.
-    /// Each node counts for itself: the number is neither stored nor replicated.
+    /// Grows each time this node sees the origin start, so that a bridge notices a new start with
+    /// the same settings. Each node counts for itself: the number is neither stored nor replicated.
     #[serde(skip)]
     pub incarnation: u64,
 }
@@ -36,30 +38,41 @@ impl Origin {
     /// The label of an instance that names its site, if that is another one.
     pub const SITE_LABEL: &str = "roster.site";
 
-    /// Whether an origin name stands for a linked site: any name but `nacos` and `kubernetes`. Does not check that the
-    /// site exists.
+    /// Whether an origin name stands for a linked site: any name but `nacos` and `kubernetes`. Does
+    /// not check that the site exists.
     pub fn is_site(name: &str) -> bool {
         name != Self::NACOS && name != Self::KUBERNETES
     }
 
-    /// The settings of the migration from Nacos. `None` for other kinds of origins, and after the migration has ended.
+    /// The settings of the migration from Nacos. `None` for other kinds of origins, and after the
+    /// migration has ended.
     pub fn migration(&self) -> Option<&Migration> {
-        if let Some(OriginSettings::Nacos(migration)) = &self.settings { Some(migration) } else { None }
+        if let Some(OriginSettings::Nacos(migration)) = &self.settings {
+            Some(migration)
+        } else {
+            None
+        }
     }
 
     /// The URLs of the origin's servers. Empty for Kubernetes, and after the origin has ended.
     pub fn urls(&self) -> &[String] {
         match &self.settings {
-            Some(OriginSettings::Nacos(Migration { remote, .. }) | OriginSettings::Site(SiteLink { remote, .. })) => {
-                &remote.urls
-            }
+            Some(
+                OriginSettings::Nacos(Migration { remote, .. })
+                | OriginSettings::Site(SiteLink { remote, .. }),
+            ) => &remote.urls,
             Some(OriginSettings::Kubernetes) | None => &[],
         }
     }
 
-    /// The settings of the link to another site. `None` for other kinds of origins, and after the link has ended.
+    /// The settings of the link to another site. `None` for other kinds of origins, and after the
+    /// link has ended.
     pub fn link(&self) -> Option<&SiteLink> {
-        if let Some(OriginSettings::Site(link)) = &self.settings { Some(link) } else { None }
+        if let Some(OriginSettings::Site(link)) = &self.settings {
+            Some(link)
+        } else {
+            None
+        }
     }
 }
 
@@ -119,10 +132,11 @@ pub struct SiteLink {
     pub services: [String; 3],
     /// Among several standby sites, the one with the lowest number is used first.
     pub priority: u32,
-    /// The failback delay: how long callers stay at this site after a better one is back. Also how long imported
-    /// instances stay that a new full listing of the site lacks.
+    /// The failback delay: how long callers stay at this site after a better one is back. Also how
+    /// long imported instances stay that a new full listing of the site lacks.
     pub hold: Millis,
-    /// The maximum number of imported instances. An instance counts once for each KiB that it needs.
+    /// The maximum number of imported instances. An instance counts once for each KiB that it
+    /// needs.
     pub budget: usize,
 }
 
@@ -141,7 +155,8 @@ pub enum OriginOperation {
     SwitchConfigs(bool),
     /// Makes a value equal to that of Nacos. Does nothing unless a migration runs.
     Copy(Box<ValueCopy>),
-    /// Adds a version from the history of Nacos, unless it is there. It gets new revisions, and no client sees it.
+    /// Adds a version from the history of Nacos, unless it is there. It gets new revisions, and no
+    /// client sees it.
     Archive(Box<FormerConfig>),
 }
 
@@ -173,19 +188,27 @@ impl SitePolicy {
     /// The key of the label.
     pub const LABEL: &str = "roster.sites";
 
-    /// Parses `local`, `merge`, `reserve:N` with N above 0, or `reserve`, which means `reserve:1`. `None` for any other
-    /// text.
+    /// Parses `local`, `merge`, `reserve:N` with N above 0, or `reserve`, which means `reserve:1`.
+    /// `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "local" => Some(Self::Local),
             "merge" => Some(Self::Merge),
             "reserve" => Some(Self::Reserve(1)),
-            _ => text.strip_prefix("reserve:")?.parse().ok().filter(|least| *least > 0).map(Self::Reserve),
+            _ => text
+                .strip_prefix("reserve:")?
+                .parse()
+                .ok()
+                .filter(|least| *least > 0)
+                .map(Self::Reserve),
         }
     }
 
-    /// The policy in the label `roster.sites` of a service. `Reserve(1)` if that is missing or invalid.
+    /// The policy in the label `roster.sites` of a service. `Reserve(1)` if that is missing or
+    /// invalid.
     pub fn of(labels: Option<&Metadata>) -> Self {
-        labels.and_then(|labels| Self::parse(labels.get(Self::LABEL)?)).unwrap_or(Self::Reserve(1))
+        labels
+            .and_then(|labels| Self::parse(labels.get(Self::LABEL)?))
+            .unwrap_or(Self::Reserve(1))
     }
 }

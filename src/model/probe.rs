@@ -4,13 +4,17 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{Address, ClusterMetadata, HealthChecker, HybridTime, Instance, Millis, NodeId, PublicationId, limits};
+use crate::{
+    Address, ClusterMetadata, HealthChecker, HybridTime, Instance, Millis, NodeId, PublicationId,
+    limits,
+};
 
-/// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats: `tcp`, or the path of
-/// a GET.
+/// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats:
+/// `tcp`, or the path of a GET.
 const OWN_PROBE: &str = "roster.check";
 
-/// How often a cluster is probed, and how many results change the health. A value that is not set has its default.
+/// How often a cluster is probed, and how many results change the health. A value that is not set
+/// has its default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbePace {
     /// Time between two probes of an instance.
@@ -54,11 +58,13 @@ impl ProbePace {
         self.interval.unwrap_or(limits::PROBE_MILLIS)
     }
 
-    /// The milliseconds that a probe may take: as set, or else the shorter of 1 s and half the interval. Always below
-    /// the interval.
+    /// The milliseconds that a probe may take: as set, or else the shorter of 1 s and half the
+    /// interval. Always below the interval.
     pub(crate) fn timeout(&self) -> Millis {
         let interval = self.interval();
-        self.timeout.unwrap_or_else(|| limits::PROBE_TIMEOUT_MILLIS.min(interval / 2)).min(interval - 1)
+        self.timeout
+            .unwrap_or_else(|| limits::PROBE_TIMEOUT_MILLIS.min(interval / 2))
+            .min(interval - 1)
     }
 
     /// Checks that the interval, the timeout and the numbers of results are within their limits.
@@ -66,21 +72,24 @@ impl ProbePace {
         if !limits::PROBE_INTERVALS.contains(&self.interval()) {
             return Err(ProbePaceError::Interval);
         }
-        if self
-            .timeout
-            .is_some_and(|timeout| timeout < limits::LEAST_PROBE_TIMEOUT_MILLIS || timeout >= self.interval())
-        {
+        if self.timeout.is_some_and(|timeout| {
+            timeout < limits::LEAST_PROBE_TIMEOUT_MILLIS || timeout >= self.interval()
+        }) {
             return Err(ProbePaceError::Timeout);
         }
         let counts = [self.failures, self.recoveries];
-        if counts.into_iter().flatten().any(|count| !limits::PROBE_RESULTS.contains(&count)) {
+        if counts
+            .into_iter()
+            .flatten()
+            .any(|count| !limits::PROBE_RESULTS.contains(&count))
+        {
             return Err(ProbePaceError::Count);
         }
         Ok(())
     }
 
-    /// Fills each value that is not set here from `before`, so that an update of a cluster keeps the probe timing that
-    /// it does not mention.
+    /// Fills each value that is not set here from `before`, so that an update of a cluster keeps
+    /// the probe timing that it does not mention.
     #[must_use]
     pub fn or(self, before: Self) -> Self {
         Self {
@@ -117,7 +126,8 @@ pub enum ProbeResult {
     Passed,
     /// The instance does not work.
     Failed {
-        /// Whether it will hardly work the next time either, for example because nobody listens on the port.
+        /// Whether it will hardly work the next time either, for example because nobody listens on
+        /// the port.
         certain: bool,
         /// What happened, for people.
         reason: CompactString,
@@ -151,58 +161,79 @@ pub struct InstanceHealth {
 }
 
 impl HealthStatus {
-    /// Orders health statuses of the same instance: the later one wins, and the node id breaks ties, so all nodes
-    /// agree.
+    /// Orders health statuses of the same instance: the later one wins, and the node id breaks
+    /// ties, so all nodes agree.
     pub fn rank(&self) -> (HybridTime, NodeId) {
         (self.since, self.by)
     }
 }
 
 impl HealthChecker {
-    /// The settings of an HTTP probe that expects the status `expected`. `headers` are `name:value`, joined by `|`.
-    /// Fails if a non-empty path does not begin with exactly one `/`, or if the path or the headers have a line break.
-    pub fn http(path: CompactString, headers: CompactString, expected: u16) -> Result<Self, HttpProbeError> {
+    /// The settings of an HTTP probe that expects the status `expected`. `headers` are
+    /// `name:value`, joined by `|`. Fails if a non-empty path does not begin with exactly one `/`,
+    /// or if the path or the headers have a line break.
+    pub fn http(
+        path: CompactString,
+        headers: CompactString,
+        expected: u16,
+    ) -> Result<Self, HttpProbeError> {
         if !path.is_empty() && (!path.starts_with('/') || path.starts_with("//")) {
             return Err(HttpProbeError::Path);
         }
         if headers.contains(['\r', '\n']) || path.contains(['\r', '\n']) {
             return Err(HttpProbeError::Headers);
         }
-        Ok(Self::Http { path, headers, expected_response_code: expected })
+        Ok(Self::Http {
+            path,
+            headers,
+            expected_response_code: expected,
+        })
     }
 }
 
 impl Instance {
-    /// The probe that the instance asks for in its label `roster.check`: `tcp`, or the path of a GET that expects 200.
-    /// `None` if the label is missing or invalid.
+    /// The probe that the instance asks for in its label `roster.check`: `tcp`, or the path of a
+    /// GET that expects 200. `None` if the label is missing or invalid.
     fn own_probe(&self) -> Option<HealthChecker> {
         match self.metadata.get(OWN_PROBE)? {
             "tcp" => Some(HealthChecker::Tcp),
-            path if path.starts_with('/') => HealthChecker::http(path.into(), CompactString::default(), 200).ok(),
+            path if path.starts_with('/') => {
+                HealthChecker::http(path.into(), CompactString::default(), 200).ok()
+            }
             _ => None,
         }
     }
 
-    /// Whether the instance gets active health checks if its cluster allows them: a persistent one always, because it
-    /// sends no heartbeats, and an ephemeral one only if its label `roster.check` asks for them.
+    /// Whether the instance gets active health checks if its cluster allows them: a persistent one
+    /// always, because it sends no heartbeats, and an ephemeral one only if its label
+    /// `roster.check` asks for them.
     pub fn can_be_probed(&self, is_persistent: bool) -> bool {
         is_persistent || self.own_probe().is_some()
     }
 }
 
 impl ClusterMetadata {
-    /// The probe for an instance of this cluster: the cluster's checker for a persistent instance, and the instance's
-    /// own for an ephemeral one. `None` if it has none, if the cluster's checks are off, or if the IP is empty or the
-    /// port to check is 0.
+    /// The probe for an instance of this cluster: the cluster's checker for a persistent instance,
+    /// and the instance's own for an ephemeral one. `None` if it has none, if the cluster's checks
+    /// are off, or if the IP is empty or the port to check is 0.
     pub fn probe(&self, instance: &Instance, is_persistent: bool) -> Option<Probe> {
         let checker = match &self.checker {
             HealthChecker::None => None,
             checker if is_persistent => Some(checker.clone()),
             _ => instance.own_probe(),
         };
-        let port = if self.use_instance_port { instance.port } else { self.check_port };
+        let port = if self.use_instance_port {
+            instance.port
+        } else {
+            self.check_port
+        };
         let checker = checker.filter(|_| port != 0 && !instance.ip.is_empty())?;
-        Some(Probe { ip: instance.ip.clone(), port, checker, timeout: self.pace.timeout() })
+        Some(Probe {
+            ip: instance.ip.clone(),
+            port,
+            checker,
+            timeout: self.pace.timeout(),
+        })
     }
 }
 
@@ -212,30 +243,63 @@ mod tests {
 
     fn asking(check: &str) -> Instance {
         let metadata = [(OWN_PROBE.into(), check.into())].into_iter().collect();
-        Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() }
+        Instance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            metadata,
+            ..Instance::default()
+        }
     }
 
     #[test]
     fn a_check_ends_before_the_next_one() {
-        let pace = |interval, timeout| ProbePace { interval, timeout, ..ProbePace::default() };
-        assert_eq!((pace(None, None).interval(), pace(None, None).timeout()), (5_000, 1_000));
+        let pace = |interval, timeout| ProbePace {
+            interval,
+            timeout,
+            ..ProbePace::default()
+        };
+        assert_eq!(
+            (pace(None, None).interval(), pace(None, None).timeout()),
+            (5_000, 1_000)
+        );
         assert_eq!(pace(Some(1_000), None).timeout(), 500);
         // Two changes that each were legal.
         assert_eq!(pace(Some(1_000), Some(3_000)).timeout(), 999);
-        assert_eq!(pace(Some(1_000), Some(1_000)).check_legal(), Err(ProbePaceError::Timeout));
+        assert_eq!(
+            pace(Some(1_000), Some(1_000)).check_legal(),
+            Err(ProbePaceError::Timeout)
+        );
         assert_eq!(pace(None, Some(4_999)).check_legal(), Ok(()));
-        assert_eq!(pace(Some(999), None).check_legal(), Err(ProbePaceError::Interval));
-        let never = ProbePace { failures: Some(0), ..ProbePace::default() };
+        assert_eq!(
+            pace(Some(999), None).check_legal(),
+            Err(ProbePaceError::Interval)
+        );
+        let never = ProbePace {
+            failures: Some(0),
+            ..ProbePace::default()
+        };
         assert_eq!(never.check_legal(), Err(ProbePaceError::Count));
     }
 
     #[test]
     fn ephemeral_instances_are_checked_only_if_they_ask_for_it() {
         let cluster = ClusterMetadata::default();
-        let checker = |instance: &Instance| cluster.probe(instance, false).map(|probe| probe.checker);
-        assert_eq!(checker(&Instance { port: 80, ip: "a".into(), ..Instance::default() }), None);
+        let checker =
+            |instance: &Instance| cluster.probe(instance, false).map(|probe| probe.checker);
+        assert_eq!(
+            checker(&Instance {
+                port: 80,
+                ip: "a".into(),
+                ..Instance::default()
+            }),
+            None
+        );
         assert_eq!(checker(&asking("tcp")), Some(HealthChecker::Tcp));
-        let get = HealthChecker::Http { path: "/up".into(), headers: "".into(), expected_response_code: 200 };
+        let get = HealthChecker::Http {
+            path: "/up".into(),
+            headers: "".into(),
+            expected_response_code: 200,
+        };
         assert_eq!(checker(&asking("/up")), Some(get));
         for illegal in ["http://10.0.0.2/", "//10.0.0.2/", "/a\r\nb", "TCP", ""] {
             assert!(!asking(illegal).can_be_probed(false), "{illegal:?}");
@@ -245,11 +309,24 @@ mod tests {
     #[test]
     fn the_cluster_says_how_and_where_to_check() {
         let instance = asking("tcp");
-        let own = ClusterMetadata { check_port: 81, use_instance_port: false, ..ClusterMetadata::default() };
+        let own = ClusterMetadata {
+            check_port: 81,
+            use_instance_port: false,
+            ..ClusterMetadata::default()
+        };
         assert_eq!(own.probe(&instance, true).expect("a check").port, 81);
-        let none = ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() };
-        assert_eq!((none.probe(&instance, true), none.probe(&instance, false)), (None, None));
-        let without_port = Instance { port: 0, ..instance };
+        let none = ClusterMetadata {
+            checker: HealthChecker::None,
+            ..ClusterMetadata::default()
+        };
+        assert_eq!(
+            (none.probe(&instance, true), none.probe(&instance, false)),
+            (None, None)
+        );
+        let without_port = Instance {
+            port: 0,
+            ..instance
+        };
         assert_eq!(ClusterMetadata::default().probe(&without_port, true), None);
     }
 }

@@ -1,15 +1,16 @@
 //! Proposals to the Raft log, and their outcomes.
 //!
-//! A proposal contains all that is needed to apply it. It is never compared with ephemeral instances, because nodes may
-//! know different ones for a while. The node that proposes checks those first.
+//! A proposal contains all that is needed to apply it. It is never compared with ephemeral
+//! instances, because nodes may know different ones for a while. The node that proposes checks
+//! those first.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey, ConfigOperation, HybridTime,
-    Instance, Millis, NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata,
-    Switch,
+    AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey,
+    ConfigOperation, HybridTime, Instance, Millis, NamespaceOperation, OriginOperation,
+    RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -42,19 +43,24 @@ pub enum Proposal {
 impl Proposal {
     /// The change itself, without its requester.
     pub fn change(&self) -> &Self {
-        if let Self::Requested(_, change) = self { change } else { self }
+        if let Self::Requested(_, change) = self {
+            change
+        } else {
+            self
+        }
     }
 
-    /// The first cluster version that has this kind of proposal, and all the fields that it uses. A cluster with a
-    /// lower version refuses the proposal, because some members might not understand it.
+    /// The first cluster version that has this kind of proposal, and all the fields that it uses. A
+    /// cluster with a lower version refuses the proposal, because some members might not understand
+    /// it.
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),
             Self::Origin(_) => ClusterVersion::ORIGINS,
             Self::ConfirmBackup(_)
-            | Self::Access(AccessOperation::AddExternalPermission(_) | AccessOperation::LogOutExternal { .. }) => {
-                ClusterVersion::ENCRYPTION
-            }
+            | Self::Access(
+                AccessOperation::AddExternalPermission(_) | AccessOperation::LogOutExternal { .. },
+            ) => ClusterVersion::ENCRYPTION,
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)
@@ -72,11 +78,23 @@ impl Proposal {
 #[expect(missing_docs, reason = "the fields are those of an instance")]
 pub enum PersistentOperation {
     /// Adds this instance, or replaces the one with its IP and port. It must have its final id.
-    Register { service: ServiceKey, instance: Box<Instance> },
+    Register {
+        service: ServiceKey,
+        instance: Box<Instance>,
+    },
     /// Removes an instance, if it exists, and its override.
-    Deregister { service: ServiceKey, ip: CompactString, port: u16 },
+    Deregister {
+        service: ServiceKey,
+        ip: CompactString,
+        port: u16,
+    },
     /// Sets the health of an instance, if it exists.
-    Health { service: ServiceKey, ip: CompactString, port: u16, healthy: bool },
+    Health {
+        service: ServiceKey,
+        ip: CompactString,
+        port: u16,
+        healthy: bool,
+    },
 }
 
 /// Changes what operators set on a service (Nacos `MetadataOperation`).
@@ -84,23 +102,50 @@ pub enum PersistentOperation {
 #[expect(missing_docs, reason = "the fields are named after their types")]
 pub enum MetadataOperation {
     /// Creates a service that nobody publishes yet.
-    Create { service: ServiceKey, ephemeral: bool, metadata: ServiceMetadata },
+    Create {
+        service: ServiceKey,
+        ephemeral: bool,
+        metadata: ServiceMetadata,
+    },
     /// Replaces the settings of a service, but not those of its clusters.
-    Update { service: ServiceKey, metadata: ServiceMetadata },
-    /// Sets only the protection threshold. Creates the service, for ephemeral instances, if it does not exist.
-    Protect { service: ServiceKey, threshold: Option<f64> },
+    Update {
+        service: ServiceKey,
+        metadata: ServiceMetadata,
+    },
+    /// Sets only the protection threshold. Creates the service, for ephemeral instances, if it does
+    /// not exist.
+    Protect {
+        service: ServiceKey,
+        threshold: Option<f64>,
+    },
     /// Removes a service without instances, and all its settings.
     Remove { service: ServiceKey },
-    /// Replaces the settings of a cluster. It need not have instances. Where the new settings say nothing about the
-    /// pace of its health checks, the old pace stays.
-    UpdateCluster { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
+    /// Replaces the settings of a cluster. It need not have instances. Where the new settings say
+    /// nothing about the pace of its health checks, the old pace stays.
+    UpdateCluster {
+        service: ServiceKey,
+        cluster: CompactString,
+        metadata: ClusterMetadata,
+    },
     /// Replaces the health check of a cluster, which is all of these settings but the labels.
-    HealthCheck { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
-    /// Changes the settings of instances. They are kept for a while for instances that do not exist yet. Does nothing
-    /// if the service does not exist.
-    Override { service: ServiceKey, amendments: Vec<(Address, Amendment)> },
-    /// Hides an instance that was registered before `at`, because it is about to stop. Without `at` it is shown again.
-    Drain { service: ServiceKey, address: Address, at: Option<HybridTime> },
+    HealthCheck {
+        service: ServiceKey,
+        cluster: CompactString,
+        metadata: ClusterMetadata,
+    },
+    /// Changes the settings of instances. They are kept for a while for instances that do not exist
+    /// yet. Does nothing if the service does not exist.
+    Override {
+        service: ServiceKey,
+        amendments: Vec<(Address, Amendment)>,
+    },
+    /// Hides an instance that was registered before `at`, because it is about to stop. Without `at`
+    /// it is shown again.
+    Drain {
+        service: ServiceKey,
+        address: Address,
+        at: Option<HybridTime>,
+    },
 }
 
 /// Settings that are not used any more. They stay if they were changed since they were proposed.
@@ -119,7 +164,8 @@ pub struct ProposalId {
     pub origin: u128,
     /// Grows with each proposal of the origin.
     pub number: u64,
-    /// The lowest number of the origin that somebody waited for when this was made. Lower ones are never repeated.
+    /// The lowest number of the origin that somebody waited for when this was made. Lower ones are
+    /// never repeated.
     pub oldest: u64,
 }
 
@@ -132,6 +178,7 @@ pub enum Outcome {
     Deregistered(bool),
     /// The change is refused. Nothing changed.
     Refused(RegistryError),
-    /// The proposal is so old that nobody knows any more whether the change was already made. It is not made now.
+    /// The proposal is so old that nobody knows any more whether the change was already made. It is
+    /// not made now.
     Late,
 }

@@ -1,50 +1,71 @@
-//! What a client publishes for a service, as nodes send it to each other (Nacos `ClientSyncData`, which has all of a
-//! client).
+//! What a client publishes for a service, as nodes send it to each other (Nacos `ClientSyncData`,
+//! which has all of a client).
 
 use std::{fmt, sync::Arc};
 
-use crate::{Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey, SteadyTime};
+use crate::{
+    Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey,
+    SteadyTime,
+};
 
-/// Says which state of a publication is newer, the same on all nodes. The owner makes it. A write of the client counts
-/// more than a heartbeat, which says nothing new about the instances. Two different states never have the same version.
+/// Says which state of a publication is newer, the same on all nodes. The owner makes it. A write
+/// of the client counts more than a heartbeat, which says nothing new about the instances. Two
+/// different states never have the same version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
     /// When the client wrote it.
     pub time: SteadyTime,
-    /// When the client was heard last before the version was made, or a little later if it is silent.
+    /// When the client was heard last before the version was made, or a little later if it is
+    /// silent.
     pub heard: HybridTime,
     /// The node that made the version.
     pub node: NodeId,
 }
 
 impl Version {
-    /// A placeholder that is older than all versions that a node makes. The first version of a new publication is
-    /// derived from it.
+    /// A placeholder that is older than all versions that a node makes. The first version of a new
+    /// publication is derived from it.
     pub fn initial(node: NodeId) -> Self {
-        Self { time: SteadyTime::default(), heard: HybridTime::default(), node }
+        Self {
+            time: SteadyTime::default(),
+            heard: HybridTime::default(),
+            node,
+        }
     }
 
-    /// The next version after a write of the client. `time` and `heard` are the moment of the write on the steady and
-    /// the hybrid clock.
+    /// The next version after a write of the client. `time` and `heard` are the moment of the write
+    /// on the steady and the hybrid clock.
     pub fn written(self, time: SteadyTime, heard: HybridTime, node: NodeId) -> Self {
-        Self { time: time.max(self.time.next()), heard, node }
+        Self {
+            time: time.max(self.time.next()),
+            heard,
+            node,
+        }
     }
 
-    /// The next version after a heartbeat of the client, or when `node` takes over the publication. The client counts
-    /// as heard at `heard`. The write time stays, so any later write wins.
+    /// The next version after a heartbeat of the client, or when `node` takes over the publication.
+    /// The client counts as heard at `heard`. The write time stays, so any later write wins.
     pub fn heard(self, heard: HybridTime, node: NodeId) -> Self {
-        Self { heard, node, ..self }
+        Self {
+            heard,
+            node,
+            ..self
+        }
     }
 
-    /// The next version after the client's heartbeats timed out. It is only minimally newer, so a node that received a
-    /// later heartbeat wins.
+    /// The next version after the client's heartbeats timed out. It is only minimally newer, so a
+    /// node that received a later heartbeat wins.
     pub fn silent(self, node: NodeId) -> Self {
-        Self { heard: self.heard.next(), node, ..self }
+        Self {
+            heard: self.heard.next(),
+            node,
+            ..self
+        }
     }
 }
 
-/// Identifies a publication. Each is replicated on its own, so a change costs the same however much the client
-/// publishes.
+/// Identifies a publication. Each is replicated on its own, so a change costs the same however much
+/// the client publishes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicationId {
     /// The client.
@@ -74,17 +95,17 @@ pub struct PublicationState {
     pub attributes: Attributes,
     /// None if the client does not publish for the service any more.
     pub publication: Option<Publication>,
-    /// Why the publication was removed, if the sender knows. For a publication with a lease: the cause with which it
-    /// will end, unless its node was lost.
+    /// Why the publication was removed, if the sender knows. For a publication with a lease: the
+    /// cause with which it will end, unless its node was lost.
     pub ended: Option<Cause>,
-    /// The client whose publication took over the addresses of this removed one. A message has its state before this
-    /// one.
+    /// The client whose publication took over the addresses of this removed one. A message has its
+    /// state before this one.
     pub successor: Option<ClientId>,
 }
 
 impl PublicationState {
-    /// Whether this publication was removed because its client moved and a successor took over its addresses. The
-    /// successor may have ended as well.
+    /// Whether this publication was removed because its client moved and a successor took over its
+    /// addresses. The successor may have ended as well.
     pub fn is_replaced(&self) -> bool {
         self.ended == Some(Cause::Replaced) || self.successor.is_some()
     }
@@ -95,8 +116,9 @@ impl PublicationState {
 pub struct Publication {
     /// When it was published.
     pub published: HybridTime,
-    /// If two clients publish the same address, lists show the higher rank. It is the time at which the client
-    /// connected, or just above the publications that it had to outrank. Only [`Publication::rerank`] changes it.
+    /// If two clients publish the same address, lists show the higher rank. It is the time at which
+    /// the client connected, or just above the publications that it had to outrank. Only
+    /// [`Publication::rerank`] changes it.
     pub rank: SteadyTime,
     /// Whether it expires without heartbeats.
     pub beating: bool,
@@ -105,21 +127,24 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Changes the rank. Also advances `published`, because digests and the revisions of watches do not include the
-    /// rank.
+    /// Changes the rank. Also advances `published`, because digests and the revisions of watches do
+    /// not include the rank.
     pub fn rerank(&mut self, rank: SteadyTime) {
         self.rank = rank;
         self.published = self.published.next();
     }
 
-    /// Whether this publication is a new registration of the same instances as in `before`, which the flight recorder
-    /// shows as a restart. A [`Publication::rerank`] is no registration.
+    /// Whether this publication is a new registration of the same instances as in `before`, which
+    /// the flight recorder shows as a restart. A [`Publication::rerank`] is no registration.
     pub fn is_restart_of(&self, before: &Self) -> bool {
         let is_rerank = self.rank != before.rank && self.published == before.published.next();
-        self.published != before.published && !is_rerank && self.content.instances() == before.content.instances()
+        self.published != before.published
+            && !is_rerank
+            && self.content.instances() == before.content.instances()
     }
 
-    /// For tests: a publication without heartbeats that is newer than all that this function returned before.
+    /// For tests: a publication without heartbeats that is newer than all that this function
+    /// returned before.
     #[cfg(feature = "test-support")]
     pub fn newest(content: Published) -> Self {
         use std::sync::atomic::{AtomicU64, Ordering};

@@ -14,8 +14,8 @@ pub struct NamespaceQuotas {
     pub configs: QuotaTable,
 }
 
-/// A number for some namespaces, written like `shop=50000,*=10000`. The entry `*` applies to each namespace that is not
-/// named.
+/// A number for some namespaces, written like `shop=50000,*=10000`. The entry `*` applies to each
+/// namespace that is not named.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaTable(BTreeMap<CompactString, usize>);
 
@@ -28,7 +28,9 @@ impl QuotaTable {
 
 /// An entry of a [`QuotaTable`] is invalid or repeated.
 #[derive(Debug, Error)]
-#[error("`{0}` is no quota; write NAMESPACE=NUMBER once for each namespace, or *=NUMBER for all others")]
+#[error(
+    "`{0}` is no quota; write NAMESPACE=NUMBER once for each namespace, or *=NUMBER for all others"
+)]
 pub struct QuotaTableError(String);
 
 impl FromStr for QuotaTable {
@@ -36,9 +38,18 @@ impl FromStr for QuotaTable {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut table = BTreeMap::new();
-        for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-            match entry.split_once('=').map(|(namespace, limit)| (namespace.trim(), limit.trim().parse())) {
-                Some((namespace, Ok(limit))) if !namespace.is_empty() && !table.contains_key(namespace) => {
+        for entry in text
+            .split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+        {
+            match entry
+                .split_once('=')
+                .map(|(namespace, limit)| (namespace.trim(), limit.trim().parse()))
+            {
+                Some((namespace, Ok(limit)))
+                    if !namespace.is_empty() && !table.contains_key(namespace) =>
+                {
                     table.insert(CompactString::from(namespace), limit)
                 }
                 _ => return Err(QuotaTableError(entry.to_owned())),

@@ -1,5 +1,5 @@
-//! What operators set on a service, its clusters and its instances (Nacos `ServiceMetadata`, `ClusterMetadata`,
-//! `InstanceMetadata`).
+//! What operators set on a service, its clusters and its instances (Nacos `ServiceMetadata`,
+//! `ClusterMetadata`, `InstanceMetadata`).
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
@@ -9,8 +9,8 @@ use crate::{HostPort, Metadata, ProbePace, SteadyTime};
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceMetadata {
-    /// If the share of healthy instances is not above this, lists show all instances as healthy. Any number, as in
-    /// Nacos.
+    /// If the share of healthy instances is not above this, lists show all instances as healthy.
+    /// Any number, as in Nacos.
     pub protect_threshold: Option<f64>,
     /// Which subscribers get which instances.
     pub selector: Selector,
@@ -36,7 +36,8 @@ pub enum Selector {
 /// Settings of one cluster of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMetadata {
-    /// The health check of its persistent instances. [`HealthChecker::None`] is for all its instances.
+    /// The health check of its persistent instances. [`HealthChecker::None`] is for all its
+    /// instances.
     pub checker: HealthChecker,
     /// The port to check, unless `use_instance_port`.
     pub check_port: u16,
@@ -68,9 +69,17 @@ pub enum HealthChecker {
     /// Opens a connection.
     Tcp,
     /// Sends a GET. `headers` are `name:value`, joined by `|`. See [`HealthChecker::http`].
-    Http { path: CompactString, headers: CompactString, expected_response_code: u16 },
+    Http {
+        path: CompactString,
+        headers: CompactString,
+        expected_response_code: u16,
+    },
     /// Reads the greeting of the server. With a user also logs in and sends the command.
-    Mysql { user: Option<CompactString>, password: Option<CompactString>, command: Option<CompactString> },
+    Mysql {
+        user: Option<CompactString>,
+        password: Option<CompactString>,
+        command: Option<CompactString>,
+    },
     /// The server does not check. Clients set the health.
     None,
 }
@@ -94,11 +103,16 @@ impl Address {
 
     /// Host and port as in a URL: an IPv6 address is in brackets.
     pub fn host_port(&self) -> String {
-        HostPort { host: self.ip.clone(), port: self.port }.to_string()
+        HostPort {
+            host: self.ip.clone(),
+            port: self.port,
+        }
+        .to_string()
     }
 }
 
-/// What an operator set on one instance. It wins over what the client publishes (Nacos `InstanceMetadata`).
+/// What an operator set on one instance. It wins over what the client publishes (Nacos
+/// `InstanceMetadata`).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Override {
     /// Replaces the published weight.
@@ -161,11 +175,17 @@ pub enum AmendedMetadata {
 }
 
 impl Amendment {
-    /// Applies the amendment to the override `before`, and returns the new override. Starts from an empty one if
-    /// `before` has already ended with a deregistration.
+    /// Applies the amendment to the override `before`, and returns the new override. Starts from an
+    /// empty one if `before` has already ended with a deregistration.
     pub fn amend(&self, before: Option<Override>) -> Override {
-        let Override { weight, enabled, metadata, .. } =
-            before.filter(|before| Some(before.at) != self.ended).unwrap_or_default();
+        let Override {
+            weight,
+            enabled,
+            metadata,
+            ..
+        } = before
+            .filter(|before| Some(before.at) != self.ended)
+            .unwrap_or_default();
         Override {
             at: self.at,
             weight: self.weight.amend(weight),
@@ -196,16 +216,30 @@ mod tests {
     use super::*;
 
     fn metadata(pairs: &[(&str, &str)]) -> Metadata {
-        pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
+        pairs
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect()
     }
 
     #[test]
     fn an_amendment_keeps_what_it_does_not_set() {
-        let of = |metadata| Amendment { metadata, ..Amendment::default() };
+        let of = |metadata| Amendment {
+            metadata,
+            ..Amendment::default()
+        };
         let merge = |key| of(AmendedMetadata::Merge(metadata(&[(key, "1")])));
-        let first = Amendment { weight: Amended::Set(3.0), ..merge("b") }.amend(None);
+        let first = Amendment {
+            weight: Amended::Set(3.0),
+            ..merge("b")
+        }
+        .amend(None);
         assert_eq!((first.weight, first.enabled), (Some(3.0), None));
-        let second = Amendment { enabled: Amended::Set(false), ..merge("a") }.amend(Some(first));
+        let second = Amendment {
+            enabled: Amended::Set(false),
+            ..merge("a")
+        }
+        .amend(Some(first));
         assert_eq!((second.weight, second.enabled), (Some(3.0), Some(false)));
         assert_eq!(second.metadata, metadata(&[("a", "1"), ("b", "1")]));
         let remove = of(AmendedMetadata::Remove(metadata(&[("a", "whatever")])));

@@ -1,9 +1,9 @@
 //! The clock that orders writes at different nodes.
 //!
-//! The hybrid clock cannot do that. It jumps when a node restarts or a wall clock is set, and a node that is cut off
-//! misses the jump. The steady clock never jumps while a cluster serves: a starting node takes it from the others, and
-//! then it only follows the monotonic clock. So nodes still agree on it after a partition, up to the delay of one
-//! message.
+//! The hybrid clock cannot do that. It jumps when a node restarts or a wall clock is set, and a
+//! node that is cut off misses the jump. The steady clock never jumps while a cluster serves: a
+//! starting node takes it from the others, and then it only follows the monotonic clock. So nodes
+//! still agree on it after a partition, up to the delay of one message.
 
 use std::ops::Add;
 
@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::{HybridTime, Millis, Tick};
 
 /// A time of the `SteadyClock`, in 1/1024 milliseconds since an arbitrary start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct SteadyTime(pub u64);
 
 impl SteadyTime {
@@ -35,7 +37,10 @@ impl SteadyTime {
 
     /// The time `millis` milliseconds earlier, but not below zero.
     fn before(self, millis: Millis) -> Self {
-        Self(self.0.saturating_sub(millis.saturating_mul(Self::PER_MILLI)))
+        Self(
+            self.0
+                .saturating_sub(millis.saturating_mul(Self::PER_MILLI)),
+        )
     }
 }
 
@@ -43,7 +48,10 @@ impl Add<Millis> for SteadyTime {
     type Output = Self;
 
     fn add(self, millis: Millis) -> Self {
-        Self(self.0.saturating_add(millis.saturating_mul(Self::PER_MILLI)))
+        Self(
+            self.0
+                .saturating_add(millis.saturating_mul(Self::PER_MILLI)),
+        )
     }
 }
 
@@ -57,11 +65,15 @@ pub struct SteadyClock {
 }
 
 impl SteadyClock {
-    /// The clock of a starting node, in case no other node serves. It starts at the raw value of the hybrid time, which
-    /// has 1024 times as many units per millisecond as a `SteadyTime`. So after a restart of all nodes the clock begins
-    /// far above all steady times that they have stored.
+    /// The clock of a starting node, in case no other node serves. It starts at the raw value of
+    /// the hybrid time, which has 1024 times as many units per millisecond as a `SteadyTime`. So
+    /// after a restart of all nodes the clock begins far above all steady times that they have
+    /// stored.
     pub fn proposed(hybrid: Millis) -> Self {
-        Self { origin: SteadyTime(HybridTime::at(hybrid).0), in_use: false }
+        Self {
+            origin: SteadyTime(HybridTime::at(hybrid).0),
+            in_use: false,
+        }
     }
 
     /// The time at a tick, which may be in the past.
@@ -69,14 +81,15 @@ impl SteadyClock {
         self.origin + tick.0
     }
 
-    /// Marks the time as in use, because the node now accepts clients. Proposals of starting nodes no longer change it.
+    /// Marks the time as in use, because the node now accepts clients. Proposals of starting nodes
+    /// no longer change it.
     pub fn start_serving(&mut self) {
         self.in_use = true;
     }
 
-    /// Adopts the time that another node `reported` if it wins over this clock's. `in_use` says whether that node
-    /// serves clients. A time in use wins over the proposal of a starting node, even if that sets the clock back.
-    /// Otherwise the later time wins.
+    /// Adopts the time that another node `reported` if it wins over this clock's. `in_use` says
+    /// whether that node serves clients. A time in use wins over the proposal of a starting node,
+    /// even if that sets the clock back. Otherwise the later time wins.
     pub fn merge(&mut self, now: Tick, reported: SteadyTime, in_use: bool) {
         // Ticks are rounded. Without the extra millisecond, nodes would push each other ahead.
         let origin = reported.before((now + 1).0);
@@ -90,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_starting_node_takes_the_time_of_those_that_serve() {
-        let (mut serving, mut starting) = (SteadyClock::proposed(1_000), SteadyClock::proposed(9_000));
+        let (mut serving, mut starting) =
+            (SteadyClock::proposed(1_000), SteadyClock::proposed(9_000));
         serving.start_serving();
         let time = serving.at(Tick(700));
         serving.merge(Tick(700), starting.at(Tick(5)), false);

@@ -1,6 +1,7 @@
 //! Switches that operators set on a running server (Nacos `SwitchDomain`).
 //!
-//! Roster uses some of them. It only keeps and shows the others, because consoles and scripts check what they set.
+//! Roster uses some of them. It only keeps and shows the others, because consoles and scripts check
+//! what they set.
 
 use std::collections::BTreeMap;
 
@@ -50,14 +51,38 @@ pub enum SwitchKind {
 
 /// All switches.
 pub const SWITCHES: [SwitchRow; 28] = {
-    use SwitchKind::{Addresses, Count, Flag, LimitedUrls, Millis, ProbePace, Share, Status, Version};
+    use SwitchKind::{
+        Addresses, Count, Flag, LimitedUrls, Millis, ProbePace, Share, Status, Version,
+    };
     /// A switch that changes what Roster does.
-    const fn row(name: &'static str, entry: &'static str, kind: SwitchKind, default: &'static str) -> SwitchRow {
-        SwitchRow { name, entry, kind, default, acts: true }
+    const fn row(
+        name: &'static str,
+        entry: &'static str,
+        kind: SwitchKind,
+        default: &'static str,
+    ) -> SwitchRow {
+        SwitchRow {
+            name,
+            entry,
+            kind,
+            default,
+            acts: true,
+        }
     }
     /// A switch that Roster only stores and shows.
-    const fn kept(name: &'static str, entry: &'static str, kind: SwitchKind, default: &'static str) -> SwitchRow {
-        SwitchRow { name, entry, kind, default, acts: false }
+    const fn kept(
+        name: &'static str,
+        entry: &'static str,
+        kind: SwitchKind,
+        default: &'static str,
+    ) -> SwitchRow {
+        SwitchRow {
+            name,
+            entry,
+            kind,
+            default,
+            acts: false,
+        }
     }
     [
         row(PUSH, PUSH, Flag, "true"),
@@ -73,18 +98,53 @@ pub const SWITCHES: [SwitchRow; 28] = {
         row(LIMITED_URLS, LIMITED_URLS, LimitedUrls, "{}"),
         row(STATUS, STATUS, Status, "null"),
         row(CHECKS, "check", Flag, "true"),
-        kept("autoChangeHealthCheckEnabled", "autoChangeHealthCheckEnabled", Flag, "true"),
+        kept(
+            "autoChangeHealthCheckEnabled",
+            "autoChangeHealthCheckEnabled",
+            Flag,
+            "true",
+        ),
         kept("distroEnabled", "distro", Flag, "true"),
         kept("enableStandalone", "enableStandalone", Flag, "true"),
         kept("disableAddIP", "disableAddIP", Flag, "false"),
         kept("sendBeatOnly", "sendBeatOnly", Flag, "false"),
         kept("defaultCacheMillis", "defaultCacheMillis", Millis, "3000"),
-        kept("serviceStatusSynchronizationPeriodMillis", "serviceStatusSynchronizationPeriodMillis", Millis, "5000"),
-        kept("serverStatusSynchronizationPeriodMillis", "serverStatusSynchronizationPeriodMillis", Millis, "2000"),
-        kept("distroServerExpiredMillis", "distroServerExpiredMillis", Millis, "10000"),
-        kept("httpHealthParams", "httpHealthParams", ProbePace, r#"{"max":5000,"min":500,"factor":0.85}"#),
-        kept("tcpHealthParams", "tcpHealthParams", ProbePace, r#"{"max":5000,"min":1000,"factor":0.75}"#),
-        kept("mysqlHealthParams", "mysqlHealthParams", ProbePace, r#"{"max":3000,"min":2000,"factor":0.65}"#),
+        kept(
+            "serviceStatusSynchronizationPeriodMillis",
+            "serviceStatusSynchronizationPeriodMillis",
+            Millis,
+            "5000",
+        ),
+        kept(
+            "serverStatusSynchronizationPeriodMillis",
+            "serverStatusSynchronizationPeriodMillis",
+            Millis,
+            "2000",
+        ),
+        kept(
+            "distroServerExpiredMillis",
+            "distroServerExpiredMillis",
+            Millis,
+            "10000",
+        ),
+        kept(
+            "httpHealthParams",
+            "httpHealthParams",
+            ProbePace,
+            r#"{"max":5000,"min":500,"factor":0.85}"#,
+        ),
+        kept(
+            "tcpHealthParams",
+            "tcpHealthParams",
+            ProbePace,
+            r#"{"max":5000,"min":1000,"factor":0.75}"#,
+        ),
+        kept(
+            "mysqlHealthParams",
+            "mysqlHealthParams",
+            ProbePace,
+            r#"{"max":3000,"min":2000,"factor":0.65}"#,
+        ),
         kept("distroThreshold", "distroThreshold", Share, "0.7"),
         row(CHECK_TIMES, "healthCheckTimes", Count, "3"),
         kept("masters", "masters", Addresses, "null"),
@@ -123,7 +183,12 @@ pub struct Switches(BTreeMap<&'static str, Value>);
 
 impl Default for Switches {
     fn default() -> Self {
-        Self(SWITCHES.iter().map(|row| (row.name, row.default())).collect())
+        Self(
+            SWITCHES
+                .iter()
+                .map(|row| (row.name, row.default()))
+                .collect(),
+        )
     }
 }
 
@@ -167,12 +232,14 @@ impl Switches {
         self.flag(DEFAULT_EPHEMERAL)
     }
 
-    /// The heartbeat interval that HTTP clients are told to use, unless the metadata of their instance sets one.
+    /// The heartbeat interval that HTTP clients are told to use, unless the metadata of their
+    /// instance sets one.
     pub fn client_beat(&self) -> Millis {
         self.0[CLIENT_BEAT].as_u64().unwrap_or_default()
     }
 
-    /// How long clients may use an instance list without asking again. Lists carry it as `cacheMillis`.
+    /// How long clients may use an instance list without asking again. Lists carry it as
+    /// `cacheMillis`.
     pub fn push_cache(&self) -> Millis {
         self.0[PUSH_CACHE].as_u64().unwrap_or_default()
     }
@@ -182,28 +249,36 @@ impl Switches {
         self.flag(CHECKS)
     }
 
-    /// How many equal results of health checks in a row change the health of an instance, if its cluster does not say.
+    /// How many equal results of health checks in a row change the health of an instance, if its
+    /// cluster does not say.
     pub fn check_times(&self) -> u32 {
-        self.0[CHECK_TIMES].as_u64().map_or(1, |times| times.clamp(1, u64::from(u32::MAX)) as u32)
+        self.0[CHECK_TIMES]
+            .as_u64()
+            .map_or(1, |times| times.clamp(1, u64::from(u32::MAX)) as u32)
     }
 
-    /// The lowest SDK version that gets UDP pushes, from a switch such as `pushVersionOfJava`. Empty for an unknown
-    /// switch.
+    /// The lowest SDK version that gets UDP pushes, from a switch such as `pushVersionOfJava`.
+    /// Empty for an unknown switch.
     pub fn push_version(&self, name: &str) -> &str {
         self.0.get(name).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// The requests that operators have blocked: each a prefix of path and query, with the HTTP status to answer with.
-    /// Invalid entries are skipped.
+    /// The requests that operators have blocked: each a prefix of path and query, with the HTTP
+    /// status to answer with. Invalid entries are skipped.
     pub fn limited_urls(&self) -> impl Iterator<Item = (&str, u16)> {
         let urls = self.0[LIMITED_URLS].as_object().into_iter().flatten();
-        urls.filter_map(|(beginning, status)| Some((beginning.as_str(), u16::try_from(status.as_u64()?).ok()?)))
+        urls.filter_map(|(beginning, status)| {
+            Some((beginning.as_str(), u16::try_from(status.as_u64()?).ok()?))
+        })
     }
 
-    /// The status that operators set with the switch `overriddenServerStatus`, or else [`ServerStatus::Up`]. It does
-    /// not show the real state of the node.
+    /// The status that operators set with the switch `overriddenServerStatus`, or else
+    /// [`ServerStatus::Up`]. It does not show the real state of the node.
     pub fn server_status(&self) -> ServerStatus {
-        self.0[STATUS].as_str().and_then(ServerStatus::named).unwrap_or(ServerStatus::Up)
+        self.0[STATUS]
+            .as_str()
+            .and_then(ServerStatus::named)
+            .unwrap_or(ServerStatus::Up)
     }
 }
 
@@ -237,7 +312,10 @@ impl ServerStatus {
 
     /// The status with exactly this Nacos name, such as `READ_ONLY`. `None` for any other text.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|row| row.1 == name).map(|row| row.0)
+        Self::ALL
+            .into_iter()
+            .find(|row| row.1 == name)
+            .map(|row| row.0)
     }
 
     /// The name in the Nacos API, such as `READ_ONLY`.
@@ -264,31 +342,59 @@ mod tests {
 
     fn set(name: &str, value: Value) -> Switches {
         let mut switches = Switches::default();
-        switches.set(Switch { name: name.into(), value });
+        switches.set(Switch {
+            name: name.into(),
+            value,
+        });
         switches
     }
 
     #[test]
     fn each_switch_has_a_name_of_its_own_and_a_default() {
         assert_eq!(Switches::default().iter().count(), SWITCHES.len());
-        assert!(ServerStatus::ALL.iter().enumerate().all(|(at, row)| row.0 as usize == at));
+        assert!(
+            ServerStatus::ALL
+                .iter()
+                .enumerate()
+                .all(|(at, row)| row.0 as usize == at)
+        );
     }
 
     #[test]
     fn roster_acts_on_what_is_set() {
         let made = Switches::default();
         assert!(made.pushes() && made.takes_light_beats() && made.ephemeral_by_default());
-        assert_eq!((made.client_beat(), made.push_cache(), made.limited_urls().count()), (5_000, 10_000, 0));
+        assert_eq!(
+            (
+                made.client_beat(),
+                made.push_cache(),
+                made.limited_urls().count()
+            ),
+            (5_000, 10_000, 0)
+        );
         assert!(!set(PUSH, false.into()).pushes());
         assert!(!set(LIGHT_BEAT, false.into()).takes_light_beats());
         assert!(!set(DEFAULT_EPHEMERAL, false.into()).ephemeral_by_default());
         assert_eq!(set(CLIENT_BEAT, 1.into()).client_beat(), 1);
         assert_eq!(set(PUSH_CACHE, 2.into()).push_cache(), 2);
         assert!(made.checks() && !set(CHECKS, false.into()).checks());
-        assert_eq!((made.check_times(), set(CHECK_TIMES, 5.into()).check_times()), (3, 5));
-        assert_eq!(set("pushVersionOfGo", "9".into()).push_version("pushVersionOfGo"), "9");
-        assert!(set(LIMITED_URLS, json!({"/a": 418})).limited_urls().eq([("/a", 418)]));
-        assert_eq!(set(STATUS, "DOWN".into()).server_status(), ServerStatus::Down);
+        assert_eq!(
+            (made.check_times(), set(CHECK_TIMES, 5.into()).check_times()),
+            (3, 5)
+        );
+        assert_eq!(
+            set("pushVersionOfGo", "9".into()).push_version("pushVersionOfGo"),
+            "9"
+        );
+        assert!(
+            set(LIMITED_URLS, json!({"/a": 418}))
+                .limited_urls()
+                .eq([("/a", 418)])
+        );
+        assert_eq!(
+            set(STATUS, "DOWN".into()).server_status(),
+            ServerStatus::Down
+        );
         assert_eq!(set("unknown", true.into()), made);
         let mut again = set(PUSH, false.into());
         again.reset(PUSH);

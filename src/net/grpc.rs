@@ -1,4 +1,5 @@
-//! The clients and servers of all gRPC services, generated from `proto/`. Their messages are in [`roster_wire::proto`].
+//! The clients and servers of all gRPC services, generated from `proto/`. Their messages are in
+//! [`roster_wire::proto`].
 
 #![allow(missing_docs, non_camel_case_types)]
 

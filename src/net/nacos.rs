@@ -1,9 +1,10 @@
-//! The client's side of the Nacos gRPC handshake, for bridges, the chaos runner, the load generator and tests.
+//! The client's side of the Nacos gRPC handshake, for bridges, the chaos runner, the load generator
+//! and tests.
 //!
 //! 1. The client sends a `ServerCheckRequest`, and gets the id of its connection.
 //! 2. The client opens the stream for pushes, and sends a `ConnectionSetupRequest` on it.
-//! 3. The server does not acknowledge that request. So the client repeats a `HealthCheckRequest` until the server
-//!    accepts it.
+//! 3. The server does not acknowledge that request. So the client repeats a `HealthCheckRequest`
+//!    until the server accepts it.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -27,8 +28,12 @@ use crate::grpc::{bi_request_stream_client::BiRequestStreamClient, request_clien
 const ACKS_WAITING: usize = 64;
 const ACK_DEADLINE: Duration = Duration::from_secs(5);
 /// The requests of the server that need an acknowledgement.
-const ACKNOWLEDGED: [&str; 4] =
-    ["NotifySubscriberRequest", "ConfigChangeNotifyRequest", "ClientDetectionRequest", "ConnectResetRequest"];
+const ACKNOWLEDGED: [&str; 4] = [
+    "NotifySubscriberRequest",
+    "ConfigChangeNotifyRequest",
+    "ClientDetectionRequest",
+    "ConnectResetRequest",
+];
 /// The `errorCode` of a server that has not read the `ConnectionSetupRequest` yet.
 const UNREGISTERED: i64 = 301;
 
@@ -77,7 +82,8 @@ pub struct MessageHead {
 impl MessageHead {
     /// Parses the common fields of a JSON message. `kind` names the message in the error.
     fn read(kind: &str, body: &[u8]) -> Result<Self, NacosClientError> {
-        serde_json::from_slice(body).map_err(|error| NacosClientError::Malformed(format!("{kind}: {error}")))
+        serde_json::from_slice(body)
+            .map_err(|error| NacosClientError::Malformed(format!("{kind}: {error}")))
     }
 }
 
@@ -112,12 +118,13 @@ pub struct HandshakeOptions {
     pub client_version: String,
     /// The access token, if the client has logged in.
     pub token: Option<String>,
-    /// The pause between two health checks while the server has not read the `ConnectionSetupRequest`.
+    /// The pause between two health checks while the server has not read the
+    /// `ConnectionSetupRequest`.
     pub poll_interval: Duration,
 }
 
-/// The stream of a connection that is set up. Dropping it ends the stream, and the server removes the client's
-/// instances.
+/// The stream of a connection that is set up. Dropping it ends the stream, and the server removes
+/// the client's instances.
 pub struct PushStream {
     /// The id that the server gave the connection.
     pub connection_id: Option<String>,
@@ -140,25 +147,40 @@ impl Drop for PushStream {
 impl NacosChannel {
     /// Sets up the connection, and returns when the server accepts calls on it.
     ///
-    /// From then on a task acknowledges the server's requests and passes them to `on_request`, which must not block. If
-    /// the stream ends before the [`PushStream`] is dropped, `on_end` gets the reason.
+    /// From then on a task acknowledges the server's requests and passes them to `on_request`,
+    /// which must not block. If the stream ends before the [`PushStream`] is dropped, `on_end` gets
+    /// the reason.
     pub async fn handshake(
         &self,
         options: HandshakeOptions,
         on_request: impl Fn(ServerRequest) + Send + Sync + 'static,
         on_end: impl FnOnce(NacosClientError) + Send + 'static,
     ) -> Result<PushStream, NacosClientError> {
-        let checked = self.call("ServerCheckRequest", json!({"module": "internal"}), options.token).await?;
+        let checked = self
+            .call(
+                "ServerCheckRequest",
+                json!({"module": "internal"}),
+                options.token,
+            )
+            .await?;
         let this = self.clone();
         let reader = tokio::spawn(async move {
             let Err(error) = this.read_stream(&options.client_version, &on_request).await;
             on_end(error);
         });
-        let stream = PushStream { connection_id: checked.connection_id, reader };
+        let stream = PushStream {
+            connection_id: checked.connection_id,
+            reader,
+        };
         let deadline = Instant::now() + self.timeout;
         loop {
-            match self.call("HealthCheckRequest", json!({"module": "internal"}), None).await {
-                Err(NacosClientError::Refused { code: UNREGISTERED, .. }) if Instant::now() < deadline => {
+            match self
+                .call("HealthCheckRequest", json!({"module": "internal"}), None)
+                .await
+            {
+                Err(NacosClientError::Refused {
+                    code: UNREGISTERED, ..
+                }) if Instant::now() < deadline => {
                     sleep(options.poll_interval).await;
                 }
                 result => return result.map(|_| stream),
@@ -166,7 +188,8 @@ impl NacosChannel {
         }
     }
 
-    /// Sends a request of the type `kind`, whose `body` is a JSON object. Fails unless the response reports success.
+    /// Sends a request of the type `kind`, whose `body` is a JSON object. Fails unless the response
+    /// reports success.
     pub async fn call(
         &self,
         kind: &str,
@@ -186,8 +209,8 @@ impl NacosChannel {
         }
     }
 
-    /// Sends a request of the type `kind`. Returns the type and the unparsed JSON of the response, so an error response
-    /// of Nacos is `Ok` too. Fails for a gRPC error or a timeout.
+    /// Sends a request of the type `kind`. Returns the type and the unparsed JSON of the response,
+    /// so an error response of Nacos is `Ok` too. Fails for a gRPC error or a timeout.
     pub async fn send(
         &self,
         kind: &str,
@@ -196,18 +219,28 @@ impl NacosChannel {
     ) -> Result<(String, Bytes), NacosClientError> {
         let mut request = payload(kind, body);
         if let Some(token) = token {
-            request.metadata.get_or_insert_default().headers.insert("accessToken".to_owned(), token);
+            request
+                .metadata
+                .get_or_insert_default()
+                .headers
+                .insert("accessToken".to_owned(), token);
         }
-        let mut grpc = RequestClient::new(self.channel.clone()).max_decoding_message_size(self.max_message_bytes);
+        let mut grpc = RequestClient::new(self.channel.clone())
+            .max_decoding_message_size(self.max_message_bytes);
         if self.accepts_gzip {
             grpc = grpc.accept_compressed(CompressionEncoding::Gzip);
         }
         let response = timeout(self.timeout, grpc.request(request)).await;
-        Ok(open(response.map_err(|_| NacosClientError::Timeout(self.timeout))??.into_inner()))
+        Ok(open(
+            response
+                .map_err(|_| NacosClientError::Timeout(self.timeout))??
+                .into_inner(),
+        ))
     }
 
-    /// Opens the stream for pushes and sends the set-up on it. Then acknowledges each known request of the server and
-    /// passes it to `on_request`. Returns only with the reason why the stream ended.
+    /// Opens the stream for pushes and sends the set-up on it. Then acknowledges each known request
+    /// of the server and passes it to `on_request`. Returns only with the reason why the stream
+    /// ended.
     async fn read_stream(
         self,
         client_version: &str,
@@ -217,7 +250,9 @@ impl NacosChannel {
         let send = |kind: &str, body: Value| {
             let sent = timeout(ACK_DEADLINE, sender.send(payload(kind, body.to_string())));
             async {
-                let sent = sent.await.map_err(|_| NacosClientError::Timeout(ACK_DEADLINE))?;
+                let sent = sent
+                    .await
+                    .map_err(|_| NacosClientError::Timeout(ACK_DEADLINE))?;
                 sent.map_err(|_| NacosClientError::StreamEnded)
             }
         };
@@ -226,23 +261,35 @@ impl NacosChannel {
         let setup = json!({"headers": {}, "clientVersion": client_version, "labels": labels, "module": "internal"});
         send("ConnectionSetupRequest", setup).await?;
 
-        let mut grpc = BiRequestStreamClient::new(self.channel).max_decoding_message_size(self.max_message_bytes);
+        let mut grpc = BiRequestStreamClient::new(self.channel)
+            .max_decoding_message_size(self.max_message_bytes);
         if self.accepts_gzip {
             grpc = grpc.accept_compressed(CompressionEncoding::Gzip);
         }
-        // Nacos sends the response headers only with its first push, so this may wait for ever. Health checks notice if
-        // it is gone.
-        let mut incoming = grpc.request_bi_stream(ReceiverStream::new(outgoing)).await?.into_inner();
+        // Nacos sends the response headers only with its first push, so this may wait for ever.
+        // Health checks notice if it is gone.
+        let mut incoming = grpc
+            .request_bi_stream(ReceiverStream::new(outgoing))
+            .await?
+            .into_inner();
         while let Some(message) = incoming.message().await? {
             let arrived = Instant::now();
             let size = message.encoded_len();
             let (kind, body) = open(message);
-            let Some(kind) = ACKNOWLEDGED.into_iter().find(|known| *known == kind) else { continue };
+            let Some(kind) = ACKNOWLEDGED.into_iter().find(|known| *known == kind) else {
+                continue;
+            };
             let id = MessageHead::read(kind, &body)?.request_id;
-            let id = id.ok_or_else(|| NacosClientError::Malformed(format!("{kind} without requestId")))?;
+            let id =
+                id.ok_or_else(|| NacosClientError::Malformed(format!("{kind} without requestId")))?;
             let ack = json!({"resultCode": 200, "errorCode": 0, "success": true, "requestId": id});
             send(&kind.replace("Request", "Response"), ack).await?;
-            on_request(ServerRequest { arrived, kind, body, size });
+            on_request(ServerRequest {
+                arrived,
+                kind,
+                body,
+                size,
+            });
         }
         Err(NacosClientError::StreamEnded)
     }

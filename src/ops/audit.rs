@@ -31,32 +31,67 @@ pub struct NodeAuditEntry {
 }
 
 impl Ops {
-    /// Returns the newest audit entries of all nodes that match the filter, up to its limit and the newest first. Nodes
-    /// that do not respond are named in the result, and are no error.
+    /// Returns the newest audit entries of all nodes that match the filter, up to its limit and the
+    /// newest first. Nodes that do not respond are named in the result, and are no error.
     pub async fn audit_trail(&self, filter: AuditFilter) -> Result<AuditReport, OpsError> {
-        let AuditFilter { target, user, operation, within, limit } = filter.clone();
+        let AuditFilter {
+            target,
+            user,
+            operation,
+            within,
+            limit,
+        } = filter.clone();
         let target = target.into();
         let user = user.into();
         let operation = operation.into();
         let others = self.other_nodes();
         let remote = others.gather(
-            AuditRequest { target, user, operation, within, limit: limit as u64 },
+            AuditRequest {
+                target,
+                user,
+                operation,
+                within,
+                limit: limit as u64,
+            },
             |mut node, request| async move { node.audit(request).await },
             // Entries that this version cannot decode are left out.
             |AuditAnswer { entries }| {
-                Some(entries.iter().filter_map(|entry| serde_json::from_slice(entry).ok()).collect())
+                Some(
+                    entries
+                        .iter()
+                        .filter_map(|entry| serde_json::from_slice(entry).ok())
+                        .collect(),
+                )
             },
         );
         let (own, responses) = tokio::join!(self.local_audit_trail(filter.clone()), remote);
-        let Gathered { mut entries, silent, down } = others.merge(own?, responses);
+        let Gathered {
+            mut entries,
+            silent,
+            down,
+        } = others.merge(own?, responses);
         entries.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.at));
-        let changes = entries.into_iter().take(filter.limit()).map(|(node, entry)| NodeAuditEntry { node, entry });
-        Ok(AuditReport { changes: changes.collect(), silent_nodes: silent, down_nodes: down })
+        let changes = entries
+            .into_iter()
+            .take(filter.limit())
+            .map(|(node, entry)| NodeAuditEntry { node, entry });
+        Ok(AuditReport {
+            changes: changes.collect(),
+            silent_nodes: silent,
+            down_nodes: down,
+        })
     }
 
     /// Reads the entries that match the filter from this node's audit trail on disk.
-    pub(super) async fn local_audit_trail(&self, filter: AuditFilter) -> Result<Vec<AuditEntry>, OpsError> {
-        let entries = self.authorizer.audit.read(self.connections.runtime().clock().now().wall, filter).await;
+    pub(super) async fn local_audit_trail(
+        &self,
+        filter: AuditFilter,
+    ) -> Result<Vec<AuditEntry>, OpsError> {
+        let entries = self
+            .authorizer
+            .audit
+            .read(self.connections.runtime().clock().now().wall, filter)
+            .await;
         entries.map_err(|error| OpsError::Read("the audit trail", error))
     }
 }

@@ -1,7 +1,7 @@
 //! Counts the connected clients of all nodes, and rebalances them (decision 61).
 //!
-//! A node can only ask a client to reconnect. Where the client goes depends on its SDK, its list of servers and any
-//! proxy. So rebalancing works in rounds, and stops when they do not help.
+//! A node can only ask a client to reconnect. Where the client goes depends on its SDK, its list of
+//! servers and any proxy. So rebalancing works in rounds, and stops when they do not help.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,11 +41,19 @@ struct RebalancePolicy {
 }
 
 impl RebalancePolicy {
-    const AUTOMATIC: Self = Self { tolerance: 0.1, min_tolerance: 1.0, step: 0.1 };
-    const MANUAL: Self = Self { tolerance: 0.05, min_tolerance: 0.0, step: 0.25 };
+    const AUTOMATIC: Self = Self {
+        tolerance: 0.1,
+        min_tolerance: 1.0,
+        step: 0.1,
+    };
+    const MANUAL: Self = Self {
+        tolerance: 0.05,
+        min_tolerance: 0.0,
+        step: 0.25,
+    };
 
-    /// How many connections a node may keep in the next round, given the counts of all nodes. `None` if they are
-    /// balanced.
+    /// How many connections a node may keep in the next round, given the counts of all nodes.
+    /// `None` if they are balanced.
     fn keep(self, counts: &[u64]) -> Option<u64> {
         let average = average(counts);
         let limit = (average + (average * self.tolerance).max(self.min_tolerance)).ceil() as u64;
@@ -67,13 +75,20 @@ struct RebalanceProgress {
 }
 
 impl RebalanceProgress {
-    /// Records the nodes' connection counts before a round, and returns whether the round is worth trying. After
-    /// [`FUTILE_ROUNDS`] rounds in a row without a better balance, the answer stays false.
+    /// Records the nodes' connection counts before a round, and returns whether the round is worth
+    /// trying. After [`FUTILE_ROUNDS`] rounds in a row without a better balance, the answer stays
+    /// false.
     fn is_promising(&mut self, counts: &[u64]) -> bool {
         let average = average(counts);
-        let imbalance: f64 = counts.iter().map(|count| (*count as f64 - average).powi(2)).sum();
+        let imbalance: f64 = counts
+            .iter()
+            .map(|count| (*count as f64 - average).powi(2))
+            .sum();
         if self.futile_rounds < FUTILE_ROUNDS && self.best.is_none_or(|best| imbalance < best) {
-            *self = Self { best: Some(imbalance), futile_rounds: 0 };
+            *self = Self {
+                best: Some(imbalance),
+                futile_rounds: 0,
+            };
         } else {
             self.futile_rounds = self.futile_rounds.saturating_add(1);
         }
@@ -83,21 +98,40 @@ impl RebalanceProgress {
 
 /// Clients are not moved now, because they might reach a node that cannot serve them.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} does not answer, is not ready, or runs an older release; try again when `roster doctor` finds no problem")]
+#[error(
+    "{0} does not answer, is not ready, or runs an older release; try again when `roster doctor` \
+     finds no problem"
+)]
 pub struct RebalanceError(CompactString);
 
 impl Ops {
-    /// Returns this node's number of connections, its load and state, and whether it can take clients. If the
-    /// request has `keep`, first asks the clients beyond that number to reconnect elsewhere.
-    pub(super) async fn local_connections(self: &Arc<Self>, request: &ConnectionsRequest) -> ConnectionsAnswer {
+    /// Returns this node's number of connections, its load and state, and whether it can take
+    /// clients. If the request has `keep`, first asks the clients beyond that number to reconnect
+    /// elsewhere.
+    pub(super) async fn local_connections(
+        self: &Arc<Self>,
+        request: &ConnectionsRequest,
+    ) -> ConnectionsAnswer {
         if let Some(keep) = request.keep {
-            let targets: Vec<_> = request.targets.iter().filter_map(|address| address.rsplit_once(':')).collect();
-            self.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
+            let targets: Vec<_> = request
+                .targets
+                .iter()
+                .filter_map(|address| address.rsplit_once(':'))
+                .collect();
+            self.connections
+                .reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
         }
-        let instances = if request.detailed { self.listed_instances().await } else { None };
+        let instances = if request.detailed {
+            self.listed_instances().await
+        } else {
+            None
+        };
         let MachineUsage { cpu, load, .. } = self.metrics.usage();
         let cluster = self.cluster();
-        let unreachable = cluster.peers.iter().filter(|peer| peer.state != MemberState::Up);
+        let unreachable = cluster
+            .peers
+            .iter()
+            .filter(|peer| peer.state != MemberState::Up);
         ConnectionsAnswer {
             count: self.connections.len() as u64,
             cpu,
@@ -114,22 +148,29 @@ impl Ops {
 
     fn key_usage(&self) -> KeyUsage {
         let usage = self.group.key_usage();
-        let old_data = usage
-            .old_data
-            .iter()
-            .map(|(dir, key)| (dir.display().to_string(), key.map(|id| id.to_string()).unwrap_or_default()));
-        KeyUsage { key: usage.primary.map(|id| id.to_string()), old_data: old_data.collect() }
+        let old_data = usage.old_data.iter().map(|(dir, key)| {
+            (
+                dir.display().to_string(),
+                key.map(|id| id.to_string()).unwrap_or_default(),
+            )
+        });
+        KeyUsage {
+            key: usage.primary.map(|id| id.to_string()),
+            old_data: old_data.collect(),
+        }
     }
 
-    /// The number of instances in all lists. Unlike the size of the registry, it counts an instance once while both its
-    /// old and its new connection publish it. `None` while the node loads, or still builds its search index.
+    /// The number of instances in all lists. Unlike the size of the registry, it counts an instance
+    /// once while both its old and its new connection publish it. `None` while the node loads, or
+    /// still builds its search index.
     async fn listed_instances(self: &Arc<Self>) -> Option<u64> {
         let node = self.authorizer.node();
         let totals = self.with_index(&node, false, |search, _| search.totals(&|_| true));
         Some(timeout(COUNT_TIMEOUT, totals).await.ok()?.ok()?.instances as u64)
     }
 
-    /// What each node says about itself, sorted by address. Nodes that are down or do not respond are left out.
+    /// What each node says about itself, sorted by address. Nodes that are down or do not respond
+    /// are left out.
     pub async fn node_reports(self: &Arc<Self>) -> Vec<NodeReport> {
         let report = |(address, answer)| {
             let ConnectionsAnswer {
@@ -155,54 +196,83 @@ impl Ops {
                 applied,
                 unreachable,
                 encryption: encryption.map(|KeyUsage { key, old_data }| {
-                    let old_data = old_data.into_iter().map(|(dir, key)| (dir, Some(key).filter(|id| !id.is_empty())));
-                    EncryptionReport { key, old_data: old_data.collect() }
+                    let old_data = old_data
+                        .into_iter()
+                        .map(|(dir, key)| (dir, Some(key).filter(|id| !id.is_empty())));
+                    EncryptionReport {
+                        key,
+                        old_data: old_data.collect(),
+                    }
                 }),
             }
         };
-        let request = ConnectionsRequest { detailed: true, ..ConnectionsRequest::default() };
-        self.ask_nodes(request).await.into_iter().map(report).collect()
+        let request = ConnectionsRequest {
+            detailed: true,
+            ..ConnectionsRequest::default()
+        };
+        self.ask_nodes(request)
+            .await
+            .into_iter()
+            .map(report)
+            .collect()
     }
 
-    /// Asks all nodes, including this one, for their number of client connections and their load. The responses are
-    /// sorted by address. Nodes that are down or do not respond are left out.
+    /// Asks all nodes, including this one, for their number of client connections and their load.
+    /// The responses are sorted by address. Nodes that are down or do not respond are left out.
     pub async fn connection_counts(self: &Arc<Self>) -> NodeResponses<ConnectionsAnswer> {
         self.ask_nodes(ConnectionsRequest::default()).await
     }
 
-    /// Asks all nodes, including this one, for their connections, and has them move surplus clients if the request has
-    /// `keep`. Returns the responses that arrive, sorted by address.
-    async fn ask_nodes(self: &Arc<Self>, request: ConnectionsRequest) -> NodeResponses<ConnectionsAnswer> {
-        let own = (self.cluster().address.clone(), self.local_connections(&request).await);
+    /// Asks all nodes, including this one, for their connections, and has them move surplus clients
+    /// if the request has `keep`. Returns the responses that arrive, sorted by address.
+    async fn ask_nodes(
+        self: &Arc<Self>,
+        request: ConnectionsRequest,
+    ) -> NodeResponses<ConnectionsAnswer> {
+        let own = (
+            self.cluster().address.clone(),
+            self.local_connections(&request).await,
+        );
         let mut nodes = self
             .other_nodes()
-            .gather(request, |mut node, request| async move { node.connections(request).await }, Some)
+            .gather(
+                request,
+                |mut node, request| async move { node.connections(request).await },
+                Some,
+            )
             .await;
         nodes.push(own);
         nodes.sort_by(|a, b| a.0.cmp(&b.0));
         nodes
     }
 
-    /// The number of connections of each node that is not down. Fails if one of these nodes is silent or not ready,
-    /// because a moved client might end up there.
-    async fn movable_counts(self: &Arc<Self>) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
+    /// The number of connections of each node that is not down. Fails if one of these nodes is
+    /// silent or not ready, because a moved client might end up there.
+    async fn movable_counts(
+        self: &Arc<Self>,
+    ) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
         let nodes = self.connection_counts().await;
-        let silent = self.other_nodes().silent(&|peer| nodes.iter().any(|(node, _)| node == peer));
+        let silent = self
+            .other_nodes()
+            .silent(&|peer| nodes.iter().any(|(node, _)| node == peer));
         if let Some(node) = silent.into_iter().next() {
             return Err(RebalanceError(node));
         }
         nodes
             .into_iter()
-            .map(
-                |(node, answer)| {
-                    if answer.can_rebalance { Ok((node, answer.count)) } else { Err(RebalanceError(node)) }
-                },
-            )
+            .map(|(node, answer)| {
+                if answer.can_rebalance {
+                    Ok((node, answer.count))
+                } else {
+                    Err(RebalanceError(node))
+                }
+            })
             .collect()
     }
 
-    /// Runs one round of rebalancing: nodes with too many connections ask clients to reconnect elsewhere. Returns false
-    /// without doing so if the nodes are balanced or the last rounds did not help.
+    /// Runs one round of rebalancing: nodes with too many connections ask clients to reconnect
+    /// elsewhere. Returns false without doing so if the nodes are balanced or the last rounds did
+    /// not help.
     async fn move_surplus(
         self: &Arc<Self>,
         nodes: &BTreeMap<CompactString, u64>,
@@ -220,45 +290,74 @@ impl Ops {
             }
             return false;
         }
-        // SDKs look up a target in their list by its host alone. Without a target they take the next server.
-        let hosts: BTreeSet<_> = nodes.keys().filter_map(|node| Some(node.rsplit_once(':')?.0)).collect();
-        let targets =
-            nodes.iter().filter(|(_, count)| hosts.len() == nodes.len() && (**count as f64) < average(&counts));
+        // SDKs look up a target in their list by its host alone. Without a target they take the
+        // next server.
+        let hosts: BTreeSet<_> = nodes
+            .keys()
+            .filter_map(|node| Some(node.rsplit_once(':')?.0))
+            .collect();
+        let targets = nodes
+            .iter()
+            .filter(|(_, count)| hosts.len() == nodes.len() && (**count as f64) < average(&counts));
         let targets = targets.map(|(node, _)| node.to_string()).collect();
         tracing::info!(connections = ?nodes, keep, "rebalancing: asking clients to connect to other nodes");
-        self.ask_nodes(ConnectionsRequest { keep: Some(keep), targets, detailed: false }).await;
+        self.ask_nodes(ConnectionsRequest {
+            keep: Some(keep),
+            targets,
+            detailed: false,
+        })
+        .await;
         true
     }
 
-    /// Rebalances in a single round, for the loader API of Nacos. Each node that is more than `factor` (a fraction of
-    /// the average) above the average number of connections asks all its surplus clients at once to connect to another
-    /// node. Does not wait until the clients have moved. Fails if a node that is not down is silent or not ready.
+    /// Rebalances in a single round, for the loader API of Nacos. Each node that is more than
+    /// `factor` (a fraction of the average) above the average number of connections asks all its
+    /// surplus clients at once to connect to another node. Does not wait until the clients have
+    /// moved. Fails if a node that is not down is silent or not ready.
     pub async fn balance_connections(self: &Arc<Self>, factor: f64) -> Result<(), RebalanceError> {
-        let policy = RebalancePolicy { tolerance: factor, min_tolerance: 0.0, step: 1.0 };
-        self.move_surplus(&self.movable_counts().await?, policy, &mut RebalanceProgress::default()).await;
+        let policy = RebalancePolicy {
+            tolerance: factor,
+            min_tolerance: 0.0,
+            step: 1.0,
+        };
+        self.move_surplus(
+            &self.movable_counts().await?,
+            policy,
+            &mut RebalanceProgress::default(),
+        )
+        .await;
         Ok(())
     }
 
     /// Moves clients until the nodes are balanced, or until that stops helping. It takes less than
-    /// [`OPERATION_TIMEOUT`]. Fails if a node that is not down is silent or not ready, even after some clients have
-    /// moved.
+    /// [`OPERATION_TIMEOUT`]. Fails if a node that is not down is silent or not ready, even after
+    /// some clients have moved.
     pub async fn rebalance(self: &Arc<Self>) -> Result<RebalanceReport, RebalanceError> {
         let before = self.movable_counts().await?;
         let began = Instant::now();
         let mut after = before.clone();
         let mut progress = RebalanceProgress::default();
         while began.elapsed() + 2 * ROUND < OPERATION_TIMEOUT
-            && self.move_surplus(&after, RebalancePolicy::MANUAL, &mut progress).await
+            && self
+                .move_surplus(&after, RebalancePolicy::MANUAL, &mut progress)
+                .await
         {
             sleep(ROUND).await;
             after = self.movable_counts().await?;
         }
-        let balanced = RebalancePolicy::MANUAL.keep(&Vec::from_iter(after.values().copied())).is_none();
-        Ok(RebalanceReport { balanced, before, after })
+        let balanced = RebalancePolicy::MANUAL
+            .keep(&Vec::from_iter(after.values().copied()))
+            .is_none();
+        Ok(RebalanceReport {
+            balanced,
+            before,
+            after,
+        })
     }
 
-    /// Runs a small round of rebalancing after each `interval` in which the members did not change. Only the node
-    /// with the lowest address does so, and only while all voters are up. Never completes.
+    /// Runs a small round of rebalancing after each `interval` in which the members did not change.
+    /// Only the node with the lowest address does so, and only while all voters are up. Never
+    /// completes.
     pub async fn rebalance_regularly(self: Arc<Self>, interval: Duration) {
         let mut progress = RebalanceProgress::default();
         loop {
@@ -269,17 +368,21 @@ impl Ops {
             } else if coordinates(&cluster.address, &cluster.peers)
                 && let Ok(nodes) = self.movable_counts().await
             {
-                self.move_surplus(&nodes, RebalancePolicy::AUTOMATIC, &mut progress).await;
+                self.move_surplus(&nodes, RebalancePolicy::AUTOMATIC, &mut progress)
+                    .await;
             }
         }
     }
 }
 
-/// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all its `peers` are up. Non-voters
-/// that are down do not count, because a large cluster may be without some of them for long.
+/// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all its
+/// `peers` are up. Non-voters that are down do not count, because a large cluster may be without
+/// some of them for long.
 fn coordinates(own: &str, peers: &[Peer]) -> bool {
     let is_lost = |peer: &Peer| peer.suffrage.is_non_voter() && peer.state == MemberState::Down;
-    peers.iter().all(|peer| is_lost(peer) || (peer.state == MemberState::Up && own < peer.address.as_str()))
+    peers
+        .iter()
+        .all(|peer| is_lost(peer) || (peer.state == MemberState::Up && own < peer.address.as_str()))
 }
 
 #[cfg(test)]
@@ -288,12 +391,23 @@ mod tests {
 
     use super::*;
 
-    /// Rebalances clients that go from each node to its `next` one. Returns the counts in the end, and the number of
-    /// rounds.
-    fn rebalanced(mut counts: [u64; 3], policy: RebalancePolicy, next: [usize; 3]) -> ([u64; 3], u32) {
+    /// Rebalances clients that go from each node to its `next` one. Returns the counts in the end,
+    /// and the number of rounds.
+    fn rebalanced(
+        mut counts: [u64; 3],
+        policy: RebalancePolicy,
+        next: [usize; 3],
+    ) -> ([u64; 3], u32) {
         let (mut progress, mut rounds) = (RebalanceProgress::default(), 0);
-        while let Some(keep) = policy.keep(&counts).filter(|_| progress.is_promising(&counts)) {
-            for (node, moved) in counts.map(|count| count.saturating_sub(keep)).into_iter().enumerate() {
+        while let Some(keep) = policy
+            .keep(&counts)
+            .filter(|_| progress.is_promising(&counts))
+        {
+            for (node, moved) in counts
+                .map(|count| count.saturating_sub(keep))
+                .into_iter()
+                .enumerate()
+            {
                 counts[node] -= moved;
                 counts[next[node]] += moved;
             }
@@ -314,7 +428,10 @@ mod tests {
 
     #[test]
     fn clients_that_know_one_address_are_soon_left_alone() {
-        assert_eq!(rebalanced([0, 13, 1], RebalancePolicy::AUTOMATIC, [0, 1, 2]), ([0, 13, 1], FUTILE_ROUNDS));
+        assert_eq!(
+            rebalanced([0, 13, 1], RebalancePolicy::AUTOMATIC, [0, 1, 2]),
+            ([0, 13, 1], FUTILE_ROUNDS)
+        );
     }
 
     #[test]
@@ -326,11 +443,24 @@ mod tests {
 
     #[test]
     fn a_non_voter_that_is_down_does_not_stop_automatic_rebalancing() {
-        let peer = |address: &str, suffrage, state| Peer { suffrage, state, ..Peer::unheard(address.into()) };
-        let with = |other: Peer| coordinates("n2:1", &[peer("n3:1", Suffrage::Voter, MemberState::Up), other]);
+        let peer = |address: &str, suffrage, state| Peer {
+            suffrage,
+            state,
+            ..Peer::unheard(address.into())
+        };
+        let with = |other: Peer| {
+            coordinates(
+                "n2:1",
+                &[peer("n3:1", Suffrage::Voter, MemberState::Up), other],
+            )
+        };
         assert!(with(peer("n1:1", Suffrage::NonVoter, MemberState::Down)));
         assert!(!with(peer("n1:1", Suffrage::NonVoter, MemberState::Up)));
-        assert!(!with(peer("n4:1", Suffrage::NonVoter, MemberState::Suspect)));
+        assert!(!with(peer(
+            "n4:1",
+            Suffrage::NonVoter,
+            MemberState::Suspect
+        )));
         assert!(!with(peer("n4:1", Suffrage::Voter, MemberState::Down)));
     }
 }

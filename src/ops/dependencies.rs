@@ -1,4 +1,5 @@
-//! Who calls whom: a connection that registers one service and subscribes to another one is a dependency between them.
+//! Who calls whom: a connection that registers one service and subscribes to another one is a
+//! dependency between them.
 //!
 //! These are subscriptions, not measured calls. Each node knows those of its own clients.
 
@@ -24,7 +25,8 @@ const MAX_NAMED: usize = 200;
 pub struct Dependency {
     /// None for callers that register no service.
     pub service: Option<ServiceKey>,
-    /// For a caller that registers no service: its application, or else its IP address. Otherwise empty.
+    /// For a caller that registers no service: its application, or else its IP address. Otherwise
+    /// empty.
     pub app: CompactString,
     /// The number of connections.
     pub clients: u64,
@@ -46,45 +48,72 @@ pub struct Dependencies {
 struct DependencyCounts(BTreeMap<(Option<Arc<ServiceKey>>, CompactString), u64>);
 
 impl DependencyCounts {
-    /// Adds `clients` connections to the count of `service`, or to that of `app` for a caller that registers no
-    /// service.
+    /// Adds `clients` connections to the count of `service`, or to that of `app` for a caller that
+    /// registers no service.
     fn add(&mut self, service: Option<Arc<ServiceKey>>, app: &str, clients: u64) {
         *self.0.entry((service, app.into())).or_default() += clients;
     }
 
-    /// Adds the counts that one node reported, except those of services that the principal may not read.
+    /// Adds the counts that one node reported, except those of services that the principal may not
+    /// read.
     fn merge(&mut self, all: &[proto::Dependency], principal: &Principal) {
-        for proto::Dependency { service, app, clients } in all {
-            match service.as_ref().map(|service| decode_service(Some(service))) {
+        for proto::Dependency {
+            service,
+            app,
+            clients,
+        } in all
+        {
+            match service
+                .as_ref()
+                .map(|service| decode_service(Some(service)))
+            {
                 None => self.add(None, app, *clients),
-                Some(Ok(service)) if principal.may_read(&service) => self.add(Some(Arc::new(service)), "", *clients),
+                Some(Ok(service)) if principal.may_read(&service) => {
+                    self.add(Some(Arc::new(service)), "", *clients)
+                }
                 Some(_) => {}
             }
         }
     }
 
-    /// The first [`MAX_NAMED`] dependencies: services before applications, each with the most connections first.
+    /// The first [`MAX_NAMED`] dependencies: services before applications, each with the most
+    /// connections first.
     fn sorted(self) -> impl Iterator<Item = Dependency> {
         let mut all = Vec::from_iter(self.0);
         all.sort_by_key(|((service, _), clients)| (service.is_none(), Reverse(*clients)));
         let all = all.into_iter().take(MAX_NAMED);
-        all.map(|((service, app), clients)| Dependency { service: service.map(Arc::unwrap_or_clone), app, clients })
+        all.map(|((service, app), clients)| Dependency {
+            service: service.map(Arc::unwrap_or_clone),
+            app,
+            clients,
+        })
     }
 
-    /// Converts the counts for a response to another node. Only the first `MAX_NAMED` dependencies are kept.
+    /// Converts the counts for a response to another node. Only the first `MAX_NAMED` dependencies
+    /// are kept.
     fn encode(self) -> Vec<proto::Dependency> {
-        let encode = |Dependency { service, app, clients }| {
+        let encode = |Dependency {
+                          service,
+                          app,
+                          clients,
+                      }| {
             let service = service.as_ref().map(encode_service);
-            proto::Dependency { service, app: app.into(), clients }
+            proto::Dependency {
+                service,
+                app: app.into(),
+                clients,
+            }
         };
         self.sorted().map(encode).collect()
     }
 }
 
-/// Counts the callers of a service, and optionally its callees, among the clients of this node. Many clients subscribe
-/// to their own service, which is no dependency.
+/// Counts the callers of a service, and optionally its callees, among the clients of this node.
+/// Many clients subscribe to their own service, which is no dependency.
 fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::ServiceDependencies {
-    let Some(view) = views.find(key).map(|service| service.view()) else { return Default::default() };
+    let Some(view) = views.find(key).map(|service| service.view()) else {
+        return Default::default();
+    };
     let mut callers = DependencyCounts::default();
     let mut callees = DependencyCounts::default();
     for subscription in view.subscribers.values() {
@@ -93,7 +122,15 @@ fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::Ser
             let app = &subscription.attributes().app;
             let (ip, _) = subscription.client.id.host_port();
             // Java clients without a name call themselves "unknown" or "-".
-            callers.add(None, if ["", "-", "unknown"].contains(&app.as_str()) { ip } else { app }, 1);
+            callers.add(
+                None,
+                if ["", "-", "unknown"].contains(&app.as_str()) {
+                    ip
+                } else {
+                    app
+                },
+                1,
+            );
         }
         for one in published.iter().filter(|one| *one.key != *key) {
             callers.add(Some(one.key.clone()), "", 1);
@@ -108,23 +145,30 @@ fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::Ser
         }
     }
     let subscribers = view.subscribers.len() as u64;
-    proto::ServiceDependencies { subscribers, callers: callers.encode(), callees: callees.encode() }
+    proto::ServiceDependencies {
+        subscribers,
+        callers: callers.encode(),
+        callees: callees.encode(),
+    }
 }
 
 impl Ops {
-    /// Finds the callers and the callees of a service among the clients of all nodes, without the services that the
-    /// principal may not read. Also returns the nodes that did not respond.
+    /// Finds the callers and the callees of a service among the clients of all nodes, without the
+    /// services that the principal may not read. Also returns the nodes that did not respond.
     pub async fn dependencies(
         self: &Arc<Self>,
         principal: &Principal,
         service: Authorized<ServiceKey>,
     ) -> Result<(Dependencies, Vec<CompactString>), OpsError> {
-        let (mut all, silent) = self.gather_dependencies(principal, vec![service.into_inner()], true).await?;
+        let (mut all, silent) = self
+            .gather_dependencies(principal, vec![service.into_inner()], true)
+            .await?;
         Ok((all.pop().unwrap_or_default(), silent))
     }
 
-    /// Sums up the dependencies of each service over all nodes, in the order of `services`, and also returns the nodes
-    /// that did not respond. Callers and callees that the principal may not read are left out.
+    /// Sums up the dependencies of each service over all nodes, in the order of `services`, and
+    /// also returns the nodes that did not respond. Callers and callees that the principal may not
+    /// read are left out.
     pub(super) async fn gather_dependencies(
         self: &Arc<Self>,
         principal: &Principal,
@@ -134,7 +178,10 @@ impl Ops {
         if services.is_empty() {
             return Ok(Default::default());
         }
-        let request = proto::DependenciesRequest { services: services.iter().map(encode_service).collect(), callees };
+        let request = proto::DependenciesRequest {
+            services: services.iter().map(encode_service).collect(),
+            callees,
+        };
         let others = self.other_nodes();
         let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
             node.dependencies(request).await
@@ -150,17 +197,26 @@ impl Ops {
             let mut subscribers = 0;
             let mut callers = DependencyCounts::default();
             let mut callees = DependencyCounts::default();
-            for part in answers.entries.iter().filter_map(|(_, answer)| answer.services.get(place)) {
+            for part in answers
+                .entries
+                .iter()
+                .filter_map(|(_, answer)| answer.services.get(place))
+            {
                 subscribers += part.subscribers;
                 callers.merge(&part.callers, principal);
                 callees.merge(&part.callees, principal);
             }
-            Dependencies { subscribers, callers: callers.sorted().collect(), callees: callees.sorted().collect() }
+            Dependencies {
+                subscribers,
+                callers: callers.sorted().collect(),
+                callees: callees.sorted().collect(),
+            }
         });
         Ok((merged.collect(), answers.silent))
     }
 
-    /// Counts the dependencies of the requested services among this node's clients, on a blocking thread.
+    /// Counts the dependencies of the requested services among this node's clients, on a blocking
+    /// thread.
     pub(super) async fn local_dependencies(
         self: &Arc<Self>,
         proto::DependenciesRequest { services, callees }: proto::DependenciesRequest,
@@ -168,8 +224,12 @@ impl Ops {
         let ops = self.clone();
         let found = spawn_blocking(move || {
             let views = ops.unfiltered()?;
-            let keys = services.iter().map(|service| decode_service(Some(service)).unwrap_or_default());
-            Ok(proto::DependenciesAnswer { services: keys.map(|key| of_service(views, &key, callees)).collect() })
+            let keys = services
+                .iter()
+                .map(|service| decode_service(Some(service)).unwrap_or_default());
+            Ok(proto::DependenciesAnswer {
+                services: keys.map(|key| of_service(views, &key, callees)).collect(),
+            })
         });
         found.await.map_err(|_| OpsError::Search)?
     }

@@ -1,7 +1,8 @@
 //! Drains an instance: takes it out of all lists, and waits until no client uses it any more.
 //!
-//! Each node knows which list its subscribers have acknowledged. So the node that is asked also asks the others.
-//! Programs that read lists over HTTP or DNS acknowledge nothing. They may use a list for a fixed time.
+//! Each node knows which list its subscribers have acknowledged. So the node that is asked also
+//! asks the others. Programs that read lists over HTTP or DNS acknowledge nothing. They may use a
+//! list for a fixed time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,19 +22,21 @@ use tokio::time::Instant;
 
 use crate::{Ops, OpsError};
 
-/// How long a node waits for its subscribers before it answers what is left. Shorter than the timeout between nodes.
+/// How long a node waits for its subscribers before it answers what is left. Shorter than the
+/// timeout between nodes.
 const ROUND: Duration = Duration::from_secs(1);
 /// The first pause between two polls of the subscribers. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// Clients of a node that hangs have found another one after so many milliseconds of silence. Java and Go need the
-/// longest: three checks of 3 s, 5 s apart.
+/// Clients of a node that hangs have found another one after so many milliseconds of silence. Java
+/// and Go need the longest: three checks of 3 s, 5 s apart.
 const FAILOVER_MILLIS: Millis = 30_000;
 /// The most clients that a response names.
 const MAX_LISTED: usize = 100;
 
 /// Authorizes and audits a proposal of the requester, and waits until it is applied.
-pub(crate) type Proposer<'a> = &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
+pub(crate) type Proposer<'a> =
+    &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
 
 /// The instances to drain. There may be one with this IP and port in each cluster of the service.
 pub struct DrainTarget<'a> {
@@ -62,33 +65,41 @@ pub struct DrainReport {
     pub instances: usize,
     /// How long the operation waited.
     pub elapsed: Duration,
-    /// Some of the clients that have not acknowledged a list without the instance, with their nodes.
+    /// Some of the clients that have not acknowledged a list without the instance, with their
+    /// nodes.
     pub waiting: Vec<(CompactString, Waiting)>,
-    /// The number of all readers that may still use the instance, including those that are not named.
+    /// The number of all readers that may still use the instance, including those that are not
+    /// named.
     pub waiting_count: u64,
     /// Milliseconds until programs that read lists over HTTP or DNS have read again.
     pub readers_millis: Millis,
-    /// Nodes that do not respond, or do not hide the instance yet. Their subscribers may use the instance.
+    /// Nodes that do not respond, or do not hide the instance yet. Their subscribers may use the
+    /// instance.
     pub silent_nodes: Vec<CompactString>,
     /// Nodes that were down for a while. Their clients get new lists from other nodes.
     pub down_nodes: Vec<CompactString>,
 }
 
-/// Whether a node's answer says that it has applied the drain, that all its subscribers have acknowledged a list
-/// without the instance, and that the lists read over HTTP or DNS have expired.
+/// Whether a node's answer says that it has applied the drain, that all its subscribers have
+/// acknowledged a list without the instance, and that the lists read over HTTP or DNS have expired.
 fn is_complete(progress: &DrainAnswer) -> bool {
     progress.known && progress.count == 0 && progress.readers == 0
 }
 
 /// The Raft proposal that drains an instance as of `at`, or undrains it if `at` is `None`.
 fn proposal(service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> Proposal {
-    Proposal::Metadata(MetadataOperation::Drain { service: service.clone(), address: address.clone(), at })
+    Proposal::Metadata(MetadataOperation::Drain {
+        service: service.clone(),
+        address: address.clone(),
+        at,
+    })
 }
 
 impl Ops {
-    /// Hides the target's instances from all lists through Raft, and waits until no client uses them. Then it waits for
-    /// `grace`, because a client may have chosen an instance just before. After `timeout` the instances stay hidden,
-    /// and the report has `drained: false`. A target without instances counts as drained.
+    /// Hides the target's instances from all lists through Raft, and waits until no client uses
+    /// them. Then it waits for `grace`, because a client may have chosen an instance just before.
+    /// After `timeout` the instances stay hidden, and the report has `drained: false`. A target
+    /// without instances counts as drained.
     pub async fn drain(
         &self,
         DrainTarget { service, ip, port }: &DrainTarget<'_>,
@@ -99,22 +110,38 @@ impl Ops {
         let start = Instant::now();
         let mut drains = Vec::new();
         for (address, published) in self.addresses_at(service, ip, *port)? {
-            drains.push(self.begin_drain(propose, service, address, published).await?);
+            drains.push(
+                self.begin_drain(propose, service, address, published)
+                    .await?,
+            );
         }
-        let mut result = self.wait_for_all(propose, &mut drains, start + timeout).await?;
-        // A registration during the grace period begins a new drain, which needs its own grace period.
+        let mut result = self
+            .wait_for_all(propose, &mut drains, start + timeout)
+            .await?;
+        // A registration during the grace period begins a new drain, which needs its own grace
+        // period.
         let mut before = Vec::new();
         while result.drained && drains != before {
             before.clone_from(&drains);
             tokio::time::sleep(grace).await;
-            result = self.wait_for_all(propose, &mut drains, start + timeout).await?;
+            result = self
+                .wait_for_all(propose, &mut drains, start + timeout)
+                .await?;
         }
-        Ok(DrainReport { instances: drains.len(), elapsed: start.elapsed(), ..result })
+        Ok(DrainReport {
+            instances: drains.len(),
+            elapsed: start.elapsed(),
+            ..result
+        })
     }
 
-    /// Puts the target's instances back into the lists, through Raft. Returns the number of instances with this IP and
-    /// port, whether or not they were drained.
-    pub async fn undrain(&self, target: &DrainTarget<'_>, propose: Proposer<'_>) -> Result<usize, OpsError> {
+    /// Puts the target's instances back into the lists, through Raft. Returns the number of
+    /// instances with this IP and port, whether or not they were drained.
+    pub async fn undrain(
+        &self,
+        target: &DrainTarget<'_>,
+        propose: Proposer<'_>,
+    ) -> Result<usize, OpsError> {
         let all = self.addresses_at(&target.service, target.ip, target.port)?;
         for (address, _) in &all {
             propose(proposal(&target.service, address, None)).await?;
@@ -122,18 +149,24 @@ impl Ops {
         Ok(all.len())
     }
 
-    /// The address of each registered instance of a service with this IP and port, one for each cluster, and the time
-    /// of its newest registration. Drained and disabled instances are included.
+    /// The address of each registered instance of a service with this IP and port, one for each
+    /// cluster, and the time of its newest registration. Drained and disabled instances are
+    /// included.
     pub fn addresses_at(
         &self,
         service: &Authorized<ServiceKey>,
         ip: &str,
         port: u16,
     ) -> Result<Vec<(Address, HybridTime)>, NodeError> {
-        let Some((_, view)) = self.service(service)? else { return Ok(Vec::new()) };
+        let Some((_, view)) = self.service(service)? else {
+            return Ok(Vec::new());
+        };
         let published = view.publications.values().flat_map(|publisher| {
             let at = publisher.publication.published;
-            publisher.instances().iter().map(move |instance| (instance, at))
+            publisher
+                .instances()
+                .iter()
+                .map(move |instance| (instance, at))
         });
         let mut all: Vec<(Address, HybridTime)> = published
             .filter(|(instance, _)| instance.ip == ip && instance.port == port)
@@ -145,7 +178,8 @@ impl Ops {
         Ok(all)
     }
 
-    /// Hides the instance through Raft, unless an earlier drain already covers its registration at `published`.
+    /// Hides the instance through Raft, unless an earlier drain already covers its registration at
+    /// `published`.
     async fn begin_drain(
         &self,
         propose: Proposer<'_>,
@@ -153,34 +187,52 @@ impl Ops {
         address: Address,
         published: HybridTime,
     ) -> Result<ActiveDrain, OpsError> {
-        let known = self.service(service)?.and_then(|(_, view)| view.drained(&address));
+        let known = self
+            .service(service)?
+            .and_then(|(_, view)| view.drained(&address));
         if let Some(known) = known.filter(|known| known.at >= published) {
-            // The instance is hidden already. A new drain time would restart the wait for HTTP and DNS readers.
-            return Ok(ActiveDrain { service: service.clone(), address, at: known.at });
+            // The instance is hidden already. A new drain time would restart the wait for HTTP and
+            // DNS readers.
+            return Ok(ActiveDrain {
+                service: service.clone(),
+                address,
+                at: known.at,
+            });
         }
         let at = drain_time(self.connections.runtime().time(), published);
         propose(proposal(service, &address, Some(at))).await?;
-        Ok(ActiveDrain { service: service.clone(), address, at })
+        Ok(ActiveDrain {
+            service: service.clone(),
+            address,
+            at,
+        })
     }
 
-    /// The time of the drained instance's newest registration, if that is after `at`. A drain as of `at` then no longer
-    /// hides it.
-    fn registered_after(&self, drain: &ActiveDrain, at: HybridTime) -> Result<Option<HybridTime>, NodeError> {
+    /// The time of the drained instance's newest registration, if that is after `at`. A drain as of
+    /// `at` then no longer hides it.
+    fn registered_after(
+        &self,
+        drain: &ActiveDrain,
+        at: HybridTime,
+    ) -> Result<Option<HybridTime>, NodeError> {
         let all = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
-        Ok(all
-            .into_iter()
-            .find_map(|(address, published)| (address == drain.address && published > at).then_some(published)))
+        Ok(all.into_iter().find_map(|(address, published)| {
+            (address == drain.address && published > at).then_some(published)
+        }))
     }
 
-    /// Waits for one drain after the other, at most until `end`. Returns the report of the first that is incomplete, or
-    /// else that of the last.
+    /// Waits for one drain after the other, at most until `end`. Returns the report of the first
+    /// that is incomplete, or else that of the last.
     async fn wait_for_all(
         &self,
         propose: Proposer<'_>,
         drains: &mut [ActiveDrain],
         end: Instant,
     ) -> Result<DrainReport, OpsError> {
-        let mut result = DrainReport { drained: true, ..DrainReport::default() };
+        let mut result = DrainReport {
+            drained: true,
+            ..DrainReport::default()
+        };
         for drain in drains {
             result = self.wait(propose, drain, end).await?;
             if !result.drained {
@@ -190,8 +242,9 @@ impl Ops {
         Ok(result)
     }
 
-    /// Polls all nodes until no client uses the instance any more. At `end` it gives up, and the report names who still
-    /// may. If the instance is registered again meanwhile, it is drained again, and `drain` is updated.
+    /// Polls all nodes until no client uses the instance any more. At `end` it gives up, and the
+    /// report names who still may. If the instance is registered again meanwhile, it is drained
+    /// again, and `drain` is updated.
     async fn wait(
         &self,
         propose: Proposer<'_>,
@@ -204,17 +257,40 @@ impl Ops {
             let service = Some(encode_service(&drain.service));
             let ip = ip.to_string();
             let cluster = cluster.to_string();
-            let request = DrainRequest { service, ip, port: u32::from(*port), cluster, at: drain.at.0 };
-            let remote = others.gather(request, |mut node, request| async move { node.drain(request).await }, Some);
+            let request = DrainRequest {
+                service,
+                ip,
+                port: u32::from(*port),
+                cluster,
+                at: drain.at.0,
+            };
+            let remote = others.gather(
+                request,
+                |mut node, request| async move { node.drain(request).await },
+                Some,
+            );
             let (own, answers) = tokio::join!(self.local_drain_progress(drain), remote);
             let own = (self.cluster().address.clone(), own?);
-            let mut result = DrainReport { down_nodes: others.down(), ..DrainReport::default() };
-            let answered = |peer: &CompactString| answers.iter().any(|(node, progress)| node == peer && progress.known);
-            result.silent_nodes = others.silent(&answered).into_iter().chain(self.recently_down()).collect();
+            let mut result = DrainReport {
+                down_nodes: others.down(),
+                ..DrainReport::default()
+            };
+            let answered = |peer: &CompactString| {
+                answers
+                    .iter()
+                    .any(|(node, progress)| node == peer && progress.known)
+            };
+            result.silent_nodes = others
+                .silent(&answered)
+                .into_iter()
+                .chain(self.recently_down())
+                .collect();
             // A node may have gone down while it was asked.
             result.silent_nodes.sort();
             result.silent_nodes.dedup();
-            result.down_nodes.retain(|node| !result.silent_nodes.contains(node));
+            result
+                .down_nodes
+                .retain(|node| !result.silent_nodes.contains(node));
             let mut complete = result.silent_nodes.is_empty();
             for (node, progress) in std::iter::once(own).chain(answers) {
                 complete &= is_complete(&progress);
@@ -222,33 +298,46 @@ impl Ops {
                 result.readers_millis = result.readers_millis.max(progress.readers);
                 let room = MAX_LISTED - result.waiting.len();
                 let named = progress.waiting.into_iter().take(room);
-                result.waiting.extend(named.map(|waiting| (node.clone(), waiting)));
+                result
+                    .waiting
+                    .extend(named.map(|waiting| (node.clone(), waiting)));
             }
             if complete || Instant::now() >= end {
-                return Ok(DrainReport { drained: complete, ..result });
+                return Ok(DrainReport {
+                    drained: complete,
+                    ..result
+                });
             }
             // The nodes that have nothing to wait for answer at once.
             if !result.silent_nodes.is_empty() {
                 tokio::time::sleep(MAX_PAUSE).await;
             }
-            // Its client may have registered again, or this node had not heard of the last registration yet.
+            // Its client may have registered again, or this node had not heard of the last
+            // registration yet.
             if let Some(published) = self.registered_after(drain, drain.at)? {
-                *drain = self.begin_drain(propose, &drain.service, drain.address.clone(), published).await?;
+                *drain = self
+                    .begin_drain(propose, &drain.service, drain.address.clone(), published)
+                    .await?;
             }
         }
     }
 
-    /// The addresses of the nodes that are down and were last heard within `FAILOVER_MILLIS`. A drain must wait for
-    /// them, because their clients may still use an old list while they look for another node.
+    /// The addresses of the nodes that are down and were last heard within `FAILOVER_MILLIS`. A
+    /// drain must wait for them, because their clients may still use an old list while they look
+    /// for another node.
     fn recently_down(&self) -> impl Iterator<Item = CompactString> {
         let members = self.connections.runtime().members().into_iter();
         let down = members.filter(|member| member.peer.state == MemberState::Down);
-        down.filter(|member| member.heard.is_some_and(|ago| ago < FAILOVER_MILLIS)).map(|member| member.peer.address)
+        down.filter(|member| member.heard.is_some_and(|ago| ago < FAILOVER_MILLIS))
+            .map(|member| member.peer.address)
     }
 
-    /// Reports which clients of this node may still use the drained instance. Returns as soon as none does, and at the
-    /// latest after [`ROUND`].
-    pub(super) async fn local_drain_progress(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
+    /// Reports which clients of this node may still use the drained instance. Returns as soon as
+    /// none does, and at the latest after [`ROUND`].
+    pub(super) async fn local_drain_progress(
+        &self,
+        drain: &ActiveDrain,
+    ) -> Result<DrainAnswer, NodeError> {
         let end = Instant::now() + ROUND;
         let mut pause = FIRST_PAUSE;
         loop {
@@ -261,38 +350,66 @@ impl Ops {
         }
     }
 
-    /// Counts the Nacos and xDS clients of this node that have not acknowledged a list without the instance. The answer
-    /// is not `known` if this node has not applied the drain yet, or if the instance was registered again since.
+    /// Counts the Nacos and xDS clients of this node that have not acknowledged a list without the
+    /// instance. The answer is not `known` if this node has not applied the drain yet, or if the
+    /// instance was registered again since.
     fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
-        let Some((service, view)) = self.service(&drain.service)? else { return Ok(DrainAnswer::default()) };
-        let drained = view.drained(&drain.address).filter(|drained| drained.at >= drain.at);
-        let Some(drained) = drained else { return Ok(DrainAnswer::default()) };
-        // After a new registration, lists show the instance again, and acknowledgements prove nothing.
+        let Some((service, view)) = self.service(&drain.service)? else {
+            return Ok(DrainAnswer::default());
+        };
+        let drained = view
+            .drained(&drain.address)
+            .filter(|drained| drained.at >= drain.at);
+        let Some(drained) = drained else {
+            return Ok(DrainAnswer::default());
+        };
+        // After a new registration, lists show the instance again, and acknowledgements prove
+        // nothing.
         if self.registered_after(drain, drained.at)?.is_some() {
             return Ok(DrainAnswer::default());
         }
         let now = self.connections.runtime().clock().tick();
-        let mut progress =
-            DrainAnswer { known: true, readers: drained.read_until.since(now), ..DrainAnswer::default() };
-        let discovering = self.connections.discovery_readers().unacked(&service.key, drained.before);
+        let mut progress = DrainAnswer {
+            known: true,
+            readers: drained.read_until.since(now),
+            ..DrainAnswer::default()
+        };
+        let discovering = self
+            .connections
+            .discovery_readers()
+            .unacked(&service.key, drained.before);
         progress.count = discovering.len() as u64;
-        let of_xds =
-            |client: Arc<str>| Waiting { client: client.to_string(), agent: "xDS".into(), ..Waiting::default() };
-        progress.waiting.extend(discovering.into_iter().take(MAX_LISTED).map(of_xds));
-        self.each_unacked(&drain.service, drained.before, &mut |subscription, millis| {
-            progress.count += 1;
-            if progress.waiting.len() < MAX_LISTED {
-                let client = subscription.client.id.to_string();
-                let of = subscription.attributes();
-                progress.waiting.push(Waiting { client, agent: of.agent.to_string(), app: of.app.to_string(), millis });
-            }
-        })?;
+        let of_xds = |client: Arc<str>| Waiting {
+            client: client.to_string(),
+            agent: "xDS".into(),
+            ..Waiting::default()
+        };
+        progress
+            .waiting
+            .extend(discovering.into_iter().take(MAX_LISTED).map(of_xds));
+        self.each_unacked(
+            &drain.service,
+            drained.before,
+            &mut |subscription, millis| {
+                progress.count += 1;
+                if progress.waiting.len() < MAX_LISTED {
+                    let client = subscription.client.id.to_string();
+                    let of = subscription.attributes();
+                    progress.waiting.push(Waiting {
+                        client,
+                        agent: of.agent.to_string(),
+                        app: of.app.to_string(),
+                        millis,
+                    });
+                }
+            },
+        )?;
         Ok(progress)
     }
 }
 
-/// Chooses the time of a drain, which hides all earlier registrations. It is after both `now` and `published`, because
-/// the instance may come from a node whose clock is ahead.
+/// Chooses the time of a drain, which hides all earlier registrations. It is after both `now` and
+/// `published`, because the instance may come from a node whose clock is ahead.
 fn drain_time(now: Millis, published: HybridTime) -> HybridTime {
     HybridTime::at(now.max(published.millis()) + 1)
 }
@@ -305,7 +422,10 @@ mod tests {
     fn a_new_rank_does_not_end_a_drain() {
         let published = HybridTime::at(1_000).next();
         for now in [0, 999, 1_000, 1_001] {
-            assert!((published.next()..=HybridTime::at(1_002)).contains(&drain_time(now, published)), "at {now}");
+            assert!(
+                (published.next()..=HybridTime::at(1_002)).contains(&drain_time(now, published)),
+                "at {now}"
+            );
         }
     }
 }

@@ -1,26 +1,30 @@
-//! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each operation.
+//! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each
+//! operation.
 //!
-//! Follow one request: an operator wants to know which subscribers of `orders` have its newest list. The HTTP handler
-//! checks the operator's permission and calls [`Ops::push_status`] with the proof. A node knows only the clients that
-//! are connected to it, so the method reads the local subscribers and sends the same question to all other nodes that
-//! are not down. Each of them answers with `local_push_status`. The method merges the answers into a [`Gathered`],
-//! which also names the nodes that did not respond, so the operator can tell that a result is incomplete. The handler
-//! turns the result into JSON or HTML.
+//! Follow one request: an operator wants to know which subscribers of `orders` have its newest
+//! list. The HTTP handler checks the operator's permission and calls [`Ops::push_status`] with the
+//! proof. A node knows only the clients that are connected to it, so the method reads the local
+//! subscribers and sends the same question to all other nodes that are not down. Each of them
+//! answers with `local_push_status`. The method merges the answers into a [`Gathered`], which also
+//! names the nodes that did not respond, so the operator can tell that a result is incomplete. The
+//! handler turns the result into JSON or HTML.
 //!
 //! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
 //! - `connections.rs` rebalances the connections of clients.
 //! - `doctor/` finds what is wrong with the cluster and its clients.
 //! - `explain.rs` tells what happened to instances, from the events in `recorder/`.
-//! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over
-//!   time.
-//! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs`
-//!   streams changes.
+//! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/`
+//!   has numbers over time.
+//! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their
+//!   clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
-//! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from a backup.
-//! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
+//! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from
+//!   a backup.
+//! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an
+//!   authorization proof.
 //!
-//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers
-//! there.
+//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and
+//! `operator_service.rs` answers there.
 
 pub mod audit;
 pub mod clients;
@@ -74,7 +78,8 @@ pub struct Ops {
     pub authorizer: Arc<Authorizer>,
     /// The bridges to other registries.
     pub bridges: Arc<Bridges>,
-    /// Why renewed certificate files are not used, by who checks the certificate: `clients` or `nodes`.
+    /// Why renewed certificate files are not used, by who checks the certificate: `clients` or
+    /// `nodes`.
     pub refused_certificates: Mutex<BTreeMap<&'static str, String>>,
     /// `None` if the flight recorder is off.
     recorder: Option<Arc<FlightRecorder>>,
@@ -117,7 +122,8 @@ pub struct Gathered<T> {
 }
 
 impl Ops {
-    /// Creates the operations of a node. `recorder` is `None` if the flight recorder is switched off.
+    /// Creates the operations of a node. `recorder` is `None` if the flight recorder is switched
+    /// off.
     pub fn new(
         connections: Arc<Connections>,
         metrics: Arc<Metrics>,
@@ -143,7 +149,8 @@ impl Ops {
         })
     }
 
-    /// This node's current view of the cluster: its own address and phase, and the other members with their states.
+    /// This node's current view of the cluster: its own address and phase, and the other members
+    /// with their states.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.connections.runtime().cluster()
     }

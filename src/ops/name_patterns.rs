@@ -1,7 +1,7 @@
 //! Finds services by patterns for group and name.
 //!
-//! A pattern matches if the text contains it. `*` matches anything. Nacos uses regular expressions instead, where a dot
-//! in a service name matches any character.
+//! A pattern matches if the text contains it. `*` matches anything. Nacos uses regular expressions
+//! instead, where a dot in a service name matches any character.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ pub struct NamePatterns<'a> {
     pub name: &'a str,
 }
 
-/// Whether `pattern` occurs anywhere in `text`, where `*` stands for any text. An empty pattern matches everything.
+/// Whether `pattern` occurs anywhere in `text`, where `*` stands for any text. An empty pattern
+/// matches everything.
 pub fn matches(pattern: &str, text: &str) -> bool {
     let mut rest = text;
     pattern.split('*').all(|part| match rest.find(part) {
@@ -45,17 +46,20 @@ impl NamePatterns<'_> {
 }
 
 impl Ops {
-    /// The services of the authorized namespace that match both patterns and the condition `wanted`, each with its
-    /// current view, sorted by namespace, group and name. Fails while this node does not have all data.
+    /// The services of the authorized namespace that match both patterns and the condition
+    /// `wanted`, each with its current view, sorted by namespace, group and name. Fails while this
+    /// node does not have all data.
     pub fn matching_services<'a>(
         &'a self,
         search: &'a NamePatterns<'_>,
     ) -> Result<impl Iterator<Item = (Arc<Service>, ServiceView)>, NodeError> {
         let named = self.services(&search.within)?;
-        let seen = named.filter(|service| search.matches(&service.key)).map(|service| {
-            let view = service.view();
-            (service, view)
-        });
+        let seen = named
+            .filter(|service| search.matches(&service.key))
+            .map(|service| {
+                let view = service.view();
+                (service, view)
+            });
         Ok(seen.filter(|(_, view)| (search.wanted)(view)))
     }
 }

@@ -1,5 +1,5 @@
-//! The gRPC service on the cluster port that answers the requests of `scatter_gather.rs`, each with the data of this
-//! node.
+//! The gRPC service on the cluster port that answers the requests of `scatter_gather.rs`, each with
+//! the data of this node.
 
 use std::{fmt::Display, sync::Arc};
 
@@ -32,8 +32,8 @@ use crate::{
 /// Limit for a list in one response to another node, in bytes. More than 100,000 subscribers fit.
 const ANSWER_BYTES: usize = MESSAGE_BYTES / 4;
 
-/// Takes entries from the start of a list while they fit into `ANSWER_BYTES` together, so that the response to another
-/// node stays within the message limit. `bytes` gives the size of an entry.
+/// Takes entries from the start of a list while they fit into `ANSWER_BYTES` together, so that the
+/// response to another node stays within the message limit. `bytes` gives the size of an entry.
 fn fitting<T>(all: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
     let mut room = ANSWER_BYTES;
     let fits = |one: &T| {
@@ -51,17 +51,25 @@ fn unavailable(error: impl Display) -> Status {
 /// Answers the requests of other nodes.
 struct OperatorService(Arc<Ops>);
 
-/// Adds to the routes of the cluster port the gRPC service through which other nodes ask this node for its part of a
-/// cluster-wide result, such as its subscribers or its findings.
+/// Adds to the routes of the cluster port the gRPC service through which other nodes ask this node
+/// for its part of a cluster-wide result, such as its subscribers or its findings.
 pub fn add_operator_service(routes: Routes, ops: Arc<Ops>) -> Routes {
     routes.add_service(OperatorServer::new(OperatorService(ops)))
 }
 
 impl OperatorService {
-    /// Decodes the service name in another node's request, and authorizes reading it with the rights of a node.
-    fn service(&self, named: Option<&roster_wire::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
+    /// Decodes the service name in another node's request, and authorizes reading it with the
+    /// rights of a node.
+    fn service(
+        &self,
+        named: Option<&roster_wire::proto::peer::Service>,
+    ) -> Result<Authorized<ServiceKey>, Status> {
         let service = decode_service(named).map_err(invalid_message)?;
-        let service = self.0.authorizer.node().authorize(OperationId::GetService, service);
+        let service = self
+            .0
+            .authorizer
+            .node()
+            .authorize(OperationId::GetService, service);
         service.map_err(|why| Status::permission_denied(why.to_string()))
     }
 }
@@ -75,32 +83,83 @@ impl Operator for OperatorService {
     ) -> Result<Response<proto::SubscribersAnswer>, Status> {
         let proto::SubscribersRequest { service, patterns } = request.into_inner();
         let service = decode_service(service.as_ref()).map_err(invalid_message)?;
-        let found = self.0.local_subscribers(&self.0.authorizer.node(), &SubscriberQuery { service, patterns });
+        let found = self.0.local_subscribers(
+            &self.0.authorizer.node(),
+            &SubscriberQuery { service, patterns },
+        );
         let found = found.map_err(unavailable)?;
         let total = found.len();
-        let subscribers = fitting(found.into_iter().map(SubscriberSummary::encode), prost::Message::encoded_len);
+        let subscribers = fitting(
+            found.into_iter().map(SubscriberSummary::encode),
+            prost::Message::encoded_len,
+        );
         let cut = subscribers.len() < total;
         Ok(Response::new(proto::SubscribersAnswer { subscribers, cut }))
     }
 
-    /// Reports which clients of this node may still use a drained instance, after waiting up to a second for them.
-    /// Starts no drain.
-    async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainAnswer>, Status> {
-        let proto::DrainRequest { service, ip, port, cluster, at } = request.into_inner();
+    /// Reports which clients of this node may still use a drained instance, after waiting up to a
+    /// second for them. Starts no drain.
+    async fn drain(
+        &self,
+        request: Request<proto::DrainRequest>,
+    ) -> Result<Response<proto::DrainAnswer>, Status> {
+        let proto::DrainRequest {
+            service,
+            ip,
+            port,
+            cluster,
+            at,
+        } = request.into_inner();
         let service = self.service(service.as_ref())?;
-        let port = u16::try_from(port).map_err(|_| invalid_message(MessageError::Range("a port")))?;
-        let address = Address { ip: ip.into(), port, cluster: cluster.into() };
-        let progress = self.0.local_drain_progress(&ActiveDrain { service, address, at: HybridTime(at) }).await;
+        let port =
+            u16::try_from(port).map_err(|_| invalid_message(MessageError::Range("a port")))?;
+        let address = Address {
+            ip: ip.into(),
+            port,
+            cluster: cluster.into(),
+        };
+        let progress = self
+            .0
+            .local_drain_progress(&ActiveDrain {
+                service,
+                address,
+                at: HybridTime(at),
+            })
+            .await;
         progress.map(Response::new).map_err(unavailable)
     }
 
     /// Returns the matching events from this node's flight recorder. Fails if that is off.
-    async fn explain(&self, request: Request<proto::ExplainRequest>) -> Result<Response<proto::ExplainAnswer>, Status> {
-        let proto::ExplainRequest { service, ip, port, since, most } = request.into_inner();
-        let service = service.map(|service| decode_service(Some(&service))).transpose().map_err(invalid_message)?;
-        let port = port.map(u16::try_from).transpose().map_err(|_| invalid_message(MessageError::Range("a port")))?;
+    async fn explain(
+        &self,
+        request: Request<proto::ExplainRequest>,
+    ) -> Result<Response<proto::ExplainAnswer>, Status> {
+        let proto::ExplainRequest {
+            service,
+            ip,
+            port,
+            since,
+            most,
+        } = request.into_inner();
+        let service = service
+            .map(|service| decode_service(Some(&service)))
+            .transpose()
+            .map_err(invalid_message)?;
+        let port = port
+            .map(u16::try_from)
+            .transpose()
+            .map_err(|_| invalid_message(MessageError::Range("a port")))?;
         let limit = usize::try_from(most).unwrap_or(usize::MAX).min(MAX_EVENTS);
-        let found = self.0.local_events(EventFilter { service, ip, port, since, limit }).await;
+        let found = self
+            .0
+            .local_events(EventFilter {
+                service,
+                ip,
+                port,
+                since,
+                limit,
+            })
+            .await;
         let found = found.map_err(unavailable)?;
         Ok(Response::new(proto::ExplainAnswer {
             events: found.events.iter().map(encode).collect(),
@@ -111,49 +170,98 @@ impl Operator for OperatorService {
     }
 
     /// Lists this node's subscribers of a service, and which of them lack its newest list.
-    async fn readers(&self, request: Request<proto::ReadersRequest>) -> Result<Response<proto::ReadersAnswer>, Status> {
+    async fn readers(
+        &self,
+        request: Request<proto::ReadersRequest>,
+    ) -> Result<Response<proto::ReadersAnswer>, Status> {
         let service = self.service(request.into_inner().service.as_ref())?;
-        self.0.local_push_status(&service).map(Response::new).map_err(unavailable)
+        self.0
+            .local_push_status(&service)
+            .map(Response::new)
+            .map_err(unavailable)
     }
 
-    /// Reports this node's connections and load. With `keep`, also asks the clients beyond that number to reconnect
-    /// elsewhere.
+    /// Reports this node's connections and load. With `keep`, also asks the clients beyond that
+    /// number to reconnect elsewhere.
     async fn connections(
         &self,
         request: Request<proto::ConnectionsRequest>,
     ) -> Result<Response<proto::ConnectionsAnswer>, Status> {
-        Ok(Response::new(self.0.local_connections(request.get_ref()).await))
+        Ok(Response::new(
+            self.0.local_connections(request.get_ref()).await,
+        ))
     }
 
-    /// Finds this node's subscribing clients by address or application, as far as the request's user may read their
-    /// services.
-    async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {
-        let proto::ClientsRequest { text, ip, user, external_roles } = request.into_inner();
+    /// Finds this node's subscribing clients by address or application, as far as the request's
+    /// user may read their services.
+    async fn clients(
+        &self,
+        request: Request<proto::ClientsRequest>,
+    ) -> Result<Response<proto::ClientsAnswer>, Status> {
+        let proto::ClientsRequest {
+            text,
+            ip,
+            user,
+            external_roles,
+        } = request.into_inner();
         let roles = external_roles.into_iter().map(Into::into).collect();
-        let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(Account::new(user.into(), roles)));
-        let found = self.0.local_clients(ClientQuery { text, ip, visibility }).await;
-        let clients =
-            found.map_err(unavailable)?.into_iter().map(|ClientMatch { client, agent, app, services, count }| {
+        let visibility = user.map_or(Visibility::Everything, |user| {
+            Visibility::User(Account::new(user.into(), roles))
+        });
+        let found = self
+            .0
+            .local_clients(ClientQuery {
+                text,
+                ip,
+                visibility,
+            })
+            .await;
+        let clients = found.map_err(unavailable)?.into_iter().map(
+            |ClientMatch {
+                 client,
+                 agent,
+                 app,
+                 services,
+                 count,
+             }| {
                 let services = services.iter().map(encode_service).collect();
-                proto::FoundClient { client, agent, app, services, count: count as u64 }
-            });
-        Ok(Response::new(proto::ClientsAnswer { clients: clients.collect() }))
+                proto::FoundClient {
+                    client,
+                    agent,
+                    app,
+                    services,
+                    count: count as u64,
+                }
+            },
+        );
+        Ok(Response::new(proto::ClientsAnswer {
+            clients: clients.collect(),
+        }))
     }
 
-    /// Counts the callers, and optionally the callees, of the requested services among this node's clients.
+    /// Counts the callers, and optionally the callees, of the requested services among this node's
+    /// clients.
     async fn dependencies(
         &self,
         request: Request<proto::DependenciesRequest>,
     ) -> Result<Response<proto::DependenciesAnswer>, Status> {
-        self.0.local_dependencies(request.into_inner()).await.map(Response::new).map_err(unavailable)
+        self.0
+            .local_dependencies(request.into_inner())
+            .await
+            .map(Response::new)
+            .map_err(unavailable)
     }
 
     /// Returns this node's samples of instances, connections and push latency over time.
-    async fn load(&self, request: Request<proto::LoadRequest>) -> Result<Response<proto::LoadAnswer>, Status> {
+    async fn load(
+        &self,
+        request: Request<proto::LoadRequest>,
+    ) -> Result<Response<proto::LoadAnswer>, Status> {
         Ok(Response::new(self.0.local_load(request.into_inner())))
     }
 
-    /// Lists this node's listeners of a config, or those at an address, cut to what fits into one response.
+    /// Lists this node's listeners of a config, or those at an address, cut to what fits into one
+    /// response.
     async fn config_listeners(
         &self,
         request: Request<proto::ConfigListenersRequest>,
@@ -161,12 +269,24 @@ impl Operator for OperatorService {
         let all = self.0.local_listeners(request.into_inner());
         let total = all.len();
         let listeners = fitting(all.into_iter(), prost::Message::encoded_len);
-        Ok(Response::new(proto::ConfigListenersAnswer { cut: listeners.len() < total, listeners }))
+        Ok(Response::new(proto::ConfigListenersAnswer {
+            cut: listeners.len() < total,
+            listeners,
+        }))
     }
 
     /// Returns the matching entries of this node's audit trail, as many as fit into one response.
-    async fn audit(&self, request: Request<proto::AuditRequest>) -> Result<Response<proto::AuditAnswer>, Status> {
-        let proto::AuditRequest { target, user, operation, within, limit } = request.into_inner();
+    async fn audit(
+        &self,
+        request: Request<proto::AuditRequest>,
+    ) -> Result<Response<proto::AuditAnswer>, Status> {
+        let proto::AuditRequest {
+            target,
+            user,
+            operation,
+            within,
+            limit,
+        } = request.into_inner();
         let filter = AuditFilter {
             target: target.into(),
             user: user.into(),
@@ -174,27 +294,57 @@ impl Operator for OperatorService {
             within,
             limit: usize::try_from(limit).unwrap_or(usize::MAX),
         };
-        let found = self.0.local_audit_trail(filter).await.map_err(unavailable)?;
-        let entries = found.iter().filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
-        Ok(Response::new(proto::AuditAnswer { entries: fitting(entries, Bytes::len) }))
+        let found = self
+            .0
+            .local_audit_trail(filter)
+            .await
+            .map_err(unavailable)?;
+        let entries = found
+            .iter()
+            .filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
+        Ok(Response::new(proto::AuditAnswer {
+            entries: fitting(entries, Bytes::len),
+        }))
     }
 
     /// Runs the diagnostics of `roster doctor` on this node, and also reports its setting `auth`.
-    async fn examine(&self, request: Request<proto::ExamineRequest>) -> Result<Response<proto::ExamineAnswer>, Status> {
+    async fn examine(
+        &self,
+        request: Request<proto::ExamineRequest>,
+    ) -> Result<Response<proto::ExamineAnswer>, Status> {
         let language = Language::accepted(&request.into_inner().language);
-        let found = self.0.local_findings(language, true).await.map_err(unavailable)?;
-        let finding = |Finding { serious, kind, problem, advice }| proto::Finding { serious, kind, problem, advice };
+        let found = self
+            .0
+            .local_findings(language, true)
+            .await
+            .map_err(unavailable)?;
+        let finding = |Finding {
+                           serious,
+                           kind,
+                           problem,
+                           advice,
+                       }| proto::Finding {
+            serious,
+            kind,
+            problem,
+            advice,
+        };
         Ok(Response::new(proto::ExamineAnswer {
             findings: found.into_iter().map(finding).collect(),
             auth: self.0.authorizer.mode().to_string(),
         }))
     }
 
-    /// Reports the state of this node's bridges to other registries, and with `callers` which of its clients depend on
-    /// them.
-    async fn bridges(&self, request: Request<proto::BridgesRequest>) -> Result<Response<proto::BridgesAnswer>, Status> {
+    /// Reports the state of this node's bridges to other registries, and with `callers` which of
+    /// its clients depend on them.
+    async fn bridges(
+        &self,
+        request: Request<proto::BridgesRequest>,
+    ) -> Result<Response<proto::BridgesAnswer>, Status> {
         let callers = if request.get_ref().callers {
-            self.0.local_origin_callers().map_err(|error| Status::unavailable(error.to_string()))?
+            self.0
+                .local_origin_callers()
+                .map_err(|error| Status::unavailable(error.to_string()))?
         } else {
             Vec::new()
         };
@@ -205,7 +355,10 @@ impl Operator for OperatorService {
     }
 
     /// Returns the hash of this node's instance lists, by which `roster doctor` detects divergence.
-    async fn state(&self, _: Request<proto::StateRequest>) -> Result<Response<proto::StateAnswer>, Status> {
+    async fn state(
+        &self,
+        _: Request<proto::StateRequest>,
+    ) -> Result<Response<proto::StateAnswer>, Status> {
         let StateHash(hash) = self.0.state_hash();
         Ok(Response::new(proto::StateAnswer { hash }))
     }

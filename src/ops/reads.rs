@@ -1,4 +1,5 @@
-//! Reads of the registry, for operations and HTTP handlers. Each takes the authorization proof for what it returns.
+//! Reads of the registry, for operations and HTTP handlers. Each takes the authorization proof for
+//! what it returns.
 
 use std::{borrow::Borrow, sync::Arc};
 
@@ -22,12 +23,17 @@ pub struct AllServices(pub Option<CompactString>);
 impl Protected for AllServices {
     /// What the caller needs a permission for: all services of the namespace, or of all namespaces.
     fn target(&self) -> AccessTarget {
-        AccessTarget::Services(self.0.as_deref().map_or_else(ResourcePath::everything, ResourcePath::namespace))
+        AccessTarget::Services(
+            self.0
+                .as_deref()
+                .map_or_else(ResourcePath::everything, ResourcePath::namespace),
+        )
     }
 }
 
-/// The views of all services for the tracker of losses, without a permission check and even while this node lacks data.
-/// Whoever shows the results must leave out what their principal may not read.
+/// The views of all services for the tracker of losses, without a permission check and even while
+/// this node lacks data. Whoever shows the results must leave out what their principal may not
+/// read.
 pub(super) fn tracked_views(runtime: &Runtime) -> &Views {
     runtime.reader().views()
 }
@@ -38,14 +44,14 @@ impl Ops {
         self.connections.runtime().reader()
     }
 
-    /// The reader of the whole registry, for reads that have no method here. The caller must read only what the proof
-    /// covers.
+    /// The reader of the whole registry, for reads that have no method here. The caller must read
+    /// only what the proof covers.
     pub fn reader<T>(&self, _proof: &Authorized<T>) -> &Reader {
         self.unchecked()
     }
 
-    /// The views of all services, without a permission check: the caller must leave out what its principal may not
-    /// read. Fails while this node does not have all data.
+    /// The views of all services, without a permission check: the caller must leave out what its
+    /// principal may not read. Fails while this node does not have all data.
     pub(crate) fn unfiltered(&self) -> Result<&Views, NodeError> {
         self.unchecked().complete()
     }
@@ -55,13 +61,14 @@ impl Ops {
         self.unchecked().switches()
     }
 
-    /// The hash of the instance lists of all services. Nodes that have converged have the same hash.
+    /// The hash of the instance lists of all services. Nodes that have converged have the same
+    /// hash.
     pub(crate) fn state_hash(&self) -> StateHash {
         self.unchecked().views().state()
     }
 
-    /// Looks up a service with its current view, even if lists of services do not show it. `None` if it does not exist,
-    /// and an error if this node's data is too incomplete to tell.
+    /// Looks up a service with its current view, even if lists of services do not show it. `None`
+    /// if it does not exist, and an error if this node's data is too incomplete to tell.
     pub fn service(
         &self,
         key: &Authorized<impl Borrow<ServiceKey>>,
@@ -69,8 +76,9 @@ impl Ops {
         self.unchecked().service((**key).borrow())
     }
 
-    /// The services of the authorized namespace, or of all, sorted by namespace, group and name. Includes those that
-    /// lists of services do not show. Fails while this node does not have all data.
+    /// The services of the authorized namespace, or of all, sorted by namespace, group and name.
+    /// Includes those that lists of services do not show. Fails while this node does not have all
+    /// data.
     pub fn services<'a>(
         &'a self,
         all: &'a Authorized<AllServices>,
@@ -78,8 +86,8 @@ impl Ops {
         Ok(self.unchecked().complete()?.services(all.0.as_deref()))
     }
 
-    /// The encoded instance list of a service, filtered by `selection`, without subscribing. The service's selector
-    /// applies only if the `consumer` that asks is given.
+    /// The encoded instance list of a service, filtered by `selection`, without subscribing. The
+    /// service's selector applies only if the `consumer` that asks is given.
     pub fn query(
         &self,
         service: &Authorized<ServiceKey>,
@@ -87,10 +95,16 @@ impl Ops {
         selection: Selection,
     ) -> Result<EncodedList, NodeError> {
         let runtime = self.connections.runtime();
-        runtime.list(&self.unchecked().snapshot(runtime.clock().now(), service, consumer, selection)?, usize::MAX)
+        runtime.list(
+            &self
+                .unchecked()
+                .snapshot(runtime.clock().now(), service, consumer, selection)?,
+            usize::MAX,
+        )
     }
 
-    /// Returns the instance list of a service, and subscribes the polling client to UDP pushes of its changes.
+    /// Returns the instance list of a service, and subscribes the polling client to UDP pushes of
+    /// its changes.
     pub fn poll(&self, poll: Authorized<Poll>) -> Result<EncodedList, NodeError> {
         let runtime = self.connections.runtime();
         let Reply::Snapshot(polled) = runtime.handle(Input::Poll(poll.into_inner()))? else {
@@ -99,8 +113,8 @@ impl Ops {
         runtime.list(&polled, usize::MAX)
     }
 
-    /// All configs. Callers must leave out what their principal may not read. Fails while this node may lack committed
-    /// data.
+    /// All configs. Callers must leave out what their principal may not read. Fails while this node
+    /// may lack committed data.
     pub(super) fn all_configs(&self) -> Result<Configs, NodeError> {
         self.unchecked().committed_configs()
     }

@@ -1,7 +1,7 @@
 //! Restores values of one namespace from a backup into the running cluster.
 //!
-//! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its history. Nothing is
-//! deleted.
+//! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its
+//! history. Nothing is deleted.
 
 use futures_util::{StreamExt, stream};
 use roster_cluster::raft::GroupError;
@@ -14,8 +14,8 @@ use crate::{
     configs::batch::{AT_ONCE, BatchError, BatchSender},
 };
 
-/// The sort key for a restore: namespaces, services, instances, and then the rest. Settings of clusters and overrides
-/// need their service, which an instance may create.
+/// The sort key for a restore: namespaces, services, instances, and then the rest. Settings of
+/// clusters and overrides need their service, which an instance may create.
 pub fn restore_stage(value: &CommittedValue) -> u8 {
     match value {
         CommittedValue::Namespace(_) => 0,
@@ -26,9 +26,10 @@ pub fn restore_stage(value: &CommittedValue) -> u8 {
 }
 
 impl Ops {
-    /// Compares the values of a backup with the cluster, and with `apply` writes those that differ. Fails without a
-    /// change if one of them is not of `namespace`. A value that is rejected is reported in its result, and the others
-    /// go on. The caller must have checked that the sender is an admin.
+    /// Compares the values of a backup with the cluster, and with `apply` writes those that differ.
+    /// Fails without a change if one of them is not of `namespace`. A value that is rejected is
+    /// reported in its result, and the others go on. The caller must have checked that the sender
+    /// is an admin.
     pub async fn restore_values(
         &self,
         sender: &BatchSender,
@@ -36,8 +37,13 @@ impl Ops {
         mut values: Vec<CommittedValue>,
         apply: bool,
     ) -> Result<Vec<RestoredValue>, BatchError> {
-        if values.iter().any(|value| value.namespace() != Some(namespace)) {
-            return Err(BatchError::Invalid(format!("not all values are of the namespace {namespace}")));
+        if values
+            .iter()
+            .any(|value| value.namespace() != Some(namespace))
+        {
+            return Err(BatchError::Invalid(format!(
+                "not all values are of the namespace {namespace}"
+            )));
         }
         self.group.catch_up().await?;
         values.sort_by_key(restore_stage);
@@ -47,8 +53,9 @@ impl Ops {
             .map(<[_]>::to_vec)
             .collect::<Vec<_>>()
         {
-            let mut restoring =
-                stream::iter(stage).map(|value| self.restore_value(sender, value, apply)).buffered(AT_ONCE);
+            let mut restoring = stream::iter(stage)
+                .map(|value| self.restore_value(sender, value, apply))
+                .buffered(AT_ONCE);
             while let Some(result) = restoring.next().await {
                 results.push(result?);
             }
@@ -56,8 +63,8 @@ impl Ops {
         Ok(results)
     }
 
-    /// Compares one value of a backup with the cluster, and with `apply` proposes it if it differs. A rejected value is
-    /// reported in the result. Only a failure of the Raft group is an error.
+    /// Compares one value of a backup with the cluster, and with `apply` proposes it if it differs.
+    /// A rejected value is reported in the result. Only a failure of the Raft group is an error.
     async fn restore_value(
         &self,
         sender: &BatchSender,
@@ -70,7 +77,11 @@ impl Ops {
             Some(known) if is_same(&known, &value) => RestoreAction::Keep,
             Some(_) => RestoreAction::Replace,
         };
-        let mut result = RestoredValue { name: name_of(&value), action, error: None };
+        let mut result = RestoredValue {
+            name: name_of(&value),
+            action,
+            error: None,
+        };
         if !apply || action == RestoreAction::Keep {
             return Ok(result);
         }
@@ -79,15 +90,26 @@ impl Ops {
         }
         let exists = match &value {
             // A service exists without settings too, and its settings may outlast it.
-            CommittedValue::Service { service, .. } => {
-                self.unfiltered()?.find(service).is_some_and(|found| found.view().listed)
-            }
+            CommittedValue::Service { service, .. } => self
+                .unfiltered()?
+                .find(service)
+                .is_some_and(|found| found.view().listed),
             _ => action == RestoreAction::Replace,
         };
-        let proposal = proposal_for(value, exists).expect("each value of a namespace has a proposal");
-        result.error = match sender.principal.propose(&self.group, proposal, &sender.agent).await {
+        let proposal =
+            proposal_for(value, exists).expect("each value of a namespace has a proposal");
+        result.error = match sender
+            .principal
+            .propose(&self.group, proposal, &sender.agent)
+            .await
+        {
             // An override for a service without instances is accepted, but not stored.
-            Ok(_) => self.group.state()?.get(&key).is_none().then(|| "its service has no instances".into()),
+            Ok(_) => self
+                .group
+                .state()?
+                .get(&key)
+                .is_none()
+                .then(|| "its service has no instances".into()),
             Err(GroupError::Rejected(refusal)) => Some(refusal.to_string()),
             Err(error) => return Err(error),
         };
@@ -95,12 +117,19 @@ impl Ops {
     }
 }
 
-/// Whether two values are equal, apart from when and by whom they were written, so that a restore can skip the write.
+/// Whether two values are equal, apart from when and by whom they were written, so that a restore
+/// can skip the write.
 fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
     match (one, other) {
         (CommittedValue::Config(one), CommittedValue::Config(other)) => one.has_same_content(other),
-        (CommittedValue::Override { value: one, .. }, CommittedValue::Override { value: other, .. }) => {
-            *one == Override { at: one.at, ..other.clone() }
+        (
+            CommittedValue::Override { value: one, .. },
+            CommittedValue::Override { value: other, .. },
+        ) => {
+            *one == Override {
+                at: one.at,
+                ..other.clone()
+            }
         }
         _ => one == other,
     }
@@ -109,16 +138,32 @@ fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
 /// Names a value in the report of a restore, such as `config DEFAULT_GROUP:orders.yaml`.
 fn name_of(value: &CommittedValue) -> String {
     match value {
-        CommittedValue::Config(config) => {
-            format!("config {}:{} {}", config.key.group, config.key.id, config.audience.gray_name()).trim_end().into()
-        }
+        CommittedValue::Config(config) => format!(
+            "config {}:{} {}",
+            config.key.group,
+            config.key.id,
+            config.audience.gray_name()
+        )
+        .trim_end()
+        .into(),
         CommittedValue::Service { service, .. } => format!("service {}", service.grouped()),
-        CommittedValue::Cluster { service, cluster, .. } => format!("cluster {cluster} of {}", service.grouped()),
-        CommittedValue::Override { service, address, .. } => {
+        CommittedValue::Cluster {
+            service, cluster, ..
+        } => format!("cluster {cluster} of {}", service.grouped()),
+        CommittedValue::Override {
+            service, address, ..
+        } => {
             format!("override {} of {}", address.host_port(), service.grouped())
         }
         CommittedValue::Instance { service, instance } => {
-            format!("instance {} of {}", HostPort { host: instance.ip.clone(), port: instance.port }, service.grouped())
+            format!(
+                "instance {} of {}",
+                HostPort {
+                    host: instance.ip.clone(),
+                    port: instance.port
+                },
+                service.grouped()
+            )
         }
         other => format!("namespace {}", other.namespace().unwrap_or_default()),
     }

@@ -1,4 +1,5 @@
-//! Lists the subscribers of services on all nodes, and which of them have acknowledged the newest list.
+//! Lists the subscribers of services on all nodes, and which of them have acknowledged the newest
+//! list.
 
 use compact_str::CompactString;
 use roster_auth::{AuthError, Authorized, Principal};
@@ -36,11 +37,13 @@ pub struct PushStatus {
 pub struct SubscriberQuery {
     /// The subscribers of this service.
     pub service: ServiceKey,
-    /// If true, the subscribers of all services in the namespace whose group and name match the patterns in `service`.
+    /// If true, the subscribers of all services in the namespace whose group and name match the
+    /// patterns in `service`.
     pub patterns: bool,
 }
 
-/// A subscriber, as operators see it. Clients over gRPC have no port here, so several of them may look alike.
+/// A subscriber, as operators see it. Clients over gRPC have no port here, so several of them may
+/// look alike.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubscriberSummary {
     /// The service that the client subscribes to.
@@ -74,7 +77,14 @@ impl SubscriberSummary {
     }
 
     pub(crate) fn encode(self) -> proto::Subscriber {
-        let Self { service, ip, port, agent, app, clusters } = self;
+        let Self {
+            service,
+            ip,
+            port,
+            agent,
+            app,
+            clusters,
+        } = self;
         proto::Subscriber {
             service: Some(encode_service(&service)),
             ip: ip.into(),
@@ -85,9 +95,17 @@ impl SubscriberSummary {
         }
     }
 
-    /// Converts a subscriber that another node has sent. Fails if its service or its port is invalid.
+    /// Converts a subscriber that another node has sent. Fails if its service or its port is
+    /// invalid.
     fn decode(message: proto::Subscriber) -> Result<Self, MessageError> {
-        let proto::Subscriber { service, ip, port, agent, app, clusters } = message;
+        let proto::Subscriber {
+            service,
+            ip,
+            port,
+            agent,
+            app,
+            clusters,
+        } = message;
         Ok(Self {
             service: decode_service(service.as_ref())?,
             ip: ip.into(),
@@ -99,8 +117,8 @@ impl SubscriberSummary {
     }
 }
 
-/// Describes a subscriber for the push status. `late` is how long it has lacked the newest list, or `None` if it has
-/// it.
+/// Describes a subscriber for the push status. `late` is how long it has lacked the newest list, or
+/// `None` if it has it.
 fn reader(subscription: &Subscription, late: Option<Millis>) -> ServiceReader {
     let attributes = subscription.attributes();
     ServiceReader {
@@ -113,8 +131,8 @@ fn reader(subscription: &Subscription, late: Option<Millis>) -> ServiceReader {
 }
 
 impl Ops {
-    /// The subscribers of the wanted services that are connected to this node. Fails unless the principal may list
-    /// those of the service or, with patterns, of its whole namespace.
+    /// The subscribers of the wanted services that are connected to this node. Fails unless the
+    /// principal may list those of the service or, with patterns, of its whole namespace.
     pub fn local_subscribers(
         &self,
         principal: &Principal,
@@ -123,13 +141,28 @@ impl Ops {
         let mut all = Vec::new();
         let mut add = |service: &ServiceKey, view: &ServiceView| {
             let subscriptions = view.subscriptions().into_iter();
-            all.extend(subscriptions.map(|subscription| SubscriberSummary::new(service.clone(), subscription)));
+            all.extend(
+                subscriptions
+                    .map(|subscription| SubscriberSummary::new(service.clone(), subscription)),
+            );
         };
-        let ServiceKey { namespace, group, name } = &wanted.service;
+        let ServiceKey {
+            namespace,
+            group,
+            name,
+        } = &wanted.service;
         if wanted.patterns {
             let wanted = |view: &ServiceView| !view.subscribers.is_empty();
-            let within = principal.authorize(OperationId::ListSubscribers, AllServices(Some(namespace.clone())))?;
-            let search = NamePatterns { within, wanted, group, name };
+            let within = principal.authorize(
+                OperationId::ListSubscribers,
+                AllServices(Some(namespace.clone())),
+            )?;
+            let search = NamePatterns {
+                within,
+                wanted,
+                group,
+                name,
+            };
             for (service, view) in self.matching_services(&search)? {
                 add(&service.key, &view);
             }
@@ -141,70 +174,116 @@ impl Ops {
         Ok(all)
     }
 
-    /// Asks the other nodes for their subscribers of the wanted services, without a permission check. Missing or
-    /// truncated responses are only logged.
+    /// Asks the other nodes for their subscribers of the wanted services, without a permission
+    /// check. Missing or truncated responses are only logged.
     pub async fn remote_subscribers(&self, wanted: &SubscriberQuery) -> Vec<SubscriberSummary> {
-        let request =
-            proto::SubscribersRequest { service: Some(encode_service(&wanted.service)), patterns: wanted.patterns };
+        let request = proto::SubscribersRequest {
+            service: Some(encode_service(&wanted.service)),
+            patterns: wanted.patterns,
+        };
         let others = self.other_nodes();
         let mut all = Vec::new();
-        let responses =
-            others.gather(request, |mut node, request| async move { node.subscribers(request).await }, Some);
+        let responses = others.gather(
+            request,
+            |mut node, request| async move { node.subscribers(request).await },
+            Some,
+        );
         for (member, response) in responses.await {
             if response.cut {
                 tracing::warn!(%member, "a node has too many subscribers for one response; some are missing");
             }
             // Subscribers that this version cannot decode are left out.
-            all.extend(response.subscribers.into_iter().filter_map(|message| SubscriberSummary::decode(message).ok()));
+            all.extend(
+                response
+                    .subscribers
+                    .into_iter()
+                    .filter_map(|message| SubscriberSummary::decode(message).ok()),
+            );
         }
         all
     }
 
-    /// Reports which subscribers of a service, on all nodes, have acknowledged its newest list. Those that have waited
-    /// longest come first.
-    pub async fn push_status(&self, service: &Authorized<ServiceKey>) -> Result<PushStatus, NodeError> {
+    /// Reports which subscribers of a service, on all nodes, have acknowledged its newest list.
+    /// Those that have waited longest come first.
+    pub async fn push_status(
+        &self,
+        service: &Authorized<ServiceKey>,
+    ) -> Result<PushStatus, NodeError> {
         let others = self.other_nodes();
-        let ReadersAnswer { readers, mut count, mut late } = self.local_push_status(service)?;
-        let request = proto::ReadersRequest { service: Some(encode_service(service)) };
+        let ReadersAnswer {
+            readers,
+            mut count,
+            mut late,
+        } = self.local_push_status(service)?;
+        let request = proto::ReadersRequest {
+            service: Some(encode_service(service)),
+        };
         let mut lists = Vec::new();
-        for (node, status) in
-            others.gather(request, |mut node, request| async move { node.readers(request).await }, Some).await
+        for (node, status) in others
+            .gather(
+                request,
+                |mut node, request| async move { node.readers(request).await },
+                Some,
+            )
+            .await
         {
             count += status.count;
             late += status.late;
             lists.push((node, status.readers));
         }
         let mut listed = others.merge(readers, lists);
-        listed.entries.sort_by(|(_, a), (_, b)| (b.late, &a.client).cmp(&(a.late, &b.client)));
+        listed
+            .entries
+            .sort_by(|(_, a), (_, b)| (b.late, &a.client).cmp(&(a.late, &b.client)));
         listed.entries.truncate(MAX_LISTED);
-        Ok(PushStatus { listed, count, late })
+        Ok(PushStatus {
+            listed,
+            count,
+            late,
+        })
     }
 
-    /// The subscribers of a service that are connected to this node, those without the newest list first. Names at most
-    /// [`MAX_LISTED`], but counts all.
-    pub(super) fn local_push_status(&self, service: &Authorized<ServiceKey>) -> Result<ReadersAnswer, NodeError> {
-        let Some((_, view)) = self.service(service)? else { return Ok(ReadersAnswer::default()) };
+    /// The subscribers of a service that are connected to this node, those without the newest list
+    /// first. Names at most [`MAX_LISTED`], but counts all.
+    pub(super) fn local_push_status(
+        &self,
+        service: &Authorized<ServiceKey>,
+    ) -> Result<ReadersAnswer, NodeError> {
+        let Some((_, view)) = self.service(service)? else {
+            return Ok(ReadersAnswer::default());
+        };
         let mut named = Vec::new();
         let mut late = 0;
-        self.each_unacked(service, HybridTime(view.revision.0.saturating_sub(1)), &mut |subscription, millis| {
-            late += 1;
-            if named.len() < MAX_LISTED {
-                named.push(reader(subscription, Some(millis)));
-            }
-        })?;
+        self.each_unacked(
+            service,
+            HybridTime(view.revision.0.saturating_sub(1)),
+            &mut |subscription, millis| {
+                late += 1;
+                if named.len() < MAX_LISTED {
+                    named.push(reader(subscription, Some(millis)));
+                }
+            },
+        )?;
         for subscription in view.subscribers.values() {
             if named.len() >= MAX_LISTED {
                 break;
             }
-            if !named.iter().any(|known| known.client == subscription.client.id.as_str()) {
+            if !named
+                .iter()
+                .any(|known| known.client == subscription.client.id.as_str())
+            {
                 named.push(reader(subscription, None));
             }
         }
-        Ok(ReadersAnswer { readers: named, count: view.subscribers.len() as u64, late })
+        Ok(ReadersAnswer {
+            readers: named,
+            count: view.subscribers.len() as u64,
+            late,
+        })
     }
 
-    /// Visits this node's subscribers of a service that have acknowledged no list newer than the revision `before`,
-    /// each with the milliseconds that it has waited.
+    /// Visits this node's subscribers of a service that have acknowledged no list newer than the
+    /// revision `before`, each with the milliseconds that it has waited.
     pub(super) fn each_unacked(
         &self,
         service: &Authorized<ServiceKey>,
@@ -215,8 +294,14 @@ impl Ops {
         let now = runtime.clock().tick();
         let mut after = None;
         loop {
-            let asked = Input::FindUnacked { service: ServiceKey::clone(service), before, after };
-            let Reply::Unacked(some, next) = runtime.handle(asked)? else { unreachable!("the reply to `FindUnacked`") };
+            let asked = Input::FindUnacked {
+                service: ServiceKey::clone(service),
+                before,
+                after,
+            };
+            let Reply::Unacked(some, next) = runtime.handle(asked)? else {
+                unreachable!("the reply to `FindUnacked`")
+            };
             for (subscription, since) in &some {
                 visit(subscription, since.map_or(0, |since| now.since(since)));
             }

@@ -1,8 +1,9 @@
-//! Watches of services over HTTP and gRPC: first a snapshot of the selected services, then their changes.
+//! Watches of services over HTTP and gRPC: first a snapshot of the selected services, then their
+//! changes.
 //!
-//! A watch is a cursor in the history of the registry (`engine/registry/watch.rs`). It reads the newest state when its
-//! client has taken the last event. So a slow client needs no more memory than a fast one. Each service is sent only to
-//! users that may read it.
+//! A watch is a cursor in the history of the registry (`engine/registry/watch.rs`). It reads the
+//! newest state when its client has taken the last event. So a slow client needs no more memory
+//! than a fast one. Each service is sent only to users that may read it.
 
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
 
@@ -11,7 +12,10 @@ use roster_auth::{Authorizer, Principal};
 use roster_cluster::raft::Consensus;
 use roster_engine::{
     acl::{AccessRules, Visibility},
-    registry::{self, RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate, Watcher},
+    registry::{
+        self, RevisionError, Service, ServiceView, StateHash, WatchEvent, WatchScope, WatchUpdate,
+        Watcher,
+    },
 };
 use roster_model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits};
 use roster_runtime::{
@@ -26,7 +30,8 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
-/// Pause between two reads, so that many changes are sent together. The first change after a pause is sent at once.
+/// Pause between two reads, so that many changes are sent together. The first change after a pause
+/// is sent at once.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Each client gets something this often, so that it notices a broken connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -38,7 +43,10 @@ const FORGOTTEN: &str = "this node does not remember the state with this revisio
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WatchError {
     /// The caller has used up its quota of watches on this node.
-    #[error("this caller has used up its share of the node's {} watches; use another node", limits::WATCHES)]
+    #[error(
+        "this caller has used up its share of the node's {} watches; use another node",
+        limits::WATCHES
+    )]
     TooMany,
     /// The node is about to stop.
     #[error("this node stops; use another node")]
@@ -59,8 +67,8 @@ pub enum WatchStart {
 impl FromStr for WatchStart {
     type Err = RevisionError;
 
-    /// Parses the revision in a watch request. An empty text asks for a snapshot, `now` for only the changes from now
-    /// on, and anything else must be the revision at which to resume.
+    /// Parses the revision in a watch request. An empty text asks for a snapshot, `now` for only
+    /// the changes from now on, and anything else must be the revision at which to resume.
     fn from_str(text: &str) -> Result<Self, RevisionError> {
         match text {
             "" => Ok(Self::Nothing),
@@ -92,7 +100,8 @@ pub struct ServiceUpdate {
     pub service: Arc<ServiceKey>,
     /// Whether this replaces all that was sent of the service.
     pub replace: bool,
-    /// Whether its instances are ephemeral, and what operators set on it. None if that did not change.
+    /// Whether its instances are ephemeral, and what operators set on it. None if that did not
+    /// change.
     pub settings: Option<(bool, ServiceMetadata)>,
     /// New and changed instances, `limits::WATCHED_INSTANCES` at most.
     pub instances: Vec<WatchedInstance>,
@@ -158,12 +167,16 @@ pub struct StreamGuard {
 }
 
 impl StreamGuard {
-    /// Counts a stream in the gauge `name`, holds its share of the quota, and has the engine report changed services,
-    /// all until the guard is dropped.
+    /// Counts a stream in the gauge `name`, holds its share of the quota, and has the engine report
+    /// changed services, all until the guard is dropped.
     pub fn new(name: &'static str, permit: Share, runtime: &Runtime) -> Self {
         let open = gauge!(name);
         open.increment(1.0);
-        Self { _permit: permit, _changes: runtime.reader().watch_services(), open }
+        Self {
+            _permit: permit,
+            _changes: runtime.reader().watch_services(),
+            open,
+        }
     }
 }
 
@@ -173,26 +186,52 @@ impl Drop for StreamGuard {
     }
 }
 
-/// The value with which revisions are masked for this principal: a fingerprint of its permissions, or 0. With other
-/// permissions the same state shows other services, so a revision must not be resumable after they change.
+/// The value with which revisions are masked for this principal: a fingerprint of its permissions,
+/// or 0. With other permissions the same state shows other services, so a revision must not be
+/// resumable after they change.
 fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
-    if let Visibility::User(user) = principal.visibility() { rules.fingerprint(&user) } else { 0 }
+    if let Visibility::User(user) = principal.visibility() {
+        rules.fingerprint(&user)
+    } else {
+        0
+    }
 }
 
 impl Watches {
-    /// Creates the entry point for the watches of a node. All its clones share one quota of `limits::WATCHES` open
-    /// watches.
-    pub fn new(connections: Arc<Connections>, group: Arc<dyn Consensus>, authorizer: Arc<Authorizer>) -> Self {
-        Self { connections, group, authorizer, free: Quota::new(limits::WATCHES) }
+    /// Creates the entry point for the watches of a node. All its clones share one quota of
+    /// `limits::WATCHES` open watches.
+    pub fn new(
+        connections: Arc<Connections>,
+        group: Arc<dyn Consensus>,
+        authorizer: Arc<Authorizer>,
+    ) -> Self {
+        Self {
+            connections,
+            group,
+            authorizer,
+            free: Quota::new(limits::WATCHES),
+        }
     }
 
-    /// Begins a watch of the services in `scope`, from the state that the client knows. Waits until this node has
-    /// loaded all data. Fails if the caller has too many watches, or if the node stops meanwhile.
-    pub async fn begin(&self, scope: WatchScope, known: WatchStart, principal: Principal) -> Result<Watch, WatchError> {
-        let permit = self.free.take(principal.party(), 1).ok_or(WatchError::TooMany)?;
+    /// Begins a watch of the services in `scope`, from the state that the client knows. Waits until
+    /// this node has loaded all data. Fails if the caller has too many watches, or if the node
+    /// stops meanwhile.
+    pub async fn begin(
+        &self,
+        scope: WatchScope,
+        known: WatchStart,
+        principal: Principal,
+    ) -> Result<Watch, WatchError> {
+        let permit = self
+            .free
+            .take(principal.party(), 1)
+            .ok_or(WatchError::TooMany)?;
         let runtime = self.connections.runtime().clone();
         let mut cluster = runtime.cluster_changes();
-        cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await.map_err(|_| WatchError::Stopping)?;
+        cluster
+            .wait_for(|cluster| cluster.phase != Phase::Loading)
+            .await
+            .map_err(|_| WatchError::Stopping)?;
         self.group.recovered().await;
         let open = StreamGuard::new(names::WATCHES, permit, &runtime);
         let mut changes = self.connections.service_watches().begin();
@@ -229,8 +268,8 @@ impl Watches {
 }
 
 impl Watch {
-    /// Waits for the next message. `None` when the node stops or the caller's authentication is revoked. The client
-    /// should then begin a new watch.
+    /// Waits for the next message. `None` when the node stops or the caller's authentication is
+    /// revoked. The client should then begin a new watch.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         let principal = self.principal.clone();
         tokio::select! {
@@ -240,8 +279,8 @@ impl Watch {
         }
     }
 
-    /// Waits for the next message: a change, the revision after a batch of changes, or a keep-alive. `None` when the
-    /// node stops.
+    /// Waits for the next message: a change, the revision after a batch of changes, or a
+    /// keep-alive. `None` when the node stops.
     async fn next_update(&mut self) -> Option<WatchMessage> {
         let keep_alive = Instant::now() + KEEP_ALIVE;
         loop {
@@ -257,7 +296,8 @@ impl Watch {
                 } else if !self.wait(keep_alive).await {
                     self.read();
                     if self.events.is_empty() {
-                        // Other services may have changed, so the same services can have another revision.
+                        // Other services may have changed, so the same services can have another
+                        // revision.
                         return if self.sent_state == self.state {
                             Some(WatchMessage::KeepAlive)
                         } else {
@@ -275,27 +315,34 @@ impl Watch {
     /// Builds the message with the revision that the client has reached, and records it as sent.
     fn revision(&mut self) -> Option<WatchMessage> {
         self.sent_state = self.state.or(self.sent_state);
-        self.sent_state.map(|state| WatchMessage::Revision(state.masked(mask(&self.rules, &self.principal))))
+        self.sent_state
+            .map(|state| WatchMessage::Revision(state.masked(mask(&self.rules, &self.principal))))
     }
 
-    /// Waits until a service in the scope of the watch changes. Returns false if none does before `until`.
+    /// Waits until a service in the scope of the watch changes. Returns false if none does before
+    /// `until`.
     async fn wait(&self, until: Instant) -> bool {
-        // A timeout alone never ends while services keep changing, even if the client is told of none.
+        // A timeout alone never ends while services keep changing, even if the client is told of
+        // none.
         while Instant::now() < until
             && let Ok(changed) = timeout_at(until, self.changes.changed()).await
         {
-            if changed.iter().any(|service| self.watcher.scope().matches(service)) {
+            if changed
+                .iter()
+                .any(|service| self.watcher.scope().matches(service))
+            {
                 return true;
             }
         }
         false
     }
 
-    /// Buffers the next batch of changes from the registry. Starts over with a snapshot if the user's permissions
-    /// changed.
+    /// Buffers the next batch of changes from the registry. Starts over with a snapshot if the
+    /// user's permissions changed.
     fn read(&mut self) {
         let rules = self.authorizer.rules();
-        if matches!(self.principal.visibility(), Visibility::User(user) if !rules.has_same(&self.rules, &user)) {
+        if matches!(self.principal.visibility(), Visibility::User(user) if !rules.has_same(&self.rules, &user))
+        {
             // The user may now read other services than before.
             self.watcher = Watcher::new(self.watcher.scope().clone());
             self.reason = "the permissions of the user changed";
@@ -309,8 +356,8 @@ impl Watch {
         self.state = state;
     }
 
-    /// Turns buffered events into the next message, skipping services that the user may not read. `None` if none is
-    /// left.
+    /// Turns buffered events into the next message, skipping services that the user may not read.
+    /// `None` if none is left.
     fn next_buffered(&mut self) -> Option<WatchMessage> {
         loop {
             if let Some(update) = self.sending.as_mut().and_then(ServiceInTransit::next) {
@@ -320,7 +367,10 @@ impl Watch {
             let (service, view, replace, settings, rest) = match event {
                 WatchEvent::Reset => {
                     self.sent_state = None;
-                    return Some(WatchMessage::Reset(std::mem::replace(&mut self.reason, TOO_SLOW)));
+                    return Some(WatchMessage::Reset(std::mem::replace(
+                        &mut self.reason,
+                        TOO_SLOW,
+                    )));
                 }
                 WatchEvent::Gone(service) if self.principal.may_read(&service) => {
                     self.sent_state = None;
@@ -328,24 +378,43 @@ impl Watch {
                 }
                 WatchEvent::Gone(_) => continue,
                 WatchEvent::Service(service, view) => {
-                    let all = view.visible().map(|(_, instance)| registry::address(&instance)).collect();
+                    let all = view
+                        .visible()
+                        .map(|(_, instance)| registry::address(&instance))
+                        .collect();
                     (service, view, true, true, all)
                 }
-                WatchEvent::Changed { service, view, settings, instances } => {
-                    (service, view, false, settings, instances.into_iter().collect::<Vec<_>>())
-                }
+                WatchEvent::Changed {
+                    service,
+                    view,
+                    settings,
+                    instances,
+                } => (
+                    service,
+                    view,
+                    false,
+                    settings,
+                    instances.into_iter().collect::<Vec<_>>(),
+                ),
             };
             if self.principal.may_read(&service.key) {
                 self.sent_state = None;
-                self.sending = Some(ServiceInTransit { service, view, replace, settings, rest: rest.into_iter() });
+                self.sending = Some(ServiceInTransit {
+                    service,
+                    view,
+                    replace,
+                    settings,
+                    rest: rest.into_iter(),
+                });
             }
         }
     }
 }
 
 impl ServiceInTransit {
-    /// Takes the next part of the service's update, with at most `limits::WATCHED_INSTANCES` addresses. Only the first
-    /// part has the settings and `replace`. None when all parts were taken.
+    /// Takes the next part of the service's update, with at most `limits::WATCHED_INSTANCES`
+    /// addresses. Only the first part has the settings and `replace`. None when all parts were
+    /// taken.
     fn next(&mut self) -> Option<ServiceUpdate> {
         let some: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
         let replace = std::mem::take(&mut self.replace);
@@ -360,7 +429,11 @@ impl ServiceInTransit {
                 Some((client, instance)) => {
                     let ephemeral = !client.is_persistent();
                     let status = self.view.status_at(&address).cloned();
-                    instances.push(WatchedInstance { instance, ephemeral, status });
+                    instances.push(WatchedInstance {
+                        instance,
+                        ephemeral,
+                        status,
+                    });
                 }
                 None => removed.push(address),
             }
@@ -369,6 +442,12 @@ impl ServiceInTransit {
             let detail = self.view.detail();
             (detail.ephemeral, detail.metadata)
         });
-        Some(ServiceUpdate { service: self.service.key.clone(), replace, settings, instances, removed })
+        Some(ServiceUpdate {
+            service: self.service.key.clone(),
+            replace,
+            settings,
+            instances,
+            removed,
+        })
     }
 }

@@ -1,9 +1,12 @@
 //! Positioned reads and writes, syncs, permissions and free space.
 //!
-//! Windows has no modes. There a file gets the access rules of its folder, and the functions for modes do nothing.
+//! Windows has no modes. There a file gets the access rules of its folder, and the functions for
+//! modes do nothing.
 
 #[cfg(unix)]
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{
+    DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown,
+};
 #[cfg(windows)]
 use std::os::windows::fs::FileExt;
 use std::{
@@ -59,9 +62,14 @@ pub fn open_to_sync(path: &Path) -> io::Result<File> {
     File::options().read(true).write(cfg!(windows)).open(path)
 }
 
-/// Syncs a file, or the names in a directory. Windows cannot sync a directory, so there it is skipped.
+/// Syncs a file, or the names in a directory. Windows cannot sync a directory, so there it is
+/// skipped.
 pub fn sync(path: &Path) -> io::Result<()> {
-    if cfg!(windows) && path.is_dir() { Ok(()) } else { open_to_sync(path)?.sync_all() }
+    if cfg!(windows) && path.is_dir() {
+        Ok(())
+    } else {
+        open_to_sync(path)?.sync_all()
+    }
 }
 
 /// Options that open a file for writing, and create it with `mode` if it is missing.
@@ -87,7 +95,8 @@ pub fn create_only_private_files() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
-/// Removes the permissions of the group and of others. Leaves a directory of all users, such as `/tmp`, as it is.
+/// Removes the permissions of the group and of others. Leaves a directory of all users, such as
+/// `/tmp`, as it is.
 pub fn close_to_others(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     {
@@ -101,7 +110,8 @@ pub fn close_to_others(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives `file` the owner and the group of `model`. Unless it has them already, only root may do that.
+/// Gives `file` the owner and the group of `model`. Unless it has them already, only root may do
+/// that.
 pub fn copy_owner(model: &Path, file: &File) -> io::Result<()> {
     #[cfg(unix)]
     {

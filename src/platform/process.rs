@@ -31,8 +31,9 @@ impl StopSignals {
     }
 }
 
-/// Replaces this process by a new run of the same command. The process keeps its id, so no supervisor is needed.
-/// On Windows it waits for the new run instead, and exits with its code. Returns only with an error.
+/// Replaces this process by a new run of the same command. The process keeps its id, so no
+/// supervisor is needed. On Windows it waits for the new run instead, and exits with its code.
+/// Returns only with an error.
 pub fn restart() -> io::Error {
     let mut command = match env::current_exe() {
         Ok(program) => Command::new(program),
@@ -48,7 +49,8 @@ pub fn restart() -> io::Error {
     }
 }
 
-/// Starts the command in a process group of its own, so that Ctrl-C in the terminal does not reach it.
+/// Starts the command in a process group of its own, so that Ctrl-C in the terminal does not reach
+/// it.
 pub fn use_own_process_group(command: &mut Command) {
     cfg_select! {
         unix => { std::os::unix::process::CommandExt::process_group(command, 0); }
@@ -67,8 +69,8 @@ pub fn open_file_limit() -> Option<u64> {
     }
 }
 
-/// The CPU time that this thread has used. Unlike elapsed time, it does not advance while the system throttles the
-/// process. On Windows it is the elapsed time since the first call.
+/// The CPU time that this thread has used. Unlike elapsed time, it does not advance while the
+/// system throttles the process. On Windows it is the elapsed time since the first call.
 pub fn thread_cpu_time() -> Duration {
     cfg_select! {
         unix => rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default(),
@@ -79,7 +81,8 @@ pub fn thread_cpu_time() -> Duration {
     }
 }
 
-/// After how long without [`notify_watchdog`] systemd restarts this process. `None` unless its unit has `WatchdogSec`.
+/// After how long without [`notify_watchdog`] systemd restarts this process. `None` unless its unit
+/// has `WatchdogSec`.
 pub fn watchdog_timeout() -> Option<Duration> {
     cfg_select! {
         unix => sd_notify::watchdog_enabled(),

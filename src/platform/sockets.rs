@@ -15,8 +15,8 @@ pub fn share_port(socket: &Socket) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets a listener bind its port while connections of an earlier process linger. Windows always allows that, and there
-/// `SO_REUSEADDR` would let two nodes listen on one port.
+/// Lets a listener bind its port while connections of an earlier process linger. Windows always
+/// allows that, and there `SO_REUSEADDR` would let two nodes listen on one port.
 pub fn allow_rebinding(socket: &Socket) -> io::Result<()> {
     socket.set_reuse_address(cfg!(unix))
 }
@@ -39,7 +39,8 @@ pub fn delay_handshake_ack(socket: &TcpSocket) -> io::Result<()> {
     Ok(())
 }
 
-/// How many received bytes wait in the kernel's buffer. 0 if the system does not tell, as on Windows.
+/// How many received bytes wait in the kernel's buffer. 0 if the system does not tell, as on
+/// Windows.
 pub fn unread_bytes(stream: &TcpStream) -> usize {
     cfg_select! {
         unix => rustix::io::ioctl_fionread(stream).map_or(0, |bytes| bytes as usize),

@@ -1,4 +1,5 @@
-//! Limits the CPU time of a process as a container does, but with signals, so that it needs no privileges.
+//! Limits the CPU time of a process as a container does, but with signals, so that it needs no
+//! privileges.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError::Timeout},
@@ -13,20 +14,21 @@ use crate::ProcessStats;
 
 /// The default period of Linux's bandwidth control.
 const PERIOD: Duration = Duration::from_millis(100);
-/// How often the process is measured when it has nearly used its quota. What it overdraws is taken from the next
-/// period.
+/// How often the process is measured when it has nearly used its quota. What it overdraws is taken
+/// from the next period.
 const STEP: Duration = Duration::from_millis(2);
 
-/// Stops a process whenever it has used its quota, until the period ends. Dropping this lets it run freely again.
+/// Stops a process whenever it has used its quota, until the period ends. Dropping this lets it run
+/// freely again.
 pub struct CpuLimit {
     stop: mpsc::SyncSender<()>,
     thread: Option<JoinHandle<u64>>,
 }
 
 impl CpuLimit {
-    /// Starts a thread that limits the child process `pid` to the CPU time of `cores` cores, for example 0.15, by
-    /// pausing it with `SIGSTOP` and resuming it with `SIGCONT`. The limit lasts until it is lifted or dropped. Fails
-    /// if the process cannot be read in `/proc`.
+    /// Starts a thread that limits the child process `pid` to the CPU time of `cores` cores, for
+    /// example 0.15, by pausing it with `SIGSTOP` and resuming it with `SIGCONT`. The limit lasts
+    /// until it is lifted or dropped. Fails if the process cannot be read in `/proc`.
     pub fn start(pid: u32, cores: f64) -> Result<Self> {
         let process = Pid::from_raw(pid.try_into()?).context("0 is no process id")?;
         let mut before = ProcessStats::take(pid)?;
@@ -60,14 +62,20 @@ impl CpuLimit {
             let _ = kill_process(process, Signal::CONT);
             throttled
         });
-        Ok(Self { stop, thread: Some(thread) })
+        Ok(Self {
+            stop,
+            thread: Some(thread),
+        })
     }
 
     /// Ends the limit. Returns in how many periods the process was stopped.
     pub fn lift(&mut self) -> u64 {
         // The thread may have ended with the process.
         let _ = self.stop.try_send(());
-        self.thread.take().and_then(|thread| thread.join().ok()).unwrap_or_default()
+        self.thread
+            .take()
+            .and_then(|thread| thread.join().ok())
+            .unwrap_or_default()
     }
 }
 

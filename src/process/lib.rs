@@ -1,12 +1,15 @@
-//! Roster as a process of the operating system, for the commands, the chaos runner, benchmarks and tests.
+//! Roster as a process of the operating system, for the commands, the chaos runner, benchmarks and
+//! tests.
 //!
-//! Follow a benchmark that needs a node. [`free_ports`] finds a port, and [`NodeLauncher`] starts `roster server` on
-//! it. While the load runs, [`ResourceMeter`] reads the node's CPU time and memory from `/proc`. [`terminal::print`]
-//! writes the result. Dropping the [`ChildProcess`] kills the node. If the benchmark is killed instead, the node stops
-//! because its standard input closes.
+//! Follow a benchmark that needs a node. [`free_ports`] finds a port, and [`NodeLauncher`] starts
+//! `roster server` on it. While the load runs, [`ResourceMeter`] reads the node's CPU time and
+//! memory from `/proc`. [`terminal::print`] writes the result. Dropping the [`ChildProcess`] kills
+//! the node. If the benchmark is killed instead, the node stops because its standard input closes.
 //!
-//! - `launcher.rs` starts nodes as child processes (`child.rs`), and `ports.rs` finds free ports for them.
-//! - `process_stats.rs` measures the CPU time and the memory of a process, and `cpu_limit.rs` throttles it.
+//! - `launcher.rs` starts nodes as child processes (`child.rs`), and `ports.rs` finds free ports
+//!   for them.
+//! - `process_stats.rs` measures the CPU time and the memory of a process, and `cpu_limit.rs`
+//!   throttles it.
 //! - `terminal.rs` and `login.rs`: what a command prints, and the credentials in its environment.
 
 mod child;

@@ -1,5 +1,5 @@
-//! Finds free ports for nodes that this process starts. Another program may take a port before the node does; then the
-//! node fails to start.
+//! Finds free ports for nodes that this process starts. Another program may take a port before the
+//! node does; then the node fails to start.
 
 use std::{iter, net::Ipv4Addr, ops::Range};
 
@@ -8,12 +8,13 @@ use parking_lot::Mutex;
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use tokio::net::TcpSocket;
 
-/// Main ports are below the range that the system uses for outgoing connections. Otherwise the port of a stopped node
-/// might be taken.
+/// Main ports are below the range that the system uses for outgoing connections. Otherwise the port
+/// of a stopped node might be taken.
 const PORTS: Range<u16> = 10_000..28_000;
 
-/// Finds free main ports for `count` nodes, whose gRPC and cluster ports are free too. Two calls in one process return
-/// different ports. The ports are not reserved, so another program may still take one. Fails if there are too few.
+/// Finds free main ports for `count` nodes, whose gRPC and cluster ports are free too. Two calls in
+/// one process return different ports. The ports are not reserved, so another program may still
+/// take one. Fails if there are too few.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     static NEXT: Mutex<u16> = Mutex::new(0);
     let mut next = NEXT.lock();
@@ -26,7 +27,11 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
     let free = some
         .take(PORTS.len())
-        .filter(|port| [0, GRPC_OFFSET, PEER_OFFSET].iter().all(|above| is_free_port(port + above)))
+        .filter(|port| {
+            [0, GRPC_OFFSET, PEER_OFFSET]
+                .iter()
+                .all(|above| is_free_port(port + above))
+        })
         .take(count);
     let ports: Vec<u16> = free.collect();
     ensure!(ports.len() == count, "no free ports for {count} nodes");
@@ -35,8 +40,12 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 
 /// Whether a server could listen on this port of the loopback address.
 pub fn is_free_port(port: u16) -> bool {
-    // It does not listen. A process that is just being started has a copy of the socket, and that would keep the port.
-    let bind =
-        |socket: TcpSocket| socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()));
+    // It does not listen. A process that is just being started has a copy of the socket, and that
+    // would keep the port.
+    let bind = |socket: TcpSocket| {
+        socket
+            .set_reuseaddr(true)
+            .and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()))
+    };
     TcpSocket::new_v4().and_then(bind).is_ok()
 }

@@ -1,6 +1,9 @@
 //! Reads the CPU time and the resident memory of a process from `/proc`.
 
-#![expect(clippy::disallowed_methods, reason = "real processes are measured in real time")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "real processes are measured in real time"
+)]
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -8,8 +11,8 @@ use anyhow::{Context, Result};
 
 /// `USER_HZ`: on Linux it is always 100 for programs.
 const TICK: Duration = Duration::from_millis(10);
-/// The CPU time in ticks may be wrong by one tick for each of its two values, and by what the scheduler has not counted
-/// yet.
+/// The CPU time in ticks may be wrong by one tick for each of its two values, and by what the
+/// scheduler has not counted yet.
 const TICK_ERROR: Duration = Duration::from_millis(50);
 
 /// The values of a process at one moment.
@@ -30,18 +33,30 @@ impl ProcessStats {
             let path = format!("/proc/{pid}/{name}");
             fs::read_to_string(&path).with_context(|| format!("reading {path}"))
         };
-        let ticks = cpu_ticks(&read("stat")?).with_context(|| format!("/proc/{pid}/stat has no CPU times"))?;
+        let ticks = cpu_ticks(&read("stat")?)
+            .with_context(|| format!("/proc/{pid}/stat has no CPU times"))?;
         let status = read("status")?;
-        let memory = |name| memory_bytes(&status, name).with_context(|| format!("/proc/{pid}/status has no {name}"));
+        let memory = |name| {
+            memory_bytes(&status, name).with_context(|| format!("/proc/{pid}/status has no {name}"))
+        };
         let resident_bytes = memory("VmRSS:")?;
         let peak_resident_bytes = memory("VmHWM:")?;
         let ticks = TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
-        Ok(Self { ticks, threads: threads(pid), resident_bytes, peak_resident_bytes })
+        Ok(Self {
+            ticks,
+            threads: threads(pid),
+            resident_bytes,
+            peak_resident_bytes,
+        })
     }
 
-    /// Reads the CPU time and memory of several processes, and adds them up. `None` if `pids` is empty.
+    /// Reads the CPU time and memory of several processes, and adds them up. `None` if `pids` is
+    /// empty.
     pub fn of(pids: &[u32]) -> Result<Option<Self>> {
-        let each = pids.iter().map(|pid| Self::take(*pid)).collect::<Result<Vec<_>>>()?;
+        let each = pids
+            .iter()
+            .map(|pid| Self::take(*pid))
+            .collect::<Result<Vec<_>>>()?;
         Ok(each.into_iter().reduce(|mut sum, one| {
             sum.ticks += one.ticks;
             // Thread ids are unique on a machine, so two processes never share one.
@@ -52,16 +67,20 @@ impl ProcessStats {
         }))
     }
 
-    /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses threads that ended.
-    /// The ticks miss nothing, but are coarse. So the ticks are used only if they are clearly higher.
+    /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses
+    /// threads that ended. The ticks miss nothing, but are coarse. So the ticks are used only if
+    /// they are clearly higher.
     pub fn cpu_since(&self, earlier: &Self) -> Duration {
-        let fine = self
-            .threads
-            .iter()
-            .map(|(thread, nanos)| nanos.saturating_sub(earlier.threads.get(thread).copied().unwrap_or(0)));
+        let fine = self.threads.iter().map(|(thread, nanos)| {
+            nanos.saturating_sub(earlier.threads.get(thread).copied().unwrap_or(0))
+        });
         let fine = Duration::from_nanos(fine.sum());
         let coarse = self.ticks.saturating_sub(earlier.ticks);
-        if coarse > fine + TICK_ERROR { coarse } else { fine }
+        if coarse > fine + TICK_ERROR {
+            coarse
+        } else {
+            fine
+        }
     }
 }
 
@@ -69,14 +88,19 @@ impl ProcessStats {
 pub fn written_bytes(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/io");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+    let bytes = text
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
     bytes.with_context(|| format!("{path} has no write_bytes"))
 }
 
-/// Reads the CPU time of each thread of a process, in nanoseconds by thread id. Threads that end meanwhile are left
-/// out. Empty if the kernel has no `schedstat` files; `cpu_since` then uses the coarser clock ticks.
+/// Reads the CPU time of each thread of a process, in nanoseconds by thread id. Threads that end
+/// meanwhile are left out. Empty if the kernel has no `schedstat` files; `cpu_since` then uses the
+/// coarser clock ticks.
 fn threads(pid: u32) -> BTreeMap<u32, u64> {
-    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/task")) else { return BTreeMap::new() };
+    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/task")) else {
+        return BTreeMap::new();
+    };
     entries
         .filter_map(|entry| {
             let entry = entry.ok()?;
@@ -87,8 +111,9 @@ fn threads(pid: u32) -> BTreeMap<u32, u64> {
         .collect()
 }
 
-/// Parses the CPU time of a process (user plus system), in ticks of 10 ms, from `/proc/PID/stat`. The command name may
-/// contain spaces and brackets, so the fields are counted from the end of that name.
+/// Parses the CPU time of a process (user plus system), in ticks of 10 ms, from `/proc/PID/stat`.
+/// The command name may contain spaces and brackets, so the fields are counted from the end of that
+/// name.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
@@ -133,24 +158,34 @@ pub struct ResourceUsage {
 }
 
 impl ResourceMeter {
-    /// Starts to measure the CPU time and the memory of the processes `pids`, and the CPU time of this process. Fails
-    /// if one of `pids` cannot be read in `/proc`.
+    /// Starts to measure the CPU time and the memory of the processes `pids`, and the CPU time of
+    /// this process. Fails if one of `pids` cannot be read in `/proc`.
     pub fn start(pids: &[u32]) -> Result<Self> {
         let start = ProcessStats::of(pids)?;
         let own_start = ProcessStats::take(std::process::id()).ok();
-        Ok(Self { pids: pids.to_vec(), start, own_start, began: std::time::Instant::now() })
+        Ok(Self {
+            pids: pids.to_vec(),
+            start,
+            own_start,
+            began: std::time::Instant::now(),
+        })
     }
 
-    /// The resources used since the meter was started. If a measured process has ended, the CPU time and the final
-    /// memory are `None`.
+    /// The resources used since the meter was started. If a measured process has ended, the CPU
+    /// time and the final memory are `None`.
     pub fn read(&self) -> ResourceUsage {
         let elapsed = self.began.elapsed();
         let own = ProcessStats::take(std::process::id()).ok();
         let now = ProcessStats::of(&self.pids).ok().flatten();
         ResourceUsage {
             elapsed,
-            cpu: now.as_ref().zip(self.start.as_ref()).map(|(now, start)| now.cpu_since(start)),
-            own_cpu: own.zip(self.own_start.as_ref()).map(|(now, start)| now.cpu_since(start)),
+            cpu: now
+                .as_ref()
+                .zip(self.start.as_ref())
+                .map(|(now, start)| now.cpu_since(start)),
+            own_cpu: own
+                .zip(self.own_start.as_ref())
+                .map(|(now, start)| now.cpu_since(start)),
             resident_before: self.start.as_ref().map(|reading| reading.resident_bytes),
             resident_after: now.map(|reading| reading.resident_bytes),
         }
@@ -170,7 +205,10 @@ mod tests {
 
     #[test]
     fn memory_and_thread_time_are_parsed() {
-        assert_eq!(memory_bytes("Name:\tx\nVmRSS:\t   2048 kB\nRssAnon:\t1 kB\n", "VmRSS:"), Some(2048 * 1024));
+        assert_eq!(
+            memory_bytes("Name:\tx\nVmRSS:\t   2048 kB\nRssAnon:\t1 kB\n", "VmRSS:"),
+            Some(2048 * 1024)
+        );
         assert_eq!(memory_bytes("Name:\tkthreadd\n", "VmRSS:"), None);
         assert_eq!(running_nanos("1677045 6500 2\n"), Some(1_677_045));
     }

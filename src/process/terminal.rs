@@ -1,7 +1,7 @@
 //! Prints messages of the commands.
 //!
-//! `println!` and `eprintln!` panic when the reader has closed the pipe, as in `roster service list | head -1`. These
-//! functions do not.
+//! `println!` and `eprintln!` panic when the reader has closed the pipe, as in
+//! `roster service list | head -1`. These functions do not.
 
 use std::{
     fmt,

@@ -1,8 +1,8 @@
-//! The clock file. It stores an upper limit for the timestamps of this run, so that timestamps are not repeated after a
-//! restart.
+//! The clock file. It stores an upper limit for the timestamps of this run, so that timestamps are
+//! not repeated after a restart.
 //!
-//! It has one line: `roster-clock 1 <milliseconds> <crc32 of the text before>`. It is written under another name and
-//! then renamed, so a crash leaves the old or the new file.
+//! It has one line: `roster-clock 1 <milliseconds> <crc32 of the text before>`. It is written under
+//! another name and then renamed, so a crash leaves the old or the new file.
 
 use std::{
     io::{self, Write},
@@ -28,14 +28,18 @@ pub enum CeilingError {
         cause: io::Error,
     },
     /// The content is wrong.
-    #[error("the clock file {path} is damaged; remove it if this machine's clock was not set back since the last run")]
+    #[error(
+        "the clock file {path} is damaged; remove it if this machine's clock was not set back \
+         since the last run"
+    )]
     Damaged {
         /// The file.
         path: PathBuf,
     },
 }
 
-/// Reads the upper limit for timestamps that an earlier run stored in `dir`. Returns 0 if there is no clock file.
+/// Reads the upper limit for timestamps that an earlier run stored in `dir`. Returns 0 if there is
+/// no clock file.
 pub(super) fn load(dir: &Path) -> Result<Millis, CeilingError> {
     let path = dir.join(NAME);
     match durable::read(&path) {
@@ -48,13 +52,20 @@ pub(super) fn load(dir: &Path) -> Result<Millis, CeilingError> {
 /// Writes a new upper limit for timestamps to the clock file. It is on disk when this returns.
 pub(super) fn store(dir: &Path, ceiling: Millis) -> Result<(), CeilingError> {
     let line = durable::seal(&format!("roster-clock 1 {ceiling}"));
-    durable::replace(dir, NAME, |file| file.write_all(line.as_bytes()))
-        .map_err(|cause| CeilingError::Io { path: dir.join(NAME), cause })
+    durable::replace(dir, NAME, |file| file.write_all(line.as_bytes())).map_err(|cause| {
+        CeilingError::Io {
+            path: dir.join(NAME),
+            cause,
+        }
+    })
 }
 
 /// Reads the ceiling from the line of a clock file. Returns `None` if the line is damaged.
 fn parse(line: &[u8]) -> Option<Millis> {
-    durable::unseal(line)?.strip_prefix("roster-clock 1 ")?.parse().ok()
+    durable::unseal(line)?
+        .strip_prefix("roster-clock 1 ")?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -76,14 +87,25 @@ mod tests {
     #[test]
     fn damage_is_noticed() {
         let dir = tempfile::tempdir().expect("a directory");
-        for text in ["", "roster-clock 1 17 00000000\n", "roster-clock 2 17 0\n", "\u{0}\u{0}\u{0}"] {
+        for text in [
+            "",
+            "roster-clock 1 17 00000000\n",
+            "roster-clock 2 17 0\n",
+            "\u{0}\u{0}\u{0}",
+        ] {
             fs::write(dir.path().join("clock"), text).expect("writes");
-            assert!(matches!(load(dir.path()), Err(CeilingError::Damaged { .. })), "{text:?}");
+            assert!(
+                matches!(load(dir.path()), Err(CeilingError::Damaged { .. })),
+                "{text:?}"
+            );
         }
     }
 
     #[test]
     fn the_first_format_stays_readable() {
-        assert_eq!(parse(b"roster-clock 1 1760000000000 e6d78ec1\n"), Some(1_760_000_000_000));
+        assert_eq!(
+            parse(b"roster-clock 1 1760000000000 e6d78ec1\n"),
+            Some(1_760_000_000_000)
+        );
     }
 }

@@ -8,10 +8,12 @@ use roster_model::{CommittedChange, CommittedKey, SteadyTime, limits};
 use crate::Runtime;
 
 impl Runtime {
-    /// Passes changes that Raft has committed to the engine. Blocks the thread while it waits for the node's lock.
+    /// Passes changes that Raft has committed to the engine. Blocks the thread while it waits for
+    /// the node's lock.
     ///
-    /// A snapshot can contain very many changes, so they are applied in parts, and the lock is released in between. The
-    /// changes of one service keep their order and are in the same part, so no list is shown half changed.
+    /// A snapshot can contain very many changes, so they are applied in parts, and the lock is
+    /// released in between. The changes of one service keep their order and are in the same part,
+    /// so no list is shown half changed.
     pub fn committed(&self, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
             let reply = self.handle(Input::Committed(part));
@@ -19,8 +21,9 @@ impl Runtime {
         }
     }
 
-    /// Passes changes that Raft has committed to the engine, in parts like [`Runtime::committed`]. Waits for the node's
-    /// lock without blocking the calling thread, because Raft's thread must not block.
+    /// Passes changes that Raft has committed to the engine, in parts like [`Runtime::committed`].
+    /// Waits for the node's lock without blocking the calling thread, because Raft's thread must
+    /// not block.
     pub async fn committed_without_blocking(self: &Arc<Self>, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
             let reply = self.handle_without_blocking(Input::Committed(part)).await;
@@ -28,19 +31,29 @@ impl Runtime {
         }
     }
 
-    /// Waits until operators' overrides have ended on this node but are still in the Raft state, so that the caller can
-    /// propose their removal. Returns up to `limit` keys, each with the time at which the override was set.
-    pub async fn ended_overrides(self: &Arc<Self>, limit: usize) -> Vec<(CommittedKey, SteadyTime)> {
+    /// Waits until operators' overrides have ended on this node but are still in the Raft state, so
+    /// that the caller can propose their removal. Returns up to `limit` keys, each with the time at
+    /// which the override was set.
+    pub async fn ended_overrides(
+        self: &Arc<Self>,
+        limit: usize,
+    ) -> Vec<(CommittedKey, SteadyTime)> {
         self.override_ended.notified().await;
         self.when_unlocked(move |_, locked| {
-            locked.node.ended_overrides().iter().take(limit).map(|(key, at)| (key.clone(), *at)).collect()
+            locked
+                .node
+                .ended_overrides()
+                .iter()
+                .take(limit)
+                .map(|(key, at)| (key.clone(), *at))
+                .collect()
         })
         .await
     }
 }
 
-/// Splits changes into batches that each take the node's lock only briefly. The changes of one service stay in one
-/// batch, even if that exceeds the usual size.
+/// Splits changes into batches that each take the node's lock only briefly. The changes of one
+/// service stay in one batch, even if that exceeds the usual size.
 fn parts(mut changes: Vec<CommittedChange>) -> Vec<Vec<CommittedChange>> {
     if changes.len() <= limits::COMMITTED_AT_ONCE {
         return vec![changes];
@@ -76,9 +89,16 @@ mod tests {
             CommittedChange::Gone(CommittedKey::Instance(service, "10.0.0.1".into(), port))
         };
         // In the order of a snapshot: first all removals, then all additions.
-        let changes: Vec<_> = (0..3).flat_map(|port| (0..2_000).map(move |service| gone(service, port))).collect();
+        let changes: Vec<_> = (0..3)
+            .flat_map(|port| (0..2_000).map(move |service| gone(service, port)))
+            .collect();
         let parts = parts(changes.clone());
-        assert!(parts.iter().all(|part| part.len() < limits::COMMITTED_AT_ONCE + 3), "bounded");
+        assert!(
+            parts
+                .iter()
+                .all(|part| part.len() < limits::COMMITTED_AT_ONCE + 3),
+            "bounded"
+        );
         assert_eq!(parts.iter().map(Vec::len).sum::<usize>(), changes.len());
         for pair in parts.windows(2) {
             let (last, first) = (pair[0].last().expect("one"), pair[1].first().expect("one"));
@@ -91,9 +111,21 @@ mod tests {
                 "".into(),
             ))
         });
-        assert!(super::parts(configs.collect()).iter().all(|part| part.len() <= limits::COMMITTED_AT_ONCE));
-        let of_first: Vec<_> = parts[0].iter().filter(|change| change.service() == changes[0].service()).collect();
-        assert!(of_first.into_iter().eq([&gone(0, 0), &gone(0, 1), &gone(0, 2)]), "in their order");
+        assert!(
+            super::parts(configs.collect())
+                .iter()
+                .all(|part| part.len() <= limits::COMMITTED_AT_ONCE)
+        );
+        let of_first: Vec<_> = parts[0]
+            .iter()
+            .filter(|change| change.service() == changes[0].service())
+            .collect();
+        assert!(
+            of_first
+                .into_iter()
+                .eq([&gone(0, 0), &gone(0, 1), &gone(0, 2)]),
+            "in their order"
+        );
         let few = changes[..100].to_vec();
         assert_eq!(super::parts(few.clone()), [few], "as they are");
     }

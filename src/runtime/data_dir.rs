@@ -17,7 +17,16 @@ use crate::{
 };
 
 /// What a node has in its directory, without extensions. Other files may belong to somebody else.
-const OWN_FILES: [&str; 8] = ["admin-password", "audit", "clock", "events", "lock", "node-id", "publications", "raft"];
+const OWN_FILES: [&str; 8] = [
+    "admin-password",
+    "audit",
+    "clock",
+    "events",
+    "lock",
+    "node-id",
+    "publications",
+    "raft",
+];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
@@ -31,7 +40,10 @@ pub enum DataDirError {
         cause: io::Error,
     },
     /// Another process uses it.
-    #[error("the data directory {path} is in use by another process; give each node its own with --data")]
+    #[error(
+        "the data directory {path} is in use by another process; give each node its own with \
+         --data"
+    )]
     InUse {
         /// The directory.
         path: PathBuf,
@@ -47,19 +59,33 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if necessary, and locks it. Fails if another process has the lock. Removes the permissions
-    /// of other accounts from the directory and the node's files, because they contain the key for tokens.
+    /// Creates the directory if necessary, and locks it. Fails if another process has the lock.
+    /// Removes the permissions of other accounts from the directory and the node's files, because
+    /// they contain the key for tokens.
     ///
     /// Also sets the umask of the whole process, because the database creates its files by itself.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
-        let unwritable = |cause| DataDirError::Unwritable { path: path.to_owned(), cause };
+        let unwritable = |cause| DataDirError::Unwritable {
+            path: path.to_owned(),
+            cause,
+        };
         create_only_private_files();
         fs::create_dir_all(path).map_err(unwritable)?;
-        protect(path, &|entry| OWN_FILES.iter().any(|name| entry.file_prefix() == Some(name.as_ref())));
+        protect(path, &|entry| {
+            OWN_FILES
+                .iter()
+                .any(|name| entry.file_prefix() == Some(name.as_ref()))
+        });
         let lock = File::create(path.join("lock")).map_err(unwritable)?;
         match lock.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), entries: PublicationsFile::new(path), _lock: lock }),
-            Err(fs::TryLockError::WouldBlock) => Err(DataDirError::InUse { path: path.to_owned() }),
+            Ok(()) => Ok(Self {
+                path: path.to_owned(),
+                entries: PublicationsFile::new(path),
+                _lock: lock,
+            }),
+            Err(fs::TryLockError::WouldBlock) => Err(DataDirError::InUse {
+                path: path.to_owned(),
+            }),
             Err(fs::TryLockError::Error(cause)) => Err(unwritable(cause)),
         }
     }
@@ -79,30 +105,34 @@ impl DataDir {
         self.path.join("events")
     }
 
-    /// Deletes the file with the node's id and the journal of ephemeral instances, so that the node starts as a new
-    /// node. A node whose directory was rolled back needs this, because the other members ignore a node whose directory
-    /// is older than a start that they have seen.
+    /// Deletes the file with the node's id and the journal of ephemeral instances, so that the node
+    /// starts as a new node. A node whose directory was rolled back needs this, because the other
+    /// members ignore a node whose directory is older than a start that they have seen.
     pub fn forget_node(&self) -> io::Result<()> {
         durable::remove(&self.entries.path)?;
         durable::remove(&self.path.join(node_id::NAME))
     }
 
-    /// Reads the id of the node from its file. If there is no such file, as at the first start, creates a random id and
-    /// stores it. Fails if the file is damaged.
+    /// Reads the id of the node from its file. If there is no such file, as at the first start,
+    /// creates a random id and stores it. Fails if the file is damaged.
     pub fn node_id(&self) -> Result<NodeId, NodeIdFileError> {
         node_id::load_or_create_id(&self.path)
     }
 }
 
-/// Removes the permissions of other accounts from `path`, from its entries that `is_wanted` selects, and from
-/// everything below those. Skips symbolic links, and leaves the mode of shared directories such as `/tmp` (sticky bit).
-/// Failures are only logged.
+/// Removes the permissions of other accounts from `path`, from its entries that `is_wanted`
+/// selects, and from everything below those. Skips symbolic links, and leaves the mode of shared
+/// directories such as `/tmp` (sticky bit). Failures are only logged.
 fn protect(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
     // No reason not to start: the root of a volume often belongs to another account.
     if let Err(error) = close_to_others(path) {
         tracing::warn!(path = %path.display(), %error, "cannot close this to other accounts");
     }
-    let entries = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     for entry in entries.filter(|entry| is_wanted(entry) && !entry.is_symlink()) {
         protect(&entry, &|_| true);
     }
@@ -117,7 +147,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("a/b");
         let held = DataDir::open(&path).expect("opens");
-        assert!(matches!(DataDir::open(&path), Err(DataDirError::InUse { .. })));
+        assert!(matches!(
+            DataDir::open(&path),
+            Err(DataDirError::InUse { .. })
+        ));
         drop(held);
         DataDir::open(&path).expect("free again");
     }
@@ -126,6 +159,11 @@ mod tests {
     fn a_file_in_the_way_is_an_error_that_names_it() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let error = DataDir::open(file.path()).expect_err("no directory");
-        assert!(error.to_string().contains(&file.path().display().to_string()), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains(&file.path().display().to_string()),
+            "{error}"
+        );
     }
 }

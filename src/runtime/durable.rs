@@ -1,4 +1,5 @@
-//! Replaces files so that a crash leaves either the old or the new one, and protects lines with a checksum.
+//! Replaces files so that a crash leaves either the old or the new one, and protects lines with a
+//! checksum.
 
 use std::{
     fs::{self, File},
@@ -11,16 +12,16 @@ use roster_platform::files::sync;
 /// Suffix of files that are not complete yet.
 pub const UNFINISHED: &str = ".new";
 
-/// Returns `path` with the suffix `.new`: the temporary name under which a file or directory is written before it is
-/// renamed to `path`.
+/// Returns `path` with the suffix `.new`: the temporary name under which a file or directory is
+/// written before it is renamed to `path`.
 pub fn beside(path: &Path) -> PathBuf {
     let mut beside = path.as_os_str().to_owned();
     beside.push(UNFINISHED);
     beside.into()
 }
 
-/// Renames a file or a directory, and syncs the parent of `to`. The result survives a power cut if the content was
-/// synced before.
+/// Renames a file or a directory, and syncs the parent of `to`. The result survives a power cut if
+/// the content was synced before.
 pub fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_parent(to)
@@ -28,13 +29,19 @@ pub fn move_to(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Syncs the parent directory, so that the name of a new file or directory survives a power cut.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
     sync(parent.unwrap_or(Path::new(".")))
 }
 
-/// Creates or replaces the file `name` in `dir` with the content that `write` writes. A crash leaves either the old or
-/// the new file, never a part. The new file is on disk when this returns.
-pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+/// Creates or replaces the file `name` in `dir` with the content that `write` writes. A crash
+/// leaves either the old or the new file, never a part. The new file is on disk when this returns.
+pub fn replace(
+    dir: &Path,
+    name: &str,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let beside = dir.join(format!("{name}{UNFINISHED}"));
     let mut file = File::create(&beside)?;
     write(&mut file)?;
@@ -43,7 +50,8 @@ pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Resu
     sync(dir)
 }
 
-/// Removes a file if it exists, and syncs its directory, so that the file does not come back after a power cut.
+/// Removes a file if it exists, and syncs its directory, so that the file does not come back after
+/// a power cut.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),
@@ -68,6 +76,9 @@ pub fn seal(head: &str) -> String {
 
 /// The text of a line that [`seal`] wrote. `None` if it is damaged.
 pub fn unseal(line: &[u8]) -> Option<&str> {
-    let (head, crc) = std::str::from_utf8(line).ok()?.trim_end().rsplit_once(' ')?;
+    let (head, crc) = std::str::from_utf8(line)
+        .ok()?
+        .trim_end()
+        .rsplit_once(' ')?;
     (u32::from_str_radix(crc, 16) == Ok(crc32fast::hash(head.as_bytes()))).then_some(head)
 }

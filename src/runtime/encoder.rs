@@ -1,5 +1,6 @@
-//! Runs the [`EncodeTask`]s of the node: those of small services at once, the others one after the other on a blocking
-//! thread. Queries that must encode a large service do not keep a worker either.
+//! Runs the [`EncodeTask`]s of the node: those of small services at once, the others one after the
+//! other on a blocking thread. Queries that must encode a large service do not keep a worker
+//! either.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -20,12 +21,20 @@ use crate::Runtime;
 const SMALL_SERVICE_INSTANCES: usize = 256;
 
 impl Runtime {
-    /// Encodes the instance list for a query whose client accepts up to `max_bytes`. While a large list is encoded, the
-    /// other tasks of this worker move to another thread.
-    pub fn list(&self, snapshot: &ListSnapshot, max_bytes: usize) -> Result<EncodedList, NodeError> {
+    /// Encodes the instance list for a query whose client accepts up to `max_bytes`. While a large
+    /// list is encoded, the other tasks of this worker move to another thread.
+    pub fn list(
+        &self,
+        snapshot: &ListSnapshot,
+        max_bytes: usize,
+    ) -> Result<EncodedList, NodeError> {
         let list = || self.reader().list(self.clock().tick(), snapshot, max_bytes);
         let has_workers = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        if snapshot.must_encode(SMALL_SERVICE_INSTANCES) && has_workers() { block_in_place(list) } else { list() }
+        if snapshot.must_encode(SMALL_SERVICE_INSTANCES) && has_workers() {
+            block_in_place(list)
+        } else {
+            list()
+        }
     }
 }
 
@@ -39,11 +48,16 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub(super) fn new(reader: Arc<Reader>) -> Self {
-        Self { reader, waiting: VecDeque::new(), running: None, results: Vec::new() }
+        Self {
+            reader,
+            waiting: VecDeque::new(),
+            running: None,
+            results: Vec::new(),
+        }
     }
 
-    /// Encodes a small list at once, and queues a large list for the blocking thread. In both cases `results` later
-    /// returns the encoding.
+    /// Encodes a small list at once, and queues a large list for the blocking thread. In both cases
+    /// `results` later returns the encoding.
     pub(super) fn add(&mut self, now: Tick, task: EncodeTask) {
         if task.cost() <= SMALL_SERVICE_INSTANCES {
             self.results.push(self.reader.encode(now, task));
@@ -63,15 +77,17 @@ impl Encoder {
         }
     }
 
-    /// Waits until [`Self::results`] has something, for ever if no task is pending. When a large task ends, starts the
-    /// next; if it has panicked, aborts the process. Cancel safe.
+    /// Waits until [`Self::results`] has something, for ever if no task is pending. When a large
+    /// task ends, starts the next; if it has panicked, aborts the process. Cancel safe.
     pub(super) async fn finished(&mut self) {
-        // Collect a finished large task even if small results are ready. A steady flow of them would starve it
-        // otherwise.
+        // Collect a finished large task even if small results are ready. A steady flow of them
+        // would starve it otherwise.
         if !self.results.is_empty() && !self.running.as_ref().is_some_and(JoinHandle::is_finished) {
             return;
         }
-        let Some(running) = &mut self.running else { return std::future::pending().await };
+        let Some(running) = &mut self.running else {
+            return std::future::pending().await;
+        };
         match running.await {
             Ok(result) => self.results.push(result),
             Err(error) if error.is_panic() => {

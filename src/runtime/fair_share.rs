@@ -1,5 +1,5 @@
-//! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and [`FairQueue`] serves them in
-//! turn.
+//! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and
+//! [`FairQueue`] serves them in turn.
 
 use std::{collections::HashMap, hash::Hash, sync::Arc};
 
@@ -20,8 +20,8 @@ pub enum Party {
     User(CompactString),
 }
 
-/// An amount that parties share. Each may hold three quarters of what the others leave, so there is room for the next
-/// one (dynamic thresholds, Choudhury and Hahne 1998).
+/// An amount that parties share. Each may hold three quarters of what the others leave, so there is
+/// room for the next one (dynamic thresholds, Choudhury and Hahne 1998).
 #[derive(Debug)]
 pub struct Quota {
     capacity: usize,
@@ -45,26 +45,34 @@ pub struct Share {
 impl Quota {
     /// A quota of which nothing is taken.
     pub fn new(capacity: usize) -> Arc<Self> {
-        Arc::new(Self { capacity, usage: Mutex::default() })
+        Arc::new(Self {
+            capacity,
+            usage: Mutex::default(),
+        })
     }
 
-    /// The maximum that one party may hold while all other parties together hold `others`: three quarters of the rest.
+    /// The maximum that one party may hold while all other parties together hold `others`: three
+    /// quarters of the rest.
     pub(super) fn limit(&self, others: usize) -> usize {
         let left = self.capacity - others;
         left - left / 4
     }
 
-    /// Reserves `amount` for a party until the result is dropped. Returns `None` if that would exceed the party's
-    /// limit.
+    /// Reserves `amount` for a party until the result is dropped. Returns `None` if that would
+    /// exceed the party's limit.
     pub fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
-        let mut share = Share { quota: self.clone(), party, amount: 0 };
+        let mut share = Share {
+            quota: self.clone(),
+            party,
+            amount: 0,
+        };
         share.resize(amount).then_some(share)
     }
 }
 
 impl Share {
-    /// Sets the amount of this share. Returns false and changes nothing if growing would take the party, with all its
-    /// shares together, above its limit. Shrinking always succeeds.
+    /// Sets the amount of this share. Returns false and changes nothing if growing would take the
+    /// party, with all its shares together, above its limit. Shrinking always succeeds.
     pub(super) fn resize(&mut self, amount: usize) -> bool {
         let mut usage = self.quota.usage.lock();
         let before = usage.by_party.get(&self.party).copied().unwrap_or_default();
@@ -117,7 +125,11 @@ impl<K: Clone + Eq + Hash> KeyedLock<K> {
             *guards += 1;
             lock.clone()
         };
-        let mut guard = KeyGuard { locks: self, key, held: None };
+        let mut guard = KeyGuard {
+            locks: self,
+            key,
+            held: None,
+        };
         guard.held = Some(lock.lock_owned().await);
         guard
     }
@@ -144,8 +156,8 @@ pub struct FairQueue {
 pub type Turn = OwnedMutexGuard<()>;
 
 impl FairQueue {
-    /// Waits for the exclusive turn. Only one request of each party is in the shared queue, so a party with many
-    /// requests cannot starve the others.
+    /// Waits for the exclusive turn. Only one request of each party is in the shared queue, so a
+    /// party with many requests cannot starve the others.
     pub async fn turn(&self, party: Party) -> Turn {
         let _first_of_its_party = self.parties.lock(party).await;
         self.turn.clone().lock_owned().await
@@ -166,7 +178,10 @@ mod tests {
     fn greedy_parties_leave_room_for_the_next_one() {
         let quota = Quota::new(1_600);
         let grab = |name| std::iter::from_fn(|| quota.take(user(name), 1)).collect::<Vec<_>>();
-        assert_eq!(["ann", "bob", "cat"].map(grab).map(|shares| shares.len()), [1_200, 300, 75]);
+        assert_eq!(
+            ["ann", "bob", "cat"].map(grab).map(|shares| shares.len()),
+            [1_200, 300, 75]
+        );
         let usage = quota.usage.lock();
         assert_eq!((usage.total, usage.by_party.len()), (0, 0));
     }

@@ -1,13 +1,15 @@
-//! The journal: persists ephemeral instances, so that lists are not empty after all nodes restarted.
+//! The journal: persists ephemeral instances, so that lists are not empty after all nodes
+//! restarted.
 //!
-//! The file also has new publications of other nodes' clients. Otherwise a publication that just changed its owner
-//! could be in no file.
+//! The file also has new publications of other nodes' clients. Otherwise a publication that just
+//! changed its owner could be in no file.
 //!
-//! The file is a journal. Every few seconds the changes are appended, so the cost depends on the changes and not on the
-//! size of the registry. A record has a length and a CRC-32 (4 bytes each, big endian), and numbered publications as
-//! `roster_wire::peer` encodes them. A later publication replaces an earlier one with the same number. When more than
-//! half of the file is outdated, a new file replaces it. This also happens after a failed write, because the file may
-//! then be incomplete.
+//! The file is a journal. Every few seconds the changes are appended, so the cost depends on the
+//! changes and not on the size of the registry. A record has a length and a CRC-32 (4 bytes each,
+//! big endian), and numbered publications as `roster_wire::peer` encodes them. A later publication
+//! replaces an earlier one with the same number. When more than half of the file is outdated, a new
+//! file replaces it. This also happens after a failed write, because the file may then be
+//! incomplete.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +27,9 @@ use roster_engine::{
     node::{Input, Reply},
 };
 use roster_model::PublicationState;
-use roster_wire::peer::{JournalTime, Phase, StatesError, append_state, begin_states, decode_states};
+use roster_wire::peer::{
+    JournalTime, Phase, StatesError, append_state, begin_states, decode_states,
+};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -33,8 +37,8 @@ use crate::{DataDir, Runtime, durable, propagate_panic};
 
 /// Interval for writing changes.
 const PERIOD: Duration = Duration::from_millis(roster_model::limits::JOURNAL_PERIOD_MILLIS);
-/// After a failed write, the next try comes after this many times the duration of the write. It writes a whole new
-/// file, which may take long.
+/// After a failed write, the next try comes after this many times the duration of the write. It
+/// writes a whole new file, which may take long.
 const RETRY_FACTOR: u32 = 10;
 /// Fewer outdated bytes than this do not cause a new file.
 const TOLERATED_OUTDATED_BYTES: u64 = 64 * 1024;
@@ -54,7 +58,8 @@ pub enum PublicationsFileError {
     },
     /// The checksum is wrong.
     #[error(
-        "the publications file {path} is damaged; the node starts without it, and clients register again by themselves"
+        "the publications file {path} is damaged; the node starts without it, and clients \
+         register again by themselves"
     )]
     Damaged {
         /// The file.
@@ -77,7 +82,8 @@ pub enum PublicationsFileError {
 #[derive(Debug)]
 pub(super) struct PublicationsFile {
     pub(super) path: PathBuf,
-    /// `None` before the first write and after a failed one. The next write then creates a new file.
+    /// `None` before the first write and after a failed one. The next write then creates a new
+    /// file.
     journal: Mutex<Option<JournalFile>>,
 }
 
@@ -95,18 +101,26 @@ struct JournalFile {
 impl PublicationsFile {
     /// Names the journal file in the data directory `dir`. Neither opens nor creates the file.
     pub(super) fn new(dir: &Path) -> Self {
-        Self { path: dir.join("publications"), journal: Mutex::default() }
+        Self {
+            path: dir.join("publications"),
+            journal: Mutex::default(),
+        }
     }
 
-    /// Reads the journal, and returns the time of its last write and the latest state of each publication that was not
-    /// removed. Empty if there is no file. An incomplete record at the end, as a crash leaves it, is ignored; other
-    /// damage is an error.
+    /// Reads the journal, and returns the time of its last write and the latest state of each
+    /// publication that was not removed. Empty if there is no file. An incomplete record at the
+    /// end, as a crash leaves it, is ignored; other damage is an error.
     fn load(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         let path = || self.path.clone();
         let mut file = match File::open(&self.path) {
             Ok(file) => BufReader::new(file),
             Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(Default::default()),
-            Err(cause) => return Err(PublicationsFileError::Io { path: path(), cause }),
+            Err(cause) => {
+                return Err(PublicationsFileError::Io {
+                    path: path(),
+                    cause,
+                });
+            }
         };
         let mut last = JournalTime::default();
         let mut states = BTreeMap::new();
@@ -121,10 +135,18 @@ impl PublicationsFile {
                 Err(cause) if cause.kind() == ErrorKind::InvalidData => {
                     return Err(PublicationsFileError::Damaged { path: path() });
                 }
-                Err(cause) => return Err(PublicationsFileError::Io { path: path(), cause }),
+                Err(cause) => {
+                    return Err(PublicationsFileError::Io {
+                        path: path(),
+                        cause,
+                    });
+                }
             };
             let (at, entries) =
-                decode_states(&record).map_err(|cause| PublicationsFileError::Unknown { path: path(), cause })?;
+                decode_states(&record).map_err(|cause| PublicationsFileError::Unknown {
+                    path: path(),
+                    cause,
+                })?;
             last = at;
             for (number, state) in entries {
                 match state {
@@ -136,29 +158,47 @@ impl PublicationsFile {
         Ok((last, states.into_values().collect()))
     }
 
-    /// Writes the batches that `read` returns, until one says that no more follow, and syncs the file. Usually they are
-    /// appended. At first, after a failure, or if most of the file is outdated, the file is rewritten instead, and the
-    /// first call of `read` gets `true` to ask for all publications. If that call returns `None`, nothing is written.
-    fn store(&self, mut read: impl FnMut(bool) -> Option<JournalBatch>) -> Result<(), PublicationsFileError> {
+    /// Writes the batches that `read` returns, until one says that no more follow, and syncs the
+    /// file. Usually they are appended. At first, after a failure, or if most of the file is
+    /// outdated, the file is rewritten instead, and the first call of `read` gets `true` to ask for
+    /// all publications. If that call returns `None`, nothing is written.
+    fn store(
+        &self,
+        mut read: impl FnMut(bool) -> Option<JournalBatch>,
+    ) -> Result<(), PublicationsFileError> {
         // After a failure the journal stays `None`.
         let mut open = self.journal.lock();
-        let current = open.take().filter(|journal| journal.bytes <= 2 * journal.live + TOLERATED_OUTDATED_BYTES);
-        let Some(first) = read(current.is_none()) else { return Ok(()) };
+        let current = open
+            .take()
+            .filter(|journal| journal.bytes <= 2 * journal.live + TOLERATED_OUTDATED_BYTES);
+        let Some(first) = read(current.is_none()) else {
+            return Ok(());
+        };
         let batches = iter::successors(Some(first), |batch| batch.more.then(|| read(false))?);
         let stored = match current {
             Some(mut journal) => journal.write(batches).map(|()| journal),
             None => self.store_anew(batches),
         };
-        *open = Some(stored.map_err(|cause| PublicationsFileError::Io { path: self.path.clone(), cause })?);
+        *open = Some(stored.map_err(|cause| PublicationsFileError::Io {
+            path: self.path.clone(),
+            cause,
+        })?);
         Ok(())
     }
 
-    /// Writes a complete journal under a temporary name, and then replaces the old file with it. Returns the new file,
-    /// open for appending.
+    /// Writes a complete journal under a temporary name, and then replaces the old file with it.
+    /// Returns the new file, open for appending.
     fn store_anew(&self, batches: impl Iterator<Item = JournalBatch>) -> io::Result<JournalFile> {
         let beside = durable::beside(&self.path);
-        let mut journal = JournalFile { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
-        let written = journal.write(batches).and_then(|()| durable::move_to(&beside, &self.path));
+        let mut journal = JournalFile {
+            file: File::create(&beside)?,
+            bytes: 0,
+            live: 0,
+            lengths: Vec::new(),
+        };
+        let written = journal
+            .write(batches)
+            .and_then(|()| durable::move_to(&beside, &self.path));
         if written.is_err() {
             // The disk may be full. If the file cannot be removed, the next try overwrites it.
             let _ = fs::remove_file(&beside);
@@ -174,8 +214,8 @@ impl JournalFile {
         self.file.sync_data()
     }
 
-    /// Writes a batch as one record with its length and checksum, without a sync. Also updates the count of live bytes,
-    /// which decides when the file is rewritten.
+    /// Writes a batch as one record with its length and checksum, without a sync. Also updates the
+    /// count of live bytes, which decides when the file is rewritten.
     fn append(&mut self, batch: &JournalBatch) -> io::Result<()> {
         let mut record = vec![0; HEADER_BYTES];
         begin_states(batch.at, &mut record);
@@ -204,8 +244,8 @@ impl JournalFile {
     }
 }
 
-/// Reads the next record, `None` at the end. The error is `UnexpectedEof` if the last record is incomplete, and
-/// `InvalidData` if another record is damaged.
+/// Reads the next record, `None` at the end. The error is `UnexpectedEof` if the last record is
+/// incomplete, and `InvalidData` if another record is damaged.
 fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     if file.fill_buf()?.is_empty() {
         return Ok(None);
@@ -217,31 +257,46 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     file.read_exact(&mut crc)?;
     let length = u32::from_be_bytes(length);
     file.by_ref().take(length.into()).read_to_end(&mut record)?;
-    if length > 0 && record.len() == length as usize && crc32fast::hash(&record) == u32::from_be_bytes(crc) {
+    if length > 0
+        && record.len() == length as usize
+        && crc32fast::hash(&record) == u32::from_be_bytes(crc)
+    {
         return Ok(Some(record));
     }
     // After a power cut the file may end with zeros.
-    Err(if length == 0 || file.fill_buf()?.is_empty() { ErrorKind::UnexpectedEof } else { ErrorKind::InvalidData }
-        .into())
+    Err(if length == 0 || file.fill_buf()?.is_empty() {
+        ErrorKind::UnexpectedEof
+    } else {
+        ErrorKind::InvalidData
+    }
+    .into())
 }
 
 impl DataDir {
-    /// Reads the publications that an earlier run stored, and the time of its last write. Empty if there is no file.
-    pub fn load_publications(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
+    /// Reads the publications that an earlier run stored, and the time of its last write. Empty if
+    /// there is no file.
+    pub fn load_publications(
+        &self,
+    ) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         self.entries.load()
     }
 }
 
 impl Runtime {
-    /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after
-    /// the publications of the last run were restored, because it overwrites them. Never completes.
+    /// Stores the publications when the node has loaded, and then writes the changes every few
+    /// seconds. Call it after the publications of the last run were restored, because it overwrites
+    /// them. Never completes.
     pub async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
         // A loading node has nothing to store. `self` holds the sender, so this cannot fail.
-        let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
+        let _ = self
+            .cluster_changes()
+            .wait_for(|cluster| cluster.phase != Phase::Loading)
+            .await;
         loop {
             let began = Instant::now();
             let mut pause = PERIOD;
-            // Also without changes: the time of the last record tells the next run for how long the node was down.
+            // Also without changes: the time of the last record tells the next run for how long the
+            // node was down.
             match self.store_publications_now(&data).await {
                 Ok(()) => {}
                 Err(PublicationsFileError::Task(ended)) => propagate_panic(Err(ended)),
@@ -254,9 +309,12 @@ impl Runtime {
         }
     }
 
-    /// Writes the pending changes of ephemeral instances to the journal now. They are on disk when this completes.
-    /// Writes nothing while the node is still loading.
-    pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
+    /// Writes the pending changes of ephemeral instances to the journal now. They are on disk when
+    /// this completes. Writes nothing while the node is still loading.
+    pub async fn store_publications_now(
+        self: &Arc<Self>,
+        data: &Arc<DataDir>,
+    ) -> Result<(), PublicationsFileError> {
         let runtime = self.clone();
         let data = data.clone();
         let read = move |all| match runtime.handle(Input::ReadJournal { all }) {
@@ -273,8 +331,8 @@ mod tests {
 
     use roster_engine::node::WriteOperation;
     use roster_model::{
-        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published, ServiceKey,
-        SteadyTime, Version,
+        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, PublicationId, Published,
+        ServiceKey, SteadyTime, Version,
     };
 
     use super::*;
@@ -282,8 +340,15 @@ mod tests {
     fn state(port: u16) -> PublicationState {
         let (node, service) = (NodeId(7), ServiceKey::new("", "", "orders").expect("legal"));
         PublicationState {
-            id: PublicationId { client: ClientId::address("10.0.0.1", port), service: Arc::new(service) },
-            version: Version { time: SteadyTime(HybridTime::at(5).0), heard: HybridTime::at(5), node },
+            id: PublicationId {
+                client: ClientId::address("10.0.0.1", port),
+                service: Arc::new(service),
+            },
+            version: Version {
+                time: SteadyTime(HybridTime::at(5).0),
+                heard: HybridTime::at(5),
+                node,
+            },
             owner: Incarnation { node, since: 3 },
             lease: None,
             attributes: Attributes::default(),
@@ -293,23 +358,42 @@ mod tests {
         }
     }
 
-    /// A function that returns publications with these numbers. Without a port the publication is removed.
-    fn changes(at: u64, entries: &[(u32, Option<u16>)]) -> impl FnMut(bool) -> Option<JournalBatch> {
-        let entries: Vec<_> = entries.iter().map(|(number, port)| (*number, port.map(state))).collect();
-        move |_| Some(JournalBatch { at: time(at), entries: entries.clone(), more: false })
+    /// A function that returns publications with these numbers. Without a port the publication is
+    /// removed.
+    fn changes(
+        at: u64,
+        entries: &[(u32, Option<u16>)],
+    ) -> impl FnMut(bool) -> Option<JournalBatch> {
+        let entries: Vec<_> = entries
+            .iter()
+            .map(|(number, port)| (*number, port.map(state)))
+            .collect();
+        move |_| {
+            Some(JournalBatch {
+                at: time(at),
+                entries: entries.clone(),
+                more: false,
+            })
+        }
     }
 
     #[test]
     fn a_node_that_has_not_loaded_leaves_the_file_of_its_last_run() {
         let dir = tempfile::tempdir().expect("a directory");
-        PublicationsFile::new(dir.path()).store(changes(7, &[(0, Some(80))])).expect("stores");
+        PublicationsFile::new(dir.path())
+            .store(changes(7, &[(0, Some(80))]))
+            .expect("stores");
         let restarted = PublicationsFile::new(dir.path());
         restarted.store(|_| None).expect("stores nothing");
         assert_eq!(restarted.load().expect("loads"), (time(7), vec![state(80)]));
     }
 
     fn time(at: u64) -> JournalTime {
-        JournalTime { hybrid: at, leases: 2 * at, ..JournalTime::default() }
+        JournalTime {
+            hybrid: at,
+            leases: 2 * at,
+            ..JournalTime::default()
+        }
     }
 
     fn bytes(file: &PublicationsFile) -> Vec<u8> {
@@ -321,10 +405,18 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = PublicationsFile::new(dir.path());
         assert_eq!(file.load().expect("none yet"), (time(0), vec![]));
-        file.store(changes(7, &[(0, Some(1)), (1, Some(2)), (2, Some(3))])).expect("stores");
-        assert_eq!(file.load().expect("loads"), (time(7), vec![state(1), state(2), state(3)]));
-        file.store(changes(8, &[(1, None), (2, Some(4)), (9, None)])).expect("stores");
-        assert_eq!(file.load().expect("loads"), (time(8), vec![state(1), state(4)]));
+        file.store(changes(7, &[(0, Some(1)), (1, Some(2)), (2, Some(3))]))
+            .expect("stores");
+        assert_eq!(
+            file.load().expect("loads"),
+            (time(7), vec![state(1), state(2), state(3)])
+        );
+        file.store(changes(8, &[(1, None), (2, Some(4)), (9, None)]))
+            .expect("stores");
+        assert_eq!(
+            file.load().expect("loads"),
+            (time(8), vec![state(1), state(4)])
+        );
     }
 
     #[test]
@@ -337,19 +429,33 @@ mod tests {
         let whole = bytes(&file);
         for at in 0..whole.len() {
             fs::write(&file.path, &whole[..at]).expect("writes");
-            let beginning = if at < first { (time(0), vec![]) } else { (time(7), vec![state(1)]) };
-            assert_eq!(file.load().expect("a beginning"), beginning, "cut off at {at}");
+            let beginning = if at < first {
+                (time(0), vec![])
+            } else {
+                (time(7), vec![state(1)])
+            };
+            assert_eq!(
+                file.load().expect("a beginning"),
+                beginning,
+                "cut off at {at}"
+            );
             let mut flipped = whole.clone();
             flipped[at] ^= 0x10;
             fs::write(&file.path, flipped).expect("writes");
             match file.load() {
                 Ok(loaded) => assert_eq!(loaded, beginning, "byte {at}"),
-                Err(error) => assert!(matches!(error, PublicationsFileError::Damaged { .. }), "byte {at}: {error}"),
+                Err(error) => assert!(
+                    matches!(error, PublicationsFileError::Damaged { .. }),
+                    "byte {at}: {error}"
+                ),
             }
         }
         // A file system may add zeros after a power cut.
         fs::write(&file.path, [&whole[..], &[0; 100]].concat()).expect("writes");
-        assert_eq!(file.load().expect("loads"), (time(8), vec![state(1), state(2)]));
+        assert_eq!(
+            file.load().expect("loads"),
+            (time(8), vec![state(1), state(2)])
+        );
     }
 
     #[test]
@@ -357,10 +463,18 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = PublicationsFile::new(dir.path());
         let later = [9, 1, 2, 3];
-        let bytes = [&4_u32.to_be_bytes()[..], &crc32fast::hash(&later).to_be_bytes(), &later].concat();
+        let bytes = [
+            &4_u32.to_be_bytes()[..],
+            &crc32fast::hash(&later).to_be_bytes(),
+            &later,
+        ]
+        .concat();
         fs::write(&file.path, bytes).expect("writes");
         let error = file.load().expect_err("unknown");
-        assert!(error.to_string().contains("version 9 is not known"), "{error}");
+        assert!(
+            error.to_string().contains("version 9 is not known"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -368,13 +482,22 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = PublicationsFile::new(dir.path());
         let (anew, at) = (Cell::new(0), Cell::new(0));
-        let attributes =
-            Attributes { app: "a".repeat(TOLERATED_OUTDATED_BYTES as usize / 8).into(), ..Attributes::default() };
-        let long = PublicationState { attributes, ..state(1) };
+        let attributes = Attributes {
+            app: "a".repeat(TOLERATED_OUTDATED_BYTES as usize / 8).into(),
+            ..Attributes::default()
+        };
+        let long = PublicationState {
+            attributes,
+            ..state(1)
+        };
         let read = |all| {
             anew.set(anew.get() + u32::from(all));
             at.set(at.get() + 1);
-            Some(JournalBatch { at: time(at.get()), entries: vec![(0, Some(long.clone()))], more: false })
+            Some(JournalBatch {
+                at: time(at.get()),
+                entries: vec![(0, Some(long.clone()))],
+                more: false,
+            })
         };
         let loads = |at| assert_eq!(file.load().expect("loads"), (time(at), vec![long.clone()]));
         let mut longest = 0;
@@ -383,18 +506,27 @@ mod tests {
             longest = longest.max(bytes(&file).len() as u64);
             loads(at.get());
         }
-        assert!((TOLERATED_OUTDATED_BYTES..2 * TOLERATED_OUTDATED_BYTES).contains(&longest), "{longest}");
+        assert!(
+            (TOLERATED_OUTDATED_BYTES..2 * TOLERATED_OUTDATED_BYTES).contains(&longest),
+            "{longest}"
+        );
 
         let (stored, in_the_way) = (at.get(), durable::beside(&file.path));
-        file.journal.lock().as_mut().expect("open").file = File::open(&file.path).expect("opens to read only");
+        file.journal.lock().as_mut().expect("open").file =
+            File::open(&file.path).expect("opens to read only");
         file.store(read).expect_err("cannot be written");
         fs::create_dir(&in_the_way).expect("makes a directory");
-        file.store(read).expect_err("no file can be made beside the old one");
+        file.store(read)
+            .expect_err("no file can be made beside the old one");
         loads(stored);
         fs::remove_dir(in_the_way).expect("removes it");
         file.store(read).expect("stores");
         loads(at.get());
-        assert_eq!(anew.get(), 5, "both tries after the failed write began a new file");
+        assert_eq!(
+            anew.get(),
+            5,
+            "both tries after the failed write began a new file"
+        );
     }
 
     struct Kept {
@@ -407,16 +539,33 @@ mod tests {
         fn start() -> Self {
             let dir = tempfile::tempdir().expect("a directory");
             let data = Arc::new(DataDir::open(dir.path()).expect("usable"));
-            Self { _dir: dir, runtime: crate::tests::start(&data), data }
+            Self {
+                _dir: dir,
+                runtime: crate::tests::start(&data),
+                data,
+            }
         }
 
         fn register(&self, number: u16) {
-            let client = ClientId::connection(NodeId(1), 0, number.into(), ([10, 0, 0, 1], 80).into());
-            self.runtime.handle(Input::Connect(client.clone(), Attributes::default())).expect("connects");
+            let client =
+                ClientId::connection(NodeId(1), 0, number.into(), ([10, 0, 0, 1], 80).into());
+            self.runtime
+                .handle(Input::Connect(client.clone(), Attributes::default()))
+                .expect("connects");
             let service = ServiceKey::new("", "", "orders").expect("legal");
-            let instance = Instance { ip: "10.0.0.1".into(), port: number, ..Instance::default() };
+            let instance = Instance {
+                ip: "10.0.0.1".into(),
+                port: number,
+                ..Instance::default()
+            };
             let content = Published::One(instance);
-            self.runtime.handle(Input::write(client, service, WriteOperation::Register(content))).expect("registers");
+            self.runtime
+                .handle(Input::write(
+                    client,
+                    service,
+                    WriteOperation::Register(content),
+                ))
+                .expect("registers");
         }
     }
 
@@ -443,14 +592,26 @@ mod tests {
         let mut one_more = async |others: u16| {
             (0..others).for_each(|one| kept.register(number + one));
             number += others + 1;
-            kept.runtime.store_publications_now(&kept.data).await.expect("stores");
+            kept.runtime
+                .store_publications_now(&kept.data)
+                .await
+                .expect("stores");
             let before = bytes(&kept.data.entries).len();
             kept.register(number - 1);
-            kept.runtime.store_publications_now(&kept.data).await.expect("stores");
+            kept.runtime
+                .store_publications_now(&kept.data)
+                .await
+                .expect("stores");
             bytes(&kept.data.entries).len() - before
         };
         let (few, many) = (one_more(1_000).await, one_more(20_000).await);
-        assert!(few > 0 && many.abs_diff(few) <= 16, "{few} bytes beside 1,000 publications, {many} beside 21,000");
-        assert_eq!(kept.data.load_publications().expect("loads").1.len(), 21_002);
+        assert!(
+            few > 0 && many.abs_diff(few) <= 16,
+            "{few} bytes beside 1,000 publications, {many} beside 21,000"
+        );
+        assert_eq!(
+            kept.data.load_publications().expect("loads").1.len(),
+            21_002
+        );
     }
 }

@@ -1,20 +1,25 @@
 //! Runs the engine in a process: its lock, clock, files and sockets. Start at [`Runtime`].
 //!
-//! Follow one registration. The client's socket has an entry in the connection table, and if the node is saturated,
-//! admission control makes the connection wait for its turn. The API decodes the request into an input for
-//! [`Runtime::handle`], which takes the node's lock, passes the input and the current time to the engine, and returns
-//! the engine's reply. Now a push is due, so `handle` wakes the dispatcher, [`Runtime::dispatch`]. The dispatcher polls
-//! the engine, has the new instance list encoded outside the lock, and hands each push to the server, which queues it
-//! on the subscriber's connection. A few seconds later the journal writes the new instance to disk.
+//! Follow one registration. The client's socket has an entry in the connection table, and if the
+//! node is saturated, admission control makes the connection wait for its turn. The API decodes the
+//! request into an input for [`Runtime::handle`], which takes the node's lock, passes the input and
+//! the current time to the engine, and returns the engine's reply. Now a push is due, so `handle`
+//! wakes the dispatcher, [`Runtime::dispatch`]. The dispatcher polls the engine, has the new
+//! instance list encoded outside the lock, and hands each push to the server, which queues it on
+//! the subscriber's connection. A few seconds later the journal writes the new instance to disk.
 //!
-//! - `node_lock.rs`: the node handles one input at a time. Work under the lock is bounded and never waits. A panic
-//!   under the lock ends the process, because a broken node would give wrong answers.
+//! - `node_lock.rs`: the node handles one input at a time. Work under the lock is bounded and never
+//!   waits. A panic under the lock ends the process, because a broken node would give wrong
+//!   answers.
 //! - `encoder.rs` encodes the lists for pushes, outside that lock.
-//! - `connection/`: the connection table, outbound streams, and `idle_ejector.rs`, which expels idle connections.
-//! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of Raft.
+//! - `connection/`: the connection table, outbound streams, and `idle_ejector.rs`, which expels
+//!   idle connections.
+//! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of
+//!   Raft.
 //! - `admission/` divides the CPU time of a saturated node among its callers.
 //! - `probe/` runs TCP, HTTP and MySQL health checks.
-//! - `source_limit.rs` limits each source address, and `fair_share.rs` divides resources among users.
+//! - `source_limit.rs` limits each source address, and `fair_share.rs` divides resources among
+//!   users.
 //! - `metrics/` exports to Prometheus.
 
 pub mod admission;
@@ -54,7 +59,10 @@ pub use memory::release_memory;
 pub use node_id::{NodeIdFileError, random_bits};
 use roster_engine::{
     membership::Cluster,
-    node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
+    node::{
+        Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply,
+        Stats,
+    },
     registry::TraceEntry,
 };
 use roster_model::{Millis, Now, SteadyTime, Tick, limits};
@@ -71,7 +79,8 @@ use crate::{
 /// The node of this process, for use from all threads.
 pub struct Runtime {
     clock: Clock,
-    /// The highest clock ceiling so far: the upper limit for timestamps. See [`Runtime::persist_clock_ceiling`].
+    /// The highest clock ceiling so far: the upper limit for timestamps. See
+    /// [`Runtime::persist_clock_ceiling`].
     ceiling: AtomicU64,
     /// The time of a faster clock in the cluster that this node shall follow.
     requested_ceiling: AtomicU64,
@@ -84,26 +93,32 @@ pub struct Runtime {
     reader: Arc<Reader>,
     /// The members as this node sees them.
     cluster: watch::Sender<Arc<Cluster>>,
-    /// Wakes the dispatcher when an input has made something due earlier than the dispatcher planned to poll.
+    /// Wakes the dispatcher when an input has made something due earlier than the dispatcher
+    /// planned to poll.
     wake: Notify,
     /// Notified while [`Runtime::ended_overrides`] has something to return.
     override_ended: Notify,
     /// Notified when the engine has new entries for [`Runtime::take_trace`].
     happened: Notify,
-    /// Whether `happened` was notified since the last call of [`Runtime::take_trace`], so that a burst of entries
-    /// notifies only once.
+    /// Whether `happened` was notified since the last call of [`Runtime::take_trace`], so that a
+    /// burst of entries notifies only once.
     is_trace_announced: AtomicBool,
 }
 
 impl Runtime {
-    /// Creates the engine and its runtime. Nothing is sent until the caller runs `dispatch`. Reads and rewrites the
-    /// clock file, so that new timestamps are above those of the last run, and fails if that is not possible.
-    pub fn start(settings: NodeSettings, membership: Membership, data: &DataDir) -> Result<Arc<Self>, CeilingError> {
+    /// Creates the engine and its runtime. Nothing is sent until the caller runs `dispatch`. Reads
+    /// and rewrites the clock file, so that new timestamps are above those of the last run, and
+    /// fails if that is not possible.
+    pub fn start(
+        settings: NodeSettings,
+        membership: Membership,
+        data: &DataDir,
+    ) -> Result<Arc<Self>, CeilingError> {
         Self::start_with_clock(Clock::new(), settings, membership, data)
     }
 
-    /// Creates the engine and its runtime like [`Runtime::start`], but with the given `clock`, so that tests can
-    /// control the time of day.
+    /// Creates the engine and its runtime like [`Runtime::start`], but with the given `clock`, so
+    /// that tests can control the time of day.
     pub fn start_with_clock(
         clock: Clock,
         settings: NodeSettings,
@@ -136,20 +151,28 @@ impl Runtime {
         &self.clock
     }
 
-    /// Passes one input to the engine and returns its reply. Blocks the thread until it has the node's lock. Pushes and
-    /// other outputs are sent later, by [`Runtime::dispatch`].
+    /// Passes one input to the engine and returns its reply. Blocks the thread until it has the
+    /// node's lock. Pushes and other outputs are sent later, by [`Runtime::dispatch`].
     pub fn handle(&self, input: Input) -> Result<Reply, NodeError> {
         self.with_node(|node, now| node.handle(now, input))
     }
 
-    /// Passes one input to the engine and returns its reply. Unlike [`Runtime::handle`], it lets another thread wait if
-    /// the node's lock is taken. This is for threads that must not block, such as that of Raft.
-    pub async fn handle_without_blocking(self: &Arc<Self>, input: Input) -> Result<Reply, NodeError> {
-        self.when_unlocked(|runtime, locked| runtime.run_locked(locked, |node, now| node.handle(now, input))).await
+    /// Passes one input to the engine and returns its reply. Unlike [`Runtime::handle`], it lets
+    /// another thread wait if the node's lock is taken. This is for threads that must not block,
+    /// such as that of Raft.
+    pub async fn handle_without_blocking(
+        self: &Arc<Self>,
+        input: Input,
+    ) -> Result<Reply, NodeError> {
+        self.when_unlocked(|runtime, locked| {
+            runtime.run_locked(locked, |node, now| node.handle(now, input))
+        })
+        .await
     }
 
-    /// Runs `work` under the node's lock and returns its result, without making this thread wait for the lock. If the
-    /// lock is free, `work` runs here at once. Otherwise a blocking thread waits for the lock and runs `work`.
+    /// Runs `work` under the node's lock and returns its result, without making this thread wait
+    /// for the lock. If the lock is free, `work` runs here at once. Otherwise a blocking thread
+    /// waits for the lock and runs `work`.
     async fn when_unlocked<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self, NodeGuard<'_>) -> T + Send + 'static,
@@ -158,25 +181,36 @@ impl Runtime {
             return work(self, locked);
         }
         let runtime = self.clone();
-        match tokio::task::spawn_blocking(move || work(&runtime, runtime.locked.lock(&runtime.clock))).await {
+        match tokio::task::spawn_blocking(move || {
+            work(&runtime, runtime.locked.lock(&runtime.clock))
+        })
+        .await
+        {
             Ok(result) => result,
-            // A panic under the lock ends the process. So the async runtime is shutting down, and drops this task too.
+            // A panic under the lock ends the process. So the async runtime is shutting down, and
+            // drops this task too.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// Takes the node's lock and calls `work` with the engine and the current time, so that it can pass several inputs.
+    /// Takes the node's lock and calls `work` with the engine and the current time, so that it can
+    /// pass several inputs.
     fn with_node<T>(&self, work: impl FnOnce(&mut Node, Now) -> T) -> T {
         self.run_locked(self.locked.lock(&self.clock), work)
     }
 
-    /// Lets `work` pass inputs to the engine, and releases the lock. Wakes the dispatcher if the engine now has work that
-    /// is due before the dispatcher would wake by itself.
-    fn run_locked<T>(&self, mut locked: NodeGuard<'_>, work: impl FnOnce(&mut Node, Now) -> T) -> T {
+    /// Lets `work` pass inputs to the engine, and releases the lock. Wakes the dispatcher if the
+    /// engine now has work that is due before the dispatcher would wake by itself.
+    fn run_locked<T>(
+        &self,
+        mut locked: NodeGuard<'_>,
+        work: impl FnOnce(&mut Node, Now) -> T,
+    ) -> T {
         let reply = work(&mut locked.node, self.clock.now());
         self.publish(&locked.node);
         let deadline = locked.node.next_deadline();
-        let wake = deadline.is_some_and(|at| locked.next_poll.is_none_or(|next_poll| at < next_poll));
+        let wake =
+            deadline.is_some_and(|at| locked.next_poll.is_none_or(|next_poll| at < next_poll));
         if wake {
             locked.next_poll = deadline;
         }
@@ -192,27 +226,35 @@ impl Runtime {
         &self.admission
     }
 
-    /// Whether the dispatcher has polled the engine recently, for liveness checks. The dispatcher is exempt from
-    /// admission control, so an overloaded node counts as live, and a node that hangs does not.
+    /// Whether the dispatcher has polled the engine recently, for liveness checks. The dispatcher
+    /// is exempt from admission control, so an overloaded node counts as live, and a node that
+    /// hangs does not.
     pub fn is_live(&self) -> bool {
-        self.clock.tick().since(Tick(self.polled.load(Ordering::Relaxed))) < 3 * IDLE_POLL_MILLIS
+        self.clock
+            .tick()
+            .since(Tick(self.polled.load(Ordering::Relaxed)))
+            < 3 * IDLE_POLL_MILLIS
     }
 
-    /// The current time of the hybrid clock, in milliseconds since 1970. Unlike the wall clock, it never goes back.
-    /// Takes the node's lock.
+    /// The current time of the hybrid clock, in milliseconds since 1970. Unlike the wall clock, it
+    /// never goes back. Takes the node's lock.
     pub fn time(&self) -> Millis {
         self.locked.lock(&self.clock).node.time(self.clock.now())
     }
 
-    /// Converts a tick of this process to steady time: monotonic time with a start that all nodes share. Takes the
-    /// node's lock.
+    /// Converts a tick of this process to steady time: monotonic time with a start that all nodes
+    /// share. Takes the node's lock.
     pub fn steady_time(&self, at: Tick) -> SteadyTime {
         self.locked.lock(&self.clock).node.steady_time(at)
     }
 
-    /// The other members, each with the state of the replication in both directions. Takes the node's lock.
+    /// The other members, each with the state of the replication in both directions. Takes the
+    /// node's lock.
     pub fn members(&self) -> Vec<MemberDetail> {
-        self.locked.lock(&self.clock).node.member_details(self.clock.tick())
+        self.locked
+            .lock(&self.clock)
+            .node
+            .member_details(self.clock.tick())
     }
 
     /// The reader of the registry, which answers queries without the node's lock.
@@ -225,8 +267,8 @@ impl Runtime {
         self.cluster.borrow().clone()
     }
 
-    /// Subscribes to the members of the cluster and the phase of this node. A slow receiver sees only the newest state,
-    /// not each change.
+    /// Subscribes to the members of the cluster and the phase of this node. A slow receiver sees
+    /// only the newest state, not each change.
     pub fn cluster_changes(&self) -> watch::Receiver<Arc<Cluster>> {
         self.cluster.subscribe()
     }
@@ -250,8 +292,8 @@ impl Runtime {
         self.happened.notified().await;
     }
 
-    /// Moves the events that the engine has traced since the last call into `entries`, which must be empty. Returns how
-    /// many events were lost in that time.
+    /// Moves the events that the engine has traced since the last call into `entries`, which must
+    /// be empty. Returns how many events were lost in that time.
     pub fn take_trace(&self, entries: &mut Vec<TraceEntry>) -> u64 {
         let mut locked = self.locked.lock(&self.clock);
         self.is_trace_announced.store(false, Ordering::Relaxed);
@@ -261,12 +303,20 @@ impl Runtime {
     /// The engine's statistics, and for how long the node's lock was held. Takes that lock.
     pub fn stats(&self) -> Stats {
         let stats = self.locked.lock(&self.clock).node.stats();
-        Stats { longest_hold: self.locked.longest_hold(), total_hold: self.locked.total_hold(), ..stats }
+        Stats {
+            longest_hold: self.locked.longest_hold(),
+            total_hold: self.locked.total_hold(),
+            ..stats
+        }
     }
 
-    /// The dispatcher: polls the engine whenever something is due, and calls `deliver` for each output, until
-    /// `shutdown` completes. It runs the tasks of [`Output::Encode`] itself.
-    pub async fn dispatch(&self, mut deliver: impl FnMut(Output), shutdown: impl Future<Output = ()>) {
+    /// The dispatcher: polls the engine whenever something is due, and calls `deliver` for each
+    /// output, until `shutdown` completes. It runs the tasks of [`Output::Encode`] itself.
+    pub async fn dispatch(
+        &self,
+        mut deliver: impl FnMut(Output),
+        shutdown: impl Future<Output = ()>,
+    ) {
         tokio::pin!(shutdown);
         let mut outputs = Vec::new();
         let mut encoder = Encoder::new(self.reader.clone());
@@ -295,9 +345,13 @@ impl Runtime {
         }
     }
 
-    /// Gives the engine the lists that were `encoded`, and collects its due `outputs`. Returns when to poll next, or
-    /// `None` if nothing is scheduled.
-    fn poll(&self, encoded: impl Iterator<Item = Input>, outputs: &mut Vec<Output>) -> Option<Tick> {
+    /// Gives the engine the lists that were `encoded`, and collects its due `outputs`. Returns when
+    /// to poll next, or `None` if nothing is scheduled.
+    fn poll(
+        &self,
+        encoded: impl Iterator<Item = Input>,
+        outputs: &mut Vec<Output>,
+    ) -> Option<Tick> {
         let mut locked = self.locked.lock(&self.clock);
         let now = self.clock.now();
         for input in encoded {
@@ -308,24 +362,26 @@ impl Runtime {
         self.publish(&locked.node);
         locked.next_poll = locked.node.next_deadline();
         let next_poll = locked.next_poll;
-        // A waiting request gets the lock now. Otherwise this task could take it again many times before the request
-        // gets it.
+        // A waiting request gets the lock now. Otherwise this task could take it again many times
+        // before the request gets it.
         locked.unlock_fair();
         next_poll
     }
 
-    /// Asks [`Runtime::persist_clock_ceiling`] to raise the limit for timestamps above `ceiling` now, so that this node
-    /// can follow the faster clock of another node.
+    /// Asks [`Runtime::persist_clock_ceiling`] to raise the limit for timestamps above `ceiling`
+    /// now, so that this node can follow the faster clock of another node.
     pub fn ask_ceiling(&self, ceiling: Millis) {
         self.requested_ceiling.fetch_max(ceiling, Ordering::Relaxed);
         self.ceiling_requested.notify_one();
     }
 
-    /// Keeps the stored ceiling ahead of the clock, and frees encoded lists that were not read lately. Never completes.
+    /// Keeps the stored ceiling ahead of the clock, and frees encoded lists that were not read
+    /// lately. Never completes.
     ///
-    /// No timestamp is above the stored ceiling, so timestamps can start above it after a restart. If the disk fails,
-    /// timestamps go on without a stored ceiling. They could only be repeated after a restart with a clock that was set
-    /// back. Timestamps that stand still would be worse, because clients ignore lists with old timestamps.
+    /// No timestamp is above the stored ceiling, so timestamps can start above it after a restart.
+    /// If the disk fails, timestamps go on without a stored ceiling. They could only be repeated
+    /// after a restart with a clock that was set back. Timestamps that stand still would be worse,
+    /// because clients ignore lists with old timestamps.
     pub async fn persist_clock_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
         loop {
             tokio::select! {
@@ -346,15 +402,22 @@ impl Runtime {
         }
     }
 
-    /// Raises the upper limit for timestamps to some time ahead of the clock, or of a requested ceiling, and writes it
-    /// to the clock file. Never lowers it. The engine gets the new limit even if the write fails. Blocks on the disk.
+    /// Raises the upper limit for timestamps to some time ahead of the clock, or of a requested
+    /// ceiling, and writes it to the clock file. Never lowers it. The engine gets the new limit
+    /// even if the write fails. Blocks on the disk.
     fn raise_ceiling(&self, data: &DataDir) -> Result<(), CeilingError> {
-        let ahead = self.time().max(self.requested_ceiling.load(Ordering::Relaxed)) + limits::CEILING_AHEAD_MILLIS;
+        let ahead = self
+            .time()
+            .max(self.requested_ceiling.load(Ordering::Relaxed))
+            + limits::CEILING_AHEAD_MILLIS;
         let ceiling = ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed));
         let stored = clock_ceiling::store(&data.path, ceiling);
         // Used even if it could not be stored, see `persist_clock_ceiling`.
         let raised = self.handle(Input::CeilingStored(ceiling));
-        debug_assert!(raised.is_ok(), "the node never refuses `Input::CeilingStored`");
+        debug_assert!(
+            raised.is_ok(),
+            "the node never refuses `Input::CeilingStored`"
+        );
         stored
     }
 }
@@ -362,7 +425,8 @@ impl Runtime {
 /// The dispatcher polls even an idle engine this often, to show that it is live.
 const IDLE_POLL_MILLIS: Millis = 5_000;
 
-/// How often the ceiling is raised. The rest of [`limits::CEILING_AHEAD_MILLIS`] is the time that a slow disk may need.
+/// How often the ceiling is raised. The rest of [`limits::CEILING_AHEAD_MILLIS`] is the time that a
+/// slow disk may need.
 const CEILING_PERIOD: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
@@ -372,15 +436,20 @@ mod tests {
     use super::*;
 
     pub(crate) fn start(data: &DataDir) -> Arc<Runtime> {
-        Runtime::start(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), data).expect("starts")
+        Runtime::start(
+            NodeSettings::DEFAULT,
+            Membership::alone(NodeId(1), "n1:8848"),
+            data,
+        )
+        .expect("starts")
     }
 
     fn stored(data: &DataDir) -> Millis {
         clock_ceiling::load(&data.path).expect("readable")
     }
 
-    /// Once, clients dropped all lists after two restarts in a row: the ceiling was ahead by as long as the node had
-    /// been up, and the next run started by storing a lower one.
+    /// Once, clients dropped all lists after two restarts in a row: the ceiling was ahead by as
+    /// long as the node had been up, and the next run started by storing a lower one.
     #[tokio::test]
     async fn the_ceiling_stays_near_the_clock_and_never_falls_over_restarts() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -389,14 +458,20 @@ mod tests {
         for _ in 0..3 {
             let runtime = start(&data);
             let began = stored(&data);
-            assert!(began > highest, "stamps of this run are above those of the last");
+            assert!(
+                began > highest,
+                "stamps of this run are above those of the last"
+            );
             for _ in 0..100 {
                 runtime.raise_ceiling(&data).expect("storable");
             }
             highest = stored(&data);
             let ahead = limits::CEILING_AHEAD_MILLIS;
             let expected = runtime.time() + ahead;
-            assert!(highest >= began && highest <= expected, "{highest} is no more than {ahead} ahead of stamps");
+            assert!(
+                highest >= began && highest <= expected,
+                "{highest} is no more than {ahead} ahead of stamps"
+            );
         }
     }
 
@@ -416,7 +491,9 @@ mod tests {
     async fn an_idle_engine_is_live_and_one_that_does_not_run_is_not() {
         let directory = tempfile::tempdir().expect("a directory");
         let runtime = start(&DataDir::open(directory.path()).expect("usable"));
-        runtime.dispatch(drop, tokio::time::sleep(Duration::from_secs(60))).await;
+        runtime
+            .dispatch(drop, tokio::time::sleep(Duration::from_secs(60)))
+            .await;
         assert!(runtime.is_live());
         tokio::time::advance(Duration::from_secs(16)).await;
         assert!(!runtime.is_live());

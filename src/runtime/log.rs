@@ -11,7 +11,8 @@ use tracing_subscriber::{
     util::{SubscriberInitExt, TryInitError},
 };
 
-/// Names of loggers, with the module that each stands for. Some are names of Nacos, the others are modules of Roster.
+/// Names of loggers, with the module that each stands for. Some are names of Nacos, the others are
+/// modules of Roster.
 const LOGGERS: [(&str, &str); 10] = [
     ("roster", "roster"),
     ("core", "roster"),
@@ -49,22 +50,40 @@ pub struct Log {
 }
 
 impl Log {
-    /// Installs the global log of this process, which writes to standard error: plain text, or one JSON object per
-    /// line. Fails if `filter`, the setting `log`, is invalid, or if the process has a log already.
+    /// Installs the global log of this process, which writes to standard error: plain text, or one
+    /// JSON object per line. Fails if `filter`, the setting `log`, is invalid, or if the process
+    /// has a log already.
     pub fn install(filter: &str, json: bool) -> Result<Self, LogError> {
         let (parsed, handle) = reload::Layer::new(parse(filter, &BTreeMap::new())?);
-        let lines =
-            tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal()).with_writer(std::io::stderr);
-        let lines = if json { lines.json().boxed() } else { lines.boxed() };
-        tracing_subscriber::registry().with(parsed).with(lines).try_init()?;
-        Ok(Self { filter: filter.to_owned(), levels: Mutex::default(), handle })
+        let lines = tracing_subscriber::fmt::layer()
+            .with_ansi(std::io::stderr().is_terminal())
+            .with_writer(std::io::stderr);
+        let lines = if json {
+            lines.json().boxed()
+        } else {
+            lines.boxed()
+        };
+        tracing_subscriber::registry()
+            .with(parsed)
+            .with(lines)
+            .try_init()?;
+        Ok(Self {
+            filter: filter.to_owned(),
+            levels: Mutex::default(),
+            handle,
+        })
     }
 
-    /// Sets the level of a logger until the process ends, overriding the setting `log`. `logger` is a name or a module
-    /// in `LOGGERS`. Unknown loggers and levels are ignored without an error.
+    /// Sets the level of a logger until the process ends, overriding the setting `log`. `logger` is
+    /// a name or a module in `LOGGERS`. Unknown loggers and levels are ignored without an error.
     pub fn set(&self, logger: &str, level: &str) {
-        let part = LOGGERS.iter().find(|(name, part)| *name == logger || *part == logger).map(|(_, part)| *part);
-        let (Some(part), Ok(level)) = (part, level.parse::<LevelFilter>()) else { return };
+        let part = LOGGERS
+            .iter()
+            .find(|(name, part)| *name == logger || *part == logger)
+            .map(|(_, part)| *part);
+        let (Some(part), Ok(level)) = (part, level.parse::<LevelFilter>()) else {
+            return;
+        };
         let mut levels = self.levels.lock();
         levels.insert(part, level);
         let changed = parse(&self.filter, &levels).map(|filter| self.handle.reload(filter));
@@ -76,18 +95,30 @@ impl Log {
     }
 }
 
-/// Builds the log filter from the setting `log`, overridden by the `levels` that operators have set since the start.
-/// Silences the [`NOISY_CRATES`] unless the setting names them.
+/// Builds the log filter from the setting `log`, overridden by the `levels` that operators have set
+/// since the start. Silences the [`NOISY_CRATES`] unless the setting names them.
 fn parse(filter: &str, levels: &BTreeMap<&'static str, LevelFilter>) -> Result<Targets, LogError> {
     // An empty part would enable everything.
-    let given: Vec<&str> = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
-    let parsed: Targets = given.join(",").parse().map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
-    // `roster::api` also names the crate `roster_api`, so a filter need not know how the code is divided into crates.
-    let crates = parsed.iter().map(|(target, level)| (target.replacen("roster::", "roster_", 1), level));
+    let given: Vec<&str> = filter
+        .split(',')
+        .map(str::trim)
+        .filter(|directive| !directive.is_empty())
+        .collect();
+    let parsed: Targets = given
+        .join(",")
+        .parse()
+        .map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
+    // `roster::api` also names the crate `roster_api`, so a filter need not know how the code is
+    // divided into crates.
+    let crates = parsed
+        .iter()
+        .map(|(target, level)| (target.replacen("roster::", "roster_", 1), level));
     let parsed = parsed.clone().with_targets(crates);
-    // The important messages of these crates reach the operator as errors of Roster. A filter that names the crate
-    // shows all messages.
-    let quiet = NOISY_CRATES.iter().filter(|noisy| !filter.contains(**noisy));
+    // The important messages of these crates reach the operator as errors of Roster. A filter that
+    // names the crate shows all messages.
+    let quiet = NOISY_CRATES
+        .iter()
+        .filter(|noisy| !filter.contains(**noisy));
     let parsed = parsed.with_targets(quiet.map(|noisy| (*noisy, LevelFilter::OFF)));
     Ok(parsed.with_targets(levels.iter().map(|(part, level)| (*part, *level))))
 }
@@ -108,27 +139,52 @@ mod tests {
             directives.sort();
             directives
         };
-        assert_eq!(shown("info", &[]), ["info", "kube=off", "openraft=off", "sled=off"]);
-        assert_eq!(shown("info,openraft=debug,sled=info", &[]), ["info", "kube=off", "openraft=debug", "sled=info"]);
-        assert!(shown("info", &[("roster", LevelFilter::DEBUG)]).contains(&"roster=debug".to_owned()));
-        assert!(shown("warn,roster=info", &[("roster", LevelFilter::OFF)]).contains(&"roster=off".to_owned()));
+        assert_eq!(
+            shown("info", &[]),
+            ["info", "kube=off", "openraft=off", "sled=off"]
+        );
+        assert_eq!(
+            shown("info,openraft=debug,sled=info", &[]),
+            ["info", "kube=off", "openraft=debug", "sled=info"]
+        );
+        assert!(
+            shown("info", &[("roster", LevelFilter::DEBUG)]).contains(&"roster=debug".to_owned())
+        );
+        assert!(
+            shown("warn,roster=info", &[("roster", LevelFilter::OFF)])
+                .contains(&"roster=off".to_owned())
+        );
     }
 
     #[test]
     fn a_filter_by_module_applies_to_the_crate_of_that_module() {
         let enables = |filter, target| {
-            parse(filter, &BTreeMap::new()).expect("a filter").would_enable(target, &tracing::Level::DEBUG)
+            parse(filter, &BTreeMap::new())
+                .expect("a filter")
+                .would_enable(target, &tracing::Level::DEBUG)
         };
-        for filter in ["info,roster=debug", "info,roster::runtime::log=debug", "info,roster_runtime=debug"] {
+        for filter in [
+            "info,roster=debug",
+            "info,roster::runtime::log=debug",
+            "info,roster_runtime=debug",
+        ] {
             assert!(enables(filter, module_path!()), "{filter}");
         }
-        assert!(enables("info,roster::server=debug", "roster::server::transport"));
+        assert!(enables(
+            "info,roster::server=debug",
+            "roster::server::transport"
+        ));
         assert!(!enables("info,roster::api=debug", module_path!()));
     }
 
     #[test]
     fn an_invalid_filter_is_refused_with_its_text() {
-        let refused = parse("roster=loud", &BTreeMap::new()).expect_err("no level").to_string();
-        assert!(refused.starts_with("setting `log`: `roster=loud` is not a log filter"), "{refused}");
+        let refused = parse("roster=loud", &BTreeMap::new())
+            .expect_err("no level")
+            .to_string();
+        assert!(
+            refused.starts_with("setting `log`: `roster=loud` is not a log filter"),
+            "{refused}"
+        );
     }
 }

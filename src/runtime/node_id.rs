@@ -1,7 +1,7 @@
 //! The file with the id of the node.
 //!
-//! It has one line: `roster-node-id 1 <32 hexadecimal digits> <crc32 of the text before>`. It is written at the first
-//! start.
+//! It has one line: `roster-node-id 1 <32 hexadecimal digits> <crc32 of the text before>`. It is
+//! written at the first start.
 
 use std::{
     io::{self, Write},
@@ -28,8 +28,8 @@ pub enum NodeIdFileError {
     },
     /// The content is wrong.
     #[error(
-        "the node id file {path} is damaged; restore it, or remove it to start as a new node: the other nodes then treat the \
-                 old one as dead"
+        "the node id file {path} is damaged; restore it, or remove it to start as a new node: the \
+         other nodes then treat the old one as dead"
     )]
     Damaged {
         /// The file.
@@ -40,11 +40,14 @@ pub enum NodeIdFileError {
     Random(#[from] getrandom::Error),
 }
 
-/// Reads the id of the node from its file in `dir`. If there is no file, creates a random id and writes it to disk. A
-/// damaged file is an error, and is not replaced.
+/// Reads the id of the node from its file in `dir`. If there is no file, creates a random id and
+/// writes it to disk. A damaged file is an error, and is not replaced.
 pub(super) fn load_or_create_id(dir: &Path) -> Result<NodeId, NodeIdFileError> {
     let path = dir.join(NAME);
-    let failed = |cause| NodeIdFileError::Io { path: path.clone(), cause };
+    let failed = |cause| NodeIdFileError::Io {
+        path: path.clone(),
+        cause,
+    };
     if let Some(line) = durable::read(&path).map_err(failed)? {
         return parse(&line).ok_or(NodeIdFileError::Damaged { path });
     }
@@ -67,7 +70,10 @@ fn render(id: NodeId) -> String {
 
 /// Reads the id from the line of a node id file. Returns `None` if the line is damaged.
 fn parse(line: &[u8]) -> Option<NodeId> {
-    durable::unseal(line)?.strip_prefix("roster-node-id 1 ")?.parse().ok()
+    durable::unseal(line)?
+        .strip_prefix("roster-node-id 1 ")?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -78,8 +84,13 @@ mod tests {
 
     #[test]
     fn the_id_of_a_node_does_not_change() {
-        let dirs = [tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory")];
-        let ids = dirs.each_ref().map(|dir| load_or_create_id(dir.path()).expect("drawn"));
+        let dirs = [
+            tempfile::tempdir().expect("a directory"),
+            tempfile::tempdir().expect("a directory"),
+        ];
+        let ids = dirs
+            .each_ref()
+            .map(|dir| load_or_create_id(dir.path()).expect("drawn"));
         assert_ne!(ids[0], ids[1]);
         assert_eq!(load_or_create_id(dirs[0].path()).expect("loads"), ids[0]);
     }
@@ -88,11 +99,21 @@ mod tests {
     fn a_damaged_file_is_an_error_and_creates_no_new_id() {
         let dir = tempfile::tempdir().expect("a directory");
         let whole = render(NodeId(0x17));
-        for text in ["", "roster-node-id 1 17 00000000\n", &whole.replace("0017", "0018"), &whole[..20]] {
+        for text in [
+            "",
+            "roster-node-id 1 17 00000000\n",
+            &whole.replace("0017", "0018"),
+            &whole[..20],
+        ] {
             fs::write(dir.path().join(NAME), text).expect("writes");
             let error = load_or_create_id(dir.path()).expect_err("damaged");
             assert!(matches!(error, NodeIdFileError::Damaged { .. }), "{text:?}");
-            assert!(error.to_string().contains("remove it to start as a new node"), "{error}");
+            assert!(
+                error
+                    .to_string()
+                    .contains("remove it to start as a new node"),
+                "{error}"
+            );
         }
     }
 

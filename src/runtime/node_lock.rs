@@ -1,5 +1,5 @@
-//! The lock around the node. A [`NodeGuard`] is the only way to the node, so each use is measured, and no panic goes
-//! unnoticed.
+//! The lock around the node. A [`NodeGuard`] is the only way to the node, so each use is measured,
+//! and no panic goes unnoticed.
 
 use std::{
     ops::{Deref, DerefMut},
@@ -28,13 +28,20 @@ struct HoldTimes {
 
 pub(super) struct LockedNode {
     pub(super) node: Node,
-    /// When the dispatcher plans to poll the engine next. An input that makes something due earlier must wake it.
+    /// When the dispatcher plans to poll the engine next. An input that makes something due earlier
+    /// must wake it.
     pub(super) next_poll: Option<Tick>,
 }
 
 impl NodeLock {
     pub(super) fn new(node: Node) -> Self {
-        Self { locked: Mutex::new(LockedNode { node, next_poll: None }), holds: HoldTimes::default() }
+        Self {
+            locked: Mutex::new(LockedNode {
+                node,
+                next_poll: None,
+            }),
+            holds: HoldTimes::default(),
+        }
     }
 
     /// Blocks until this thread has the lock. `clock` measures how long the lock is then held.
@@ -47,11 +54,20 @@ impl NodeLock {
         Some(self.monitor(self.locked.try_lock()?, clock))
     }
 
-    /// Wraps the guard of the mutex, so that the time under the lock is measured and a panic ends the process.
+    /// Wraps the guard of the mutex, so that the time under the lock is measured and a panic ends
+    /// the process.
     fn monitor<'a>(&'a self, guard: MutexGuard<'a, LockedNode>, clock: &'a Clock) -> NodeGuard<'a> {
         let since = clock.elapsed();
         let outer_panic = std::thread::panicking();
-        NodeGuard { monitor: Monitor { holds: &self.holds, clock, since, outer_panic }, guard }
+        NodeGuard {
+            monitor: Monitor {
+                holds: &self.holds,
+                clock,
+                since,
+                outer_panic,
+            },
+            guard,
+        }
     }
 
     /// The longest time that the lock was held.
@@ -73,8 +89,8 @@ pub(super) struct NodeGuard<'a> {
 }
 
 impl NodeGuard<'_> {
-    /// Releases the lock, and hands it directly to a waiting thread if there is one. After a plain drop, this thread
-    /// could take the lock again before the waiting thread wakes up.
+    /// Releases the lock, and hands it directly to a waiting thread if there is one. After a plain
+    /// drop, this thread could take the lock again before the waiting thread wakes up.
     pub(super) fn unlock_fair(self) {
         drop(self.monitor);
         MutexGuard::unlock_fair(self.guard);
@@ -97,8 +113,8 @@ impl DerefMut for NodeGuard<'_> {
 
 /// Measures how long the lock was held.
 ///
-/// If it is dropped by a panic that started under the lock, it ends the process. A panic elsewhere also closes
-/// connections, which takes the lock, and does not end the process.
+/// If it is dropped by a panic that started under the lock, it ends the process. A panic elsewhere
+/// also closes connections, which takes the lock, and does not end the process.
 struct Monitor<'a> {
     holds: &'a HoldTimes,
     clock: &'a Clock,

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The default is an
-/// unknown one.
+/// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The
+/// default is an unknown one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source(Option<IpAddr>);
 
@@ -27,8 +27,8 @@ impl From<IpAddr> for Source {
     }
 }
 
-/// Limits concurrent work. New work never waits: at the limit, the oldest work of the source with the most work is
-/// cancelled.
+/// Limits concurrent work. New work never waits: at the limit, the oldest work of the source with
+/// the most work is cancelled.
 pub struct FairLimit {
     capacity: usize,
     running: Mutex<RunningWork>,
@@ -47,9 +47,14 @@ struct RunningWork {
 }
 
 impl RunningWork {
-    /// Applies `change` to the work of one source, and keeps the total count and the eviction order up to date.
+    /// Applies `change` to the work of one source, and keeps the total count and the eviction order
+    /// up to date.
     fn change<T>(&mut self, source: Source, change: impl FnOnce(&mut Work) -> T) {
-        let place = |work: &Work| work.keys().next().map(|oldest| (work.len(), Reverse(*oldest), source));
+        let place = |work: &Work| {
+            work.keys()
+                .next()
+                .map(|oldest| (work.len(), Reverse(*oldest), source))
+        };
         let mut work = self.by_source.remove(&source).unwrap_or_default();
         if let Some(place) = place(&work) {
             self.order.remove(&place);
@@ -73,25 +78,32 @@ struct Permit<'a> {
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.limit.running.lock().change(self.source, |work| work.remove(&self.number));
+        self.limit
+            .running
+            .lock()
+            .change(self.source, |work| work.remove(&self.number));
     }
 }
 
 impl FairLimit {
     /// Creates a limit of `capacity` concurrent pieces of work, for all sources together.
     pub fn new(capacity: usize) -> Self {
-        Self { capacity, running: Mutex::default() }
+        Self {
+            capacity,
+            running: Mutex::default(),
+        }
     }
 
-    /// Runs `work` on behalf of a source. Returns `None` if it was cancelled to make room for newer work.
+    /// Runs `work` on behalf of a source. Returns `None` if it was cancelled to make room for newer
+    /// work.
     pub async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
         let evicted = CancellationToken::new();
         let _permit = self.acquire(source, evicted.clone().drop_guard());
         evicted.run_until_cancelled(work).await
     }
 
-    /// Registers new work, which dropping `guard` cancels. Above the limit, cancels the oldest work of the source that
-    /// has the most.
+    /// Registers new work, which dropping `guard` cancels. Above the limit, cancels the oldest work
+    /// of the source that has the most.
     fn acquire(&self, source: Source, guard: DropGuard) -> Permit<'_> {
         let mut running = self.running.lock();
         running.last_number += 1;
@@ -102,7 +114,11 @@ impl FairLimit {
         {
             running.change(largest, Work::pop_first);
         }
-        Permit { limit: self, source, number }
+        Permit {
+            limit: self,
+            source,
+            number,
+        }
     }
 }
 
@@ -124,8 +140,8 @@ struct LoggedProblems {
 }
 
 impl LogLimit {
-    /// Whether to log this problem of this source now. True at most once an hour for each, and only for a bounded
-    /// number of them, so that callers cannot flood the log.
+    /// Whether to log this problem of this source now. True at most once an hour for each, and only
+    /// for a bounded number of them, so that callers cannot flood the log.
     pub fn allows(&self, source: Source, problem: impl Hash) -> bool {
         let LoggedProblems { since, problems } = &mut *self.0.lock();
         if since.is_none_or(|since| since.elapsed() >= REPEAT) {
@@ -169,17 +185,32 @@ mod tests {
             assert_eq!(work.as_mut().now_or_never(), None);
             work
         };
-        let ended = [1, 2, 2, 2, 3].map(begin).map(|work| work.now_or_never().is_some());
+        let ended = [1, 2, 2, 2, 3]
+            .map(begin)
+            .map(|work| work.now_or_never().is_some());
         assert_eq!(ended, [false, true, true, false, false]);
         let running = limit.running.lock();
-        assert_eq!((running.count, running.order.len(), running.by_source.len()), (0, 0, 0));
+        assert_eq!(
+            (running.count, running.order.len(), running.by_source.len()),
+            (0, 0, 0)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_problem_is_logged_once_an_hour_and_one_source_hides_no_other() {
         let limit = LogLimit::default();
-        assert_eq!((0..5_000).filter(|problem| limit.allows(source(0), problem)).count(), LOGGED_PROBLEMS);
-        assert_eq!((1..5_000).filter(|from| limit.allows(source(*from), 0)).count(), LOGGED_SOURCES - 1);
+        assert_eq!(
+            (0..5_000)
+                .filter(|problem| limit.allows(source(0), problem))
+                .count(),
+            LOGGED_PROBLEMS
+        );
+        assert_eq!(
+            (1..5_000)
+                .filter(|from| limit.allows(source(*from), 0))
+                .count(),
+            LOGGED_SOURCES - 1
+        );
         assert!(!limit.allows(source(1), 0));
         tokio::time::advance(REPEAT).await;
         assert!(limit.allows(source(1), 0));

@@ -34,22 +34,39 @@ pub struct ExternalRole {
 }
 
 impl AccountList {
-    /// The names of all roles that have a user or a permission, or that single sign-on gives, sorted.
+    /// The names of all roles that have a user or a permission, or that single sign-on gives,
+    /// sorted.
     pub fn role_names(&self) -> BTreeSet<&str> {
-        let assigned = self.roles.iter().map(|one| &*one.role).chain(self.external_roles.iter().map(|one| &*one.role));
-        assigned.chain(self.permissions.iter().map(|one| &*one.role)).collect()
+        let assigned = self
+            .roles
+            .iter()
+            .map(|one| &*one.role)
+            .chain(self.external_roles.iter().map(|one| &*one.role));
+        assigned
+            .chain(self.permissions.iter().map(|one| &*one.role))
+            .collect()
     }
 
     /// The roles of a user.
     pub fn roles_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a str> {
-        self.roles.iter().filter(move |one| one.username == user).map(|one| &*one.role)
+        self.roles
+            .iter()
+            .filter(move |one| one.username == user)
+            .map(|one| &*one.role)
     }
 
     /// Who has a role, separated by commas: its users, and then claims such as `groups=ops`.
     pub fn holders_of(&self, role: &str) -> String {
-        let users = self.roles.iter().filter(|one| one.role == role).map(|one| one.username.to_string());
+        let users = self
+            .roles
+            .iter()
+            .filter(|one| one.role == role)
+            .map(|one| one.username.to_string());
         let external = self.external_roles.iter().filter(|one| one.role == role);
-        users.chain(external.map(|one| format!("{}={}", one.claim, one.value))).collect::<Vec<_>>().join(", ")
+        users
+            .chain(external.map(|one| format!("{}={}", one.claim, one.value)))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     /// The permissions of a role.
@@ -77,7 +94,8 @@ pub struct RolePermission {
     /// The name of the role.
     #[schemars(example = &"team-b")]
     pub role: CompactString,
-    /// `namespace:group:naming/service` or `namespace:group:config/dataId`, where `*` stands for any text.
+    /// `namespace:group:naming/service` or `namespace:group:config/dataId`, where `*` stands for
+    /// any text.
     #[schemars(example = &"dev:*:*")]
     pub resource: CompactString,
     /// `r` to read, `w` to change, `rw` for both.
@@ -132,7 +150,8 @@ pub struct GrantRequest {
     /// The namespace.
     #[schemars(example = &"public")]
     pub namespace: CompactString,
-    /// `r` to read, `w` to change, `rw` for both. It replaces what the role could do with the whole namespace.
+    /// `r` to read, `w` to change, `rw` for both. It replaces what the role could do with the whole
+    /// namespace.
     #[schemars(example = &"r")]
     pub action: CompactString,
     /// The name of the user.

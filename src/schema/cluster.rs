@@ -89,9 +89,11 @@ pub struct PeerNodeStatus {
     pub owns: usize,
     /// The number of changes that it has not acknowledged yet.
     pub behind: usize,
-    /// The milliseconds since it last confirmed that it has all publications of the node that was asked.
+    /// The milliseconds since it last confirmed that it has all publications of the node that was
+    /// asked.
     pub verified: Option<Millis>,
-    /// The milliseconds since the node that was asked last confirmed that it has all publications of this member.
+    /// The milliseconds since the node that was asked last confirmed that it has all publications
+    /// of this member.
     pub has_all: Option<Millis>,
 }
 
@@ -179,7 +181,8 @@ pub struct RaftMemberEntry {
     pub matched: Option<u64>,
 }
 
-/// What a node says about itself. A node of an earlier release reports only its connections and its load.
+/// What a node says about itself. A node of an earlier release reports only its connections and its
+/// load.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeReport {
@@ -193,7 +196,8 @@ pub struct NodeReport {
     pub load: f64,
     /// The version of Roster that it runs.
     pub release: Option<String>,
-    /// The number of instances in its lists, which is the same on all nodes that are up to date. Null while it counts them.
+    /// The number of instances in its lists, which is the same on all nodes that are up to date.
+    /// Null while it counts them.
     pub instances: Option<u64>,
     /// The memory of its process, if the operating system tells.
     pub resident_bytes: Option<u64>,
@@ -211,7 +215,8 @@ pub struct NodeReport {
 pub struct EncryptionReport {
     /// The id of its primary key. Null if encryption is off.
     pub key: Option<String>,
-    /// Its directories that have another key, each with the id of that key, or null if it is not encrypted.
+    /// Its directories that have another key, each with the id of that key, or null if it is not
+    /// encrypted.
     pub old_data: BTreeMap<String, Option<String>>,
 }
 

@@ -25,7 +25,11 @@ pub struct ConfigReference {
 impl ConfigReference {
     /// The names as the parameters of a query.
     pub fn query(&self) -> [(&'static str, &str); 3] {
-        [("namespace", &self.namespace), ("group", &self.group), ("dataId", &self.data_id)]
+        [
+            ("namespace", &self.namespace),
+            ("group", &self.group),
+            ("dataId", &self.data_id),
+        ]
     }
 }
 
@@ -36,7 +40,8 @@ pub struct ConfigVersion {
     /// The names of the config.
     #[serde(flatten)]
     pub config: ConfigReference,
-    /// A number that identifies the config until it is removed. The Nacos API exports configs by it.
+    /// A number that identifies the config until it is removed. The Nacos API exports configs by
+    /// it.
     #[serde(default)]
     pub id: u64,
     /// The name of the gray release. Empty for the config itself.
@@ -53,7 +58,8 @@ pub struct ConfigVersion {
     pub tags: CompactString,
     /// The MD5 of the content.
     pub md5: CompactString,
-    /// Whether the content comes with a data key, because a plug-in of the clients has encrypted it.
+    /// Whether the content comes with a data key, because a plug-in of the clients has encrypted
+    /// it.
     #[serde(default)]
     pub has_data_key: bool,
     /// The number of this version. Later versions have higher numbers.
@@ -68,7 +74,18 @@ pub struct ConfigVersion {
 }
 
 impl From<&Config> for ConfigVersion {
-    fn from(Config { key, audience, md5, revision, serial, attributes, changed, content }: &Config) -> Self {
+    fn from(
+        Config {
+            key,
+            audience,
+            md5,
+            revision,
+            serial,
+            attributes,
+            changed,
+            content,
+        }: &Config,
+    ) -> Self {
         let gray_clients = match audience {
             Audience::All => CompactString::default(),
             Audience::Beta(clients) | Audience::Tag(clients) => clients.clone(),
@@ -112,15 +129,30 @@ pub struct ChangeAuthor {
 
 impl From<&ChangedBy> for ChangeAuthor {
     fn from(by: &ChangedBy) -> Self {
-        let ChangedBy { user, address, author, message, .. } = by.clone();
-        Self { user, address, author, message }
+        let ChangedBy {
+            user,
+            address,
+            author,
+            message,
+            ..
+        } = by.clone();
+        Self {
+            user,
+            address,
+            author,
+            message,
+        }
     }
 }
 
 impl ChangeAuthor {
     /// The user, or the address of the client if nobody was logged in.
     pub fn name(&self) -> &str {
-        if self.user.is_empty() { &self.address } else { &self.user }
+        if self.user.is_empty() {
+            &self.address
+        } else {
+            &self.user
+        }
     }
 }
 
@@ -197,7 +229,8 @@ pub struct ConfigListenerEntry {
     pub node: CompactString,
 }
 
-/// Sets the content of a config, or starts a gray release. Attributes that are left out stay as they are.
+/// Sets the content of a config, or starts a gray release. Attributes that are left out stay as
+/// they are.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PublishRequest {
@@ -230,7 +263,8 @@ pub struct PublishRequest {
     /// Accepts the content even if its syntax is invalid.
     #[serde(default)]
     pub skip_check: bool,
-    /// Changes the config only if its content has this MD5. Empty: only if the config does not exist.
+    /// Changes the config only if its content has this MD5. Empty: only if the config does not
+    /// exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_md5: Option<CompactString>,
     /// The reason for the change.
@@ -265,7 +299,8 @@ pub struct PromoteRequest {
     /// Promotes the gray release only if its content has this MD5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_md5: Option<CompactString>,
-    /// Promotes it only if the content that it replaces has this MD5. Empty: only if the config does not exist.
+    /// Promotes it only if the content that it replaces has this MD5. Empty: only if the config
+    /// does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_md5: Option<CompactString>,
     /// The reason for the change.
@@ -283,7 +318,8 @@ pub struct RestoreConfigRequest {
     /// The version to restore.
     #[schemars(example = 1)]
     pub revision: u64,
-    /// Changes the config only if its content has this MD5. Empty: only if the config does not exist.
+    /// Changes the config only if its content has this MD5. Empty: only if the config does not
+    /// exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_md5: Option<CompactString>,
     /// The reason for the change.
@@ -355,20 +391,30 @@ pub struct SyntaxError {
 
 impl std::fmt::Display for SyntaxError {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { format, line, column, problem } = self;
-        write!(out, "invalid {format} in line {line}, column {column}: {problem}")
+        let Self {
+            format,
+            line,
+            column,
+            problem,
+        } = self;
+        write!(
+            out,
+            "invalid {format} in line {line}, column {column}: {problem}"
+        )
     }
 }
 
 impl std::error::Error for SyntaxError {}
 
-/// The changes from one content to another, line by line. Both lists are empty if the contents are equal.
+/// The changes from one content to another, line by line. Both lists are empty if the contents are
+/// equal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ContentDiff {
     /// The changed parts. Unchanged lines between them are left out.
     pub hunks: Vec<DiffHunk>,
-    /// The same as text: each hunk's header, and then its lines after `-`, `+` or a space, and one more space.
+    /// The same as text: each hunk's header, and then its lines after `-`, `+` or a space, and one
+    /// more space.
     pub lines: Vec<String>,
 }
 
@@ -376,7 +422,8 @@ pub struct ContentDiff {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DiffHunk {
-    /// The first line and the number of lines in both contents, as in a unified diff: `@@ -7,6 +7,7 @@`.
+    /// The first line and the number of lines in both contents, as in a unified diff:
+    /// `@@ -7,6 +7,7 @@`.
     pub header: String,
     /// The lines.
     pub lines: Vec<DiffLine>,
@@ -490,7 +537,8 @@ pub enum ImportAction {
 }
 
 impl ImportAction {
-    /// The action for a content with the MD5 `imported`. `existing` is the MD5 of the config, if that exists.
+    /// The action for a content with the MD5 `imported`. `existing` is the MD5 of the config, if
+    /// that exists.
     pub fn of(existing: Option<&str>, imported: &str, overwrite: bool) -> Self {
         match existing {
             None => Self::Create,

@@ -1,4 +1,5 @@
-//! What broke, why, whom it hurts, and how it developed. Sentences are in the language of `Accept-Language`.
+//! What broke, why, whom it hurts, and how it developed. Sentences are in the language of
+//! `Accept-Language`.
 
 use compact_str::CompactString;
 use roster_model::Millis;
@@ -125,7 +126,8 @@ pub struct RecordedEvent {
     pub before: Option<ReplacedValues>,
 }
 
-/// The values of an instance before an operator changed them. Values that did not change are left out.
+/// The values of an instance before an operator changed them. Values that did not change are left
+/// out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacedValues {

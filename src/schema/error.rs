@@ -16,21 +16,33 @@ pub struct ErrorResponse {
     #[serde(default)]
     #[schemars(schema_with = "known_or_later_code")]
     pub reason: ErrorCode,
-    /// What is wrong and what to do, for people, in the language of `Accept-Language`. It may change in any release.
+    /// What is wrong and what to do, for people, in the language of `Accept-Language`. It may
+    /// change in any release.
     pub message: String,
     /// The values that the description of the reason names, such as `user` or `limit`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, String>,
 }
 
-/// The schema of a reason. It allows any text, so that a generated client accepts the codes of later releases.
+/// The schema of a reason. It allows any text, so that a generated client accepts the codes of
+/// later releases.
 fn known_or_later_code(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"anyOf": [generator.subschema_for::<ErrorCode>(), {"type": "string"}]})
 }
 
 /// The kind of an error. A code keeps its name and its meaning. Later releases may add codes.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, IntoStaticStr, VariantArray,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    IntoStaticStr,
+    VariantArray,
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -59,7 +71,8 @@ pub enum ErrorCode {
     TokenExpired,
     /// Single sign-on is not configured.
     SingleSignOnOff,
-    /// The provider has refused a sign-in, its token is not for Roster, or the identity has no role.
+    /// The provider has refused a sign-in, its token is not for Roster, or the identity has no
+    /// role.
     SingleSignOnRefused,
     /// The `user` lacks a permission.
     PermissionDenied,
@@ -119,7 +132,8 @@ pub enum ErrorCode {
     ConfigChanged,
     /// The content has more `bytes` than the `limit`.
     ConfigTooLarge,
-    /// The content is no valid `format`. `line` and `column` count from 1, and `problem` says what is wrong.
+    /// The content is no valid `format`. `line` and `column` count from 1, and `problem` says what
+    /// is wrong.
     InvalidSyntax,
     /// The operation needs the flight recorder, which is off.
     RecorderOff,

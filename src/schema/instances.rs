@@ -196,7 +196,8 @@ pub struct InstanceDetail {
     pub client: CompactString,
     /// When it was registered, in milliseconds since 1970. Null for a persistent instance.
     pub registered_at: Option<Millis>,
-    /// The main address of the node that owns it. Null for a persistent instance, which all nodes have.
+    /// The main address of the node that owns it. Null for a persistent instance, which all nodes
+    /// have.
     pub node: Option<CompactString>,
 }
 
@@ -297,11 +298,12 @@ pub struct OverrideRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub enabled: Option<bool>,
-    /// All metadata that the instance shall have. It must contain each key that the client publishes.
+    /// All metadata that the instance shall have. It must contain each key that the client
+    /// publishes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<CompactString, CompactString>>,
-    /// A value that the client publishes needs no override any more. Without any value, this removes the overrides of
-    /// `weight` and `enabled`.
+    /// A value that the client publishes needs no override any more. Without any value, this
+    /// removes the overrides of `weight` and `enabled`.
     #[serde(default)]
     pub undo: bool,
 }
@@ -378,7 +380,8 @@ pub struct DrainProgress {
     pub waiting: Vec<WaitingClient>,
     /// The number of all such clients.
     pub waiting_count: u64,
-    /// For how many milliseconds programs that read lists over HTTP or DNS may still use the instance.
+    /// For how many milliseconds programs that read lists over HTTP or DNS may still use the
+    /// instance.
     pub readers_millis: Millis,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub silent_nodes: Vec<CompactString>,

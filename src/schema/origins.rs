@@ -46,7 +46,8 @@ pub struct MigrationRequest {
     /// The most requests per second to Nacos, 50 or more. Default: 5000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
-    /// For how many milliseconds instances stay that Nacos lacks after a new connection. Default: 45000.
+    /// For how many milliseconds instances stay that Nacos lacks after a new connection.
+    /// Default: 45000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_millis: Option<Millis>,
     /// Never writes to Nacos.
@@ -95,14 +96,16 @@ pub struct SiteLinkRequest {
     /// The nodes of the site.
     #[serde(flatten)]
     pub remote: RemoteServers,
-    /// The services to import, as `namespace:group:service`. Each part may end with `*`. Default: all.
+    /// The services to import, as `namespace:group:service`. Each part may end with `*`. Default:
+    /// all.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"prod:*:*")]
     pub services: Option<String>,
     /// Of several standby sites, the one with the lowest number is used first. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u32>,
-    /// For how many milliseconds callers stay at this site after a better one is back. Default: 30000.
+    /// For how many milliseconds callers stay at this site after a better one is back.
+    /// Default: 30000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold_millis: Option<Millis>,
     /// The most instances to import. An instance counts once for each KiB. Default: 200000.
@@ -125,8 +128,8 @@ pub struct SitePolicyRequest {
     pub policy: String,
 }
 
-/// Where the providers of each service are registered during a migration. Persistent instances are left out, because
-/// they are copied.
+/// Where the providers of each service are registered during a migration. Persistent instances are
+/// left out, because they are copied.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MigrationProgress {

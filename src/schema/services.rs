@@ -36,8 +36,16 @@ pub struct ServiceName {
 
 impl From<&ServiceKey> for ServiceName {
     fn from(key: &ServiceKey) -> Self {
-        let ServiceKey { namespace, group, name } = key.clone();
-        Self { namespace, group, name }
+        let ServiceKey {
+            namespace,
+            group,
+            name,
+        } = key.clone();
+        Self {
+            namespace,
+            group,
+            name,
+        }
     }
 }
 

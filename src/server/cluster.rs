@@ -27,18 +27,24 @@ use crate::server::{
     tls::{CertificateWatch, load_for_nodes},
 };
 
-/// Creates the transport to the other nodes, without connecting yet. With TLS, also returns the watcher that reloads
-/// its certificate.
+/// Creates the transport to the other nodes, without connecting yet. With TLS, also returns the
+/// watcher that reloads its certificate.
 pub(super) fn peers(
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
     members: Vec<CompactString>,
 ) -> Result<(Arc<Peers>, Option<CertificateWatch>), StartError> {
     let cluster = &settings.cluster;
-    let (tls, certificate) = cluster.tls.as_ref().map(|files| load_for_nodes(files, runtime)).transpose()?.unzip();
+    let (tls, certificate) = cluster
+        .tls
+        .as_ref()
+        .map(|files| load_for_nodes(files, runtime))
+        .transpose()?
+        .unzip();
     if cluster.previous_secret.is_some() || cluster.is_tls_optional {
         tracing::warn!(
-            "remove peer_previous_secret and peer_tls_optional when all nodes have the new secret or their certificate"
+            "remove peer_previous_secret and peer_tls_optional when all nodes have the new secret \
+             or their certificate"
         );
     }
     let member = |routed: &RoutedMember| match routed {
@@ -47,25 +53,39 @@ pub(super) fn peers(
     };
     let settings = peer::PeerSettings {
         cluster: cluster.name.to_compact_string(),
-        secret: cluster.secret.as_ref().map(|secret| secret.reveal().into()).unwrap_or_default(),
+        secret: cluster
+            .secret
+            .as_ref()
+            .map(|secret| secret.reveal().into())
+            .unwrap_or_default(),
         tls,
-        previous_secret: cluster.previous_secret.as_ref().map(|secret| secret.reveal().into()),
+        previous_secret: cluster
+            .previous_secret
+            .as_ref()
+            .map(|secret| secret.reveal().into()),
         is_tls_optional: cluster.is_tls_optional,
         unprotected: !settings.host.is_loopback() && !cluster.is_protected(),
         members,
         offset: PEER_OFFSET,
-        routes: cluster.routes.iter().map(|route| (member(&route.member), route.at.to_string())).collect(),
+        routes: cluster
+            .routes
+            .iter()
+            .map(|route| (member(&route.member), route.at.to_string()))
+            .collect(),
     };
     Ok((Peers::new(runtime.clone(), &settings)?, certificate))
 }
 
-/// Loads the ephemeral instances that the last run wrote to the journal, and passes them to the engine. An unreadable
-/// file is only logged, because clients register again.
+/// Loads the ephemeral instances that the last run wrote to the journal, and passes them to the
+/// engine. An unreadable file is only logged, because clients register again.
 pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
     match data.load_publications() {
         Ok((_, states)) if states.is_empty() => {}
         Ok((at, states)) => {
-            tracing::info!(publications = states.len(), "restored the publications of the last run");
+            tracing::info!(
+                publications = states.len(),
+                "restored the publications of the last run"
+            );
             let mut states = states.into_iter();
             while states.len() > 0 {
                 let batch = states.by_ref().take(limits::JOURNAL_BATCH).collect();
@@ -77,21 +97,34 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
     }
 }
 
-/// Tells the engine whether the node connects to the other members. It does not finish loading before that.
+/// Tells the engine whether the node connects to the other members. It does not finish loading
+/// before that.
 pub(super) fn set_dialing(runtime: &Runtime, is_dialing: bool) {
     let told = runtime.handle(Input::Dialing(is_dialing));
     debug_assert!(told.is_ok(), "the node never refuses `Input::Dialing`");
 }
 
-/// Determines how this node finds its Raft group: the addresses to contact, and whether the node may help to create a
-/// new group or must join an existing one. If the last run has found the data rolled back, this sets that data aside,
-/// and the node joins its former members as a new member.
-pub(super) fn raft_bootstrap(settings: &ServerSettings, data: &DataDir, place: &OwnEntry) -> io::Result<Bootstrap> {
+/// Determines how this node finds its Raft group: the addresses to contact, and whether the node
+/// may help to create a new group or must join an existing one. If the last run has found the data
+/// rolled back, this sets that data aside, and the node joins its former members as a new member.
+pub(super) fn raft_bootstrap(
+    settings: &ServerSettings,
+    data: &DataDir,
+    place: &OwnEntry,
+) -> io::Result<Bootstrap> {
     let cluster = &settings.cluster;
     let joins = cluster.join.iter().map(HostPort::to_compact_string);
     let is_initial_member = cluster.join.is_empty();
-    let mut seeds: Vec<CompactString> =
-        if is_initial_member { place.peers.iter().chain([&place.address]).cloned().collect() } else { joins.collect() };
+    let mut seeds: Vec<CompactString> = if is_initial_member {
+        place
+            .peers
+            .iter()
+            .chain([&place.address])
+            .cloned()
+            .collect()
+    } else {
+        joins.collect()
+    };
     let former_members = prepare_rejoin(data)?;
     let is_initial_member = is_initial_member && former_members.is_none();
     seeds.extend(former_members.into_iter().flatten());
@@ -106,10 +139,16 @@ pub(super) fn raft_bootstrap(settings: &ServerSettings, data: &DataDir, place: &
     })
 }
 
-/// Serves the cluster port until `stop` is cancelled: the streams of the other nodes, and the gRPC services in
-/// `others`, such as Raft. A failure is only logged.
-pub(super) async fn serve(peers: Arc<Peers>, listener: TcpListener, others: Routes, stop: CancellationToken) {
-    if let Err(error) = peer::serve(peers, listener, others, Box::pin(stop.cancelled_owned())).await {
+/// Serves the cluster port until `stop` is cancelled: the streams of the other nodes, and the gRPC
+/// services in `others`, such as Raft. A failure is only logged.
+pub(super) async fn serve(
+    peers: Arc<Peers>,
+    listener: TcpListener,
+    others: Routes,
+    stop: CancellationToken,
+) {
+    if let Err(error) = peer::serve(peers, listener, others, Box::pin(stop.cancelled_owned())).await
+    {
         tracing::error!(%error, "the cluster port is closed");
     }
 }
@@ -128,8 +167,9 @@ pub(super) struct OutputDelivery {
 }
 
 impl OutputDelivery {
-    /// Connects the destinations of the engine's outputs, and creates the prober for health checks of the addresses
-    /// that `targets` allows. `loaded` is cancelled at once if the node serves already.
+    /// Connects the destinations of the engine's outputs, and creates the prober for health checks
+    /// of the addresses that `targets` allows. `loaded` is cancelled at once if the node serves
+    /// already.
     pub(super) fn new(
         runtime: Arc<Runtime>,
         connections: Arc<Connections>,
@@ -142,16 +182,26 @@ impl OutputDelivery {
             loaded.cancel();
         }
         let prober = Prober::new(runtime.clone(), targets);
-        Self { runtime, connections, udp, peers, prober, loaded, left: CancellationToken::new() }
+        Self {
+            runtime,
+            connections,
+            udp,
+            peers,
+            prober,
+            loaded,
+            left: CancellationToken::new(),
+        }
     }
 
     /// Polls the engine and delivers its outputs, until `stop` is cancelled.
     pub(super) async fn run(self, stop: CancellationToken) {
-        self.runtime.dispatch(|output| self.deliver(output), stop.cancelled_owned()).await;
+        self.runtime
+            .dispatch(|output| self.deliver(output), stop.cancelled_owned())
+            .await;
     }
 
-    /// Routes one output of the engine to the part that acts on it: a client connection, another node, the prober or
-    /// the log.
+    /// Routes one output of the engine to the part that acts on it: a client connection, another
+    /// node, the prober or the log.
     fn deliver(&self, output: Output) {
         match output {
             Output::Encode(_) => unreachable!("the runtime encodes"),
@@ -168,7 +218,11 @@ impl OutputDelivery {
             }
             Output::Probe(probe) => self.prober.begin(*probe),
             Output::HealthChanged(health) => {
-                let InstanceHealth { publication, address: Address { ip, port, .. }, status } = *health;
+                let InstanceHealth {
+                    publication,
+                    address: Address { ip, port, .. },
+                    status,
+                } = *health;
                 let service = publication.service;
                 let reason = status.reason;
                 if status.healthy {
@@ -180,7 +234,10 @@ impl OutputDelivery {
             Output::Peer { to, message } => self.peers.deliver(to, message),
             Output::Ceiling(ceiling) => self.runtime.ask_ceiling(ceiling),
             Output::Resumed(millis) => {
-                tracing::warn!(millis, "this node did not run for a while; clients may have moved to other nodes");
+                tracing::warn!(
+                    millis,
+                    "this node did not run for a while; clients may have moved to other nodes"
+                );
                 self.connections.detect_all();
             }
             Output::Loaded => {

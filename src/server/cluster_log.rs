@@ -1,5 +1,5 @@
-//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries that are delayed by
-//! `self_preservation`.
+//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries
+//! that are delayed by `self_preservation`.
 //!
 //! This is done from outside, because the core is pure and does not log.
 
@@ -13,8 +13,8 @@ use roster_runtime::Runtime;
 use roster_wire::peer::MemberState;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Interval for checking whether expiries are delayed. The node retries them more often, so each check sees all that
-/// are still delayed.
+/// Interval for checking whether expiries are delayed. The node retries them more often, so each
+/// check sees all that are still delayed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2 * limits::SELF_PRESERVATION_RETRY_MILLIS);
 
 /// A change of the cluster.
@@ -44,16 +44,25 @@ impl ClusterEvent {
             }
             ClusterEvent::Down(peer) => tracing::warn!(%peer, "a node is down"),
             ClusterEvent::Up(peer) => tracing::warn!(%peer, "a node is up again"),
-            ClusterEvent::Restarted(peer) => tracing::warn!(%peer, "a node restarted or was replaced by another one"),
+            ClusterEvent::Restarted(peer) => {
+                tracing::warn!(%peer, "a node restarted or was replaced by another one")
+            }
             ClusterEvent::ClockDiffers(peer) => {
                 tracing::warn!(%peer, "the clock of a node differs from the clock of this node; correct the wrong one");
             }
-            ClusterEvent::ClockAgrees(peer) => tracing::warn!(%peer, "the clock of a node is right again"),
+            ClusterEvent::ClockAgrees(peer) => {
+                tracing::warn!(%peer, "the clock of a node is right again")
+            }
             ClusterEvent::ExpiriesDelayed(tries) => {
-                tracing::warn!(tries, "expiries are delayed: too many instances of a service would expire at once");
+                tracing::warn!(
+                    tries,
+                    "expiries are delayed: too many instances of a service would expire at once"
+                );
             }
             ClusterEvent::Added(peer) => tracing::info!(%peer, "a node joined the cluster"),
-            ClusterEvent::Removed(peer) => tracing::info!(%peer, "a node was removed from the cluster"),
+            ClusterEvent::Removed(peer) => {
+                tracing::info!(%peer, "a node was removed from the cluster")
+            }
             ClusterEvent::ExpiriesResumed => tracing::warn!("expiries are no longer delayed"),
         }
     }
@@ -79,29 +88,49 @@ impl ClusterEvent {
 /// The last known state, to find what changed.
 struct ClusterLog {
     cluster: Arc<Cluster>,
-    /// Members that were up at least once, by configured address. Before that, changes of a member are not logged,
-    /// because nodes that start do not know each other for a moment.
+    /// Members that were up at least once, by configured address. Before that, changes of a member
+    /// are not logged, because nodes that start do not know each other for a moment.
     known: BTreeSet<CompactString>,
     held_back: u64,
     holding: bool,
 }
 
 impl ClusterLog {
-    /// Takes the current members and count of delayed expiries as the state with which later ones are compared.
+    /// Takes the current members and count of delayed expiries as the state with which later ones
+    /// are compared.
     fn new(cluster: Arc<Cluster>, held_back: u64) -> Self {
         let is_up = |peer: &&Peer| peer.state == MemberState::Up;
-        let known = cluster.peers.iter().filter(is_up).map(|peer| peer.listed_address.clone()).collect();
-        Self { cluster, known, held_back, holding: false }
+        let known = cluster
+            .peers
+            .iter()
+            .filter(is_up)
+            .map(|peer| peer.listed_address.clone())
+            .collect();
+        Self {
+            cluster,
+            known,
+            held_back,
+            holding: false,
+        }
     }
 
-    /// Compares the members with their previous state, remembers the new state, and returns the differences as events.
-    /// Restarts and changes of state count only for a member that has been up before, so that a cluster's start is
-    /// quiet.
+    /// Compares the members with their previous state, remembers the new state, and returns the
+    /// differences as events. Restarts and changes of state count only for a member that has been
+    /// up before, so that a cluster's start is quiet.
     fn members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
-        let found =
-            |among: &Cluster, one: &Peer| among.peers.iter().position(|peer| peer.listed_address == one.listed_address);
-        for gone in self.cluster.peers.iter().filter(|before| found(&cluster, before).is_none()) {
+        let found = |among: &Cluster, one: &Peer| {
+            among
+                .peers
+                .iter()
+                .position(|peer| peer.listed_address == one.listed_address)
+        };
+        for gone in self
+            .cluster
+            .peers
+            .iter()
+            .filter(|before| found(&cluster, before).is_none())
+        {
             self.known.remove(&gone.listed_address);
             events.push(ClusterEvent::Removed(gone.address.clone()));
         }
@@ -111,7 +140,8 @@ impl ClusterLog {
             if now.state == MemberState::Up {
                 self.known.insert(now.listed_address.clone());
             }
-            let Some(before) = found(&self.cluster, now).map(|place| &self.cluster.peers[place]) else {
+            let Some(before) = found(&self.cluster, now).map(|place| &self.cluster.peers[place])
+            else {
                 events.push(ClusterEvent::Added(peer()));
                 continue;
             };
@@ -134,8 +164,8 @@ impl ClusterLog {
         events
     }
 
-    /// Returns an event if self-preservation has begun or ceased to delay expiries since the last call. `all` is the
-    /// total count of delayed attempts so far.
+    /// Returns an event if self-preservation has begun or ceased to delay expiries since the last
+    /// call. `all` is the total count of delayed attempts so far.
     fn held_back(&mut self, all: u64) -> Option<ClusterEvent> {
         let tries = all - std::mem::replace(&mut self.held_back, all);
         let was = std::mem::replace(&mut self.holding, tries > 0);
@@ -147,12 +177,12 @@ impl ClusterLog {
     }
 }
 
-/// Logs changes of the members, and when self-preservation begins or ceases to delay expiries. The flight recorder also
-/// gets the changes of the members. Never completes.
+/// Logs changes of the members, and when self-preservation begins or ceases to delay expiries. The
+/// flight recorder also gets the changes of the members. Never completes.
 pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<FlightRecorder>>) {
     let mut changes = runtime.cluster_changes();
-    // In its own statement, so that the borrow ends here. Whoever changes the value holds the node's lock, which
-    // `stats` needs too.
+    // In its own statement, so that the borrow ends here. Whoever changes the value holds the
+    // node's lock, which `stats` needs too.
     let cluster = changes.borrow_and_update().clone();
     let mut log = ClusterLog::new(cluster, runtime.stats().held_back);
     let mut checks = interval(CHECK_INTERVAL);
@@ -188,9 +218,21 @@ mod tests {
     use super::*;
 
     fn cluster(incarnation: Option<u64>, state: MemberState, skewed: bool) -> Arc<Cluster> {
-        let incarnation = incarnation.map(|since| Incarnation { node: NodeId(2), since });
-        let peer = Peer { incarnation, state, phase: Phase::Serving, skewed, ..Peer::unheard("n2:1".into()) };
-        let this = Incarnation { node: NodeId(1), since: 1 };
+        let incarnation = incarnation.map(|since| Incarnation {
+            node: NodeId(2),
+            since,
+        });
+        let peer = Peer {
+            incarnation,
+            state,
+            phase: Phase::Serving,
+            skewed,
+            ..Peer::unheard("n2:1".into())
+        };
+        let this = Incarnation {
+            node: NodeId(1),
+            since: 1,
+        };
         Arc::new(Cluster {
             this,
             address: "n1:1".into(),
@@ -211,15 +253,27 @@ mod tests {
             (cluster(Some(1), MemberState::Up, false), vec![]),
             (
                 cluster(Some(1), MemberState::Suspect, true),
-                vec![ClusterEvent::Suspect(peer()), ClusterEvent::ClockDiffers(peer())],
+                vec![
+                    ClusterEvent::Suspect(peer()),
+                    ClusterEvent::ClockDiffers(peer()),
+                ],
             ),
-            (cluster(Some(1), MemberState::Down, true), vec![ClusterEvent::Down(peer())]),
+            (
+                cluster(Some(1), MemberState::Down, true),
+                vec![ClusterEvent::Down(peer())],
+            ),
             (
                 cluster(Some(1), MemberState::Up, false),
                 vec![ClusterEvent::Up(peer()), ClusterEvent::ClockAgrees(peer())],
             ),
-            (cluster(Some(2), MemberState::Down, false), vec![ClusterEvent::Restarted(peer())]),
-            (cluster(Some(2), MemberState::Up, false), vec![ClusterEvent::Up(peer())]),
+            (
+                cluster(Some(2), MemberState::Down, false),
+                vec![ClusterEvent::Restarted(peer())],
+            ),
+            (
+                cluster(Some(2), MemberState::Up, false),
+                vec![ClusterEvent::Up(peer())],
+            ),
         ];
         for (step, (now, events)) in steps.into_iter().enumerate() {
             assert_eq!(log.members(now), events, "step {step}");
@@ -230,18 +284,49 @@ mod tests {
     fn added_and_removed_members_are_logged() {
         let with = |peers: &[(&str, MemberState)]| {
             let mut cluster = (*cluster(None, MemberState::Down, false)).clone();
-            let peer = |(told, state): &(&str, MemberState)| Peer { state: *state, ..Peer::unheard((*told).into()) };
+            let peer = |(told, state): &(&str, MemberState)| Peer {
+                state: *state,
+                ..Peer::unheard((*told).into())
+            };
             cluster.peers = peers.iter().map(peer).collect();
             Arc::new(cluster)
         };
-        let mut log = ClusterLog::new(with(&[("n2:1", MemberState::Up), ("n3:1", MemberState::Suspect)]), 0);
-        let events = log.members(with(&[("n3:1", MemberState::Suspect), ("n4:1", MemberState::Down)]));
-        assert_eq!(events, [ClusterEvent::Removed("n2:1".into()), ClusterEvent::Added("n4:1".into())]);
-        let events =
-            log.members(with(&[("n3:1", MemberState::Down), ("n4:1", MemberState::Up), ("n2:1", MemberState::Down)]));
-        assert_eq!(events, [ClusterEvent::Added("n2:1".into())], "none of them was up before");
-        let events = log.members(with(&[("n4:1", MemberState::Down), ("n2:1", MemberState::Up)]));
-        assert_eq!(events, [ClusterEvent::Removed("n3:1".into()), ClusterEvent::Down("n4:1".into())]);
+        let mut log = ClusterLog::new(
+            with(&[("n2:1", MemberState::Up), ("n3:1", MemberState::Suspect)]),
+            0,
+        );
+        let events = log.members(with(&[
+            ("n3:1", MemberState::Suspect),
+            ("n4:1", MemberState::Down),
+        ]));
+        assert_eq!(
+            events,
+            [
+                ClusterEvent::Removed("n2:1".into()),
+                ClusterEvent::Added("n4:1".into())
+            ]
+        );
+        let events = log.members(with(&[
+            ("n3:1", MemberState::Down),
+            ("n4:1", MemberState::Up),
+            ("n2:1", MemberState::Down),
+        ]));
+        assert_eq!(
+            events,
+            [ClusterEvent::Added("n2:1".into())],
+            "none of them was up before"
+        );
+        let events = log.members(with(&[
+            ("n4:1", MemberState::Down),
+            ("n2:1", MemberState::Up),
+        ]));
+        assert_eq!(
+            events,
+            [
+                ClusterEvent::Removed("n3:1".into()),
+                ClusterEvent::Down("n4:1".into())
+            ]
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Collects what a connection writes in one turn, and gives it to the kernel at once.
 //!
-//! HTTP/2 flushes after each longer frame: twice for a response with a list, and for each 16 KiB of a push. A write to
-//! a socket costs far more than a copy of these bytes.
+//! HTTP/2 flushes after each longer frame: twice for a response with a list, and for each 16 KiB of
+//! a push. A write to a socket costs far more than a copy of these bytes.
 
 use std::{
     io::{self, IoSlice},
@@ -16,8 +16,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 /// The maximum number of bytes that wait here.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// A stream that buffers writes and ignores flushes. After each poll of the HTTP connection, its owner must call
-/// [`CoalescingStream::poll_send`] on a clone.
+/// A stream that buffers writes and ignores flushes. After each poll of the HTTP connection, its
+/// owner must call [`CoalescingStream::poll_send`] on a clone.
 #[derive(Debug)]
 pub(super) struct CoalescingStream<S>(Arc<Mutex<BufferedStream<S>>>);
 
@@ -36,7 +36,9 @@ impl<S: AsyncWrite + Unpin> BufferedStream<S> {
     /// Writes the whole buffer to the underlying stream, without flushing that stream.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.buffer.len() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer[self.written..]))? {
+            match ready!(
+                Pin::new(&mut self.stream).poll_write(context, &self.buffer[self.written..])
+            )? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 bytes => self.written += bytes,
             }
@@ -49,11 +51,16 @@ impl<S: AsyncWrite + Unpin> BufferedStream<S> {
 
 impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(BufferedStream { stream, buffer: Vec::new(), written: 0, read_limit: None })))
+        Self(Arc::new(Mutex::new(BufferedStream {
+            stream,
+            buffer: Vec::new(),
+            written: 0,
+            read_limit: None,
+        })))
     }
 
-    /// Sets how many more bytes may be read in total, until the next call. `None` lifts the limit. The rest stays in
-    /// the socket, which slows the sender.
+    /// Sets how many more bytes may be read in total, until the next call. `None` lifts the limit.
+    /// The rest stays in the socket, which slows the sender.
     pub(super) fn limit_reads(&self, bytes: Option<usize>) {
         self.0.lock().read_limit = bytes;
     }
@@ -63,8 +70,9 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
         read(&self.0.lock().stream)
     }
 
-    /// Writes the buffered bytes to the underlying stream, frees the buffer, and flushes that stream. The owner must
-    /// call this after each poll of the connection, because `poll_flush` does nothing.
+    /// Writes the buffered bytes to the underlying stream, frees the buffer, and flushes that
+    /// stream. The owner must call this after each poll of the connection, because `poll_flush`
+    /// does nothing.
     pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut this = self.0.lock();
         ready!(this.poll_drain(context))?;
@@ -80,10 +88,16 @@ impl<S> Clone for CoalescingStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
-    /// Reads no more than `limit_reads` allows. At the limit, returns `Pending` and wakes the task at once, so that the
-    /// connection asks for another turn.
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let BufferedStream { stream, read_limit, .. } = &mut *self.0.lock();
+    /// Reads no more than `limit_reads` allows. At the limit, returns `Pending` and wakes the task
+    /// at once, so that the connection asks for another turn.
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let BufferedStream {
+            stream, read_limit, ..
+        } = &mut *self.0.lock();
         match read_limit {
             None => Pin::new(stream).poll_read(context, into),
             Some(0) => {
@@ -101,11 +115,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
-    /// Copies as many bytes as fit into the buffer. Writes to the underlying stream only if the buffer is full already.
+    /// Copies as many bytes as fit into the buffer. Writes to the underlying stream only if the
+    /// buffer is full already.
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -118,11 +137,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         let before = this.buffer.len();
         let end = BUFFER_BYTES.min(before + slices.iter().map(|slice| slice.len()).sum::<usize>());
         // Grows in few steps, because each one copies.
-        let capacity = [1024, 8 * 1024].into_iter().find(|step| end <= *step).unwrap_or(BUFFER_BYTES);
+        let capacity = [1024, 8 * 1024]
+            .into_iter()
+            .find(|step| end <= *step)
+            .unwrap_or(BUFFER_BYTES);
         this.buffer.reserve_exact(capacity - before);
         for slice in slices {
             let room = end - this.buffer.len();
-            this.buffer.extend_from_slice(&slice[..room.min(slice.len())]);
+            this.buffer
+                .extend_from_slice(&slice[..room.min(slice.len())]);
         }
         Poll::Ready(Ok(end - before))
     }
@@ -131,7 +154,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         true
     }
 
-    /// Does nothing, so that the many flushes of HTTP/2 do not each cost a system call. `poll_send` really flushes.
+    /// Does nothing, so that the many flushes of HTTP/2 do not each cost a system call. `poll_send`
+    /// really flushes.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -160,7 +184,9 @@ mod tests {
             stream.flush().await.expect("open");
         }
         assert!(far.read(&mut read).now_or_never().is_none());
-        poll_fn(|context| stream.poll_send(context)).await.expect("open");
+        poll_fn(|context| stream.poll_send(context))
+            .await
+            .expect("open");
         assert_eq!(far.read(&mut read).await.expect("open"), 4);
         assert_eq!(stream.0.lock().buffer.capacity(), 0);
     }
@@ -168,7 +194,10 @@ mod tests {
     #[tokio::test]
     async fn a_slow_reader_holds_up_the_writer_and_gets_all_bytes() {
         let (near, mut far) = duplex(1_000);
-        let (mut stream, all) = (CoalescingStream::new(near), Vec::from_iter((0..251).cycle().take(200_000)));
+        let (mut stream, all) = (
+            CoalescingStream::new(near),
+            Vec::from_iter((0..251).cycle().take(200_000)),
+        );
         assert_eq!(stream.write(&all).await.expect("open"), BUFFER_BYTES);
         assert!(stream.write(&all).now_or_never().is_none());
         let (mut read, rest) = (Vec::new(), async {

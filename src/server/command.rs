@@ -16,7 +16,8 @@ use crate::server::{
     settings::{LogFormat, RawSettings, ServerSettings},
 };
 
-const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable (ROSTER_PUSH_WINDOW=1s),
+const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable \
+                       (ROSTER_PUSH_WINDOW=1s),
 or a line in the settings file (push_window = \"1s\"). The first of these wins.";
 
 /// Run a node.
@@ -44,17 +45,29 @@ pub fn run(args: ServerArgs) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>
     Box::pin(execute(args))
 }
 
-/// Loads the settings, starts a node, and stops it at a signal or when it cannot go on. If its data turns out to be
-/// rolled back, restarts the process.
+/// Loads the settings, starts a node, and stops it at a signal or when it cannot go on. If its data
+/// turns out to be rolled back, restarts the process.
 async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     if args.short_help {
         let all = ServerArgs::augment_args(clap::Command::new("roster server"));
-        let mut common = all.mut_args(|arg| if arg.get_help_heading().is_some() { arg.hide(true) } else { arg });
-        print(format_args!("{}", common.render_help().to_string().trim_end()))?;
+        let mut common = all.mut_args(|arg| {
+            if arg.get_help_heading().is_some() {
+                arg.hide(true)
+            } else {
+                arg
+            }
+        });
+        print(format_args!(
+            "{}",
+            common.render_help().to_string().trim_end()
+        ))?;
         return Ok(ExitCode::SUCCESS);
     }
     let settings = args.settings.load(args.config.as_deref())?;
-    let log = Arc::new(Log::install(&settings.log, settings.log_format == LogFormat::Json)?);
+    let log = Arc::new(Log::install(
+        &settings.log,
+        settings.log_format == LogFormat::Json,
+    )?);
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
     let mut signals = StopSignals::listen()?;
     let parent_ended = CancellationToken::new();
@@ -80,13 +93,20 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
         () = &mut asked_to_stop => None,
         () = serve => None,
     };
-    tracing::info!("stopping: closing {} connections", server.connections().len());
+    tracing::info!(
+        "stopping: closing {} connections",
+        server.connections().len()
+    );
     server.stop().await;
     match cause {
-        Some(StopCause::BinaryTooOld(error)) => return Err(error).context("cannot be a member of this cluster"),
+        Some(StopCause::BinaryTooOld(error)) => {
+            return Err(error).context("cannot be a member of this cluster");
+        }
         Some(StopCause::StuckStore(error)) => return Err(error.into()),
         Some(StopCause::TaskFailed(error)) => {
-            return Err(error).context("a background task has failed; restart the node, and please report this bug");
+            return Err(error).context(
+                "a background task has failed; restart the node, and please report this bug",
+            );
         }
         Some(StopCause::RolledBack) if asked_to_stop.now_or_never().is_none() => {
             return Err(restart()).context("cannot restart after a rollback; start the node again");
@@ -97,27 +117,36 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Starts a thread that cancels `ended` when standard input is closed. An error while reading counts as closed.
+/// Starts a thread that cancels `ended` when standard input is closed. An error while reading
+/// counts as closed.
 fn cancel_at_end_of_input(ended: CancellationToken) -> io::Result<()> {
     let read = move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         ended.cancel();
     };
-    thread::Builder::new().name("stdin".into()).spawn(read).map(drop)
+    thread::Builder::new()
+        .name("stdin".into())
+        .spawn(read)
+        .map(drop)
 }
 
-/// Prints that the node is ready and where it listens. Warns if other machines can use it without authentication.
+/// Prints that the node is ready and where it listens. Warns if other machines can use it without
+/// authentication.
 fn announce([main, grpc]: [SocketAddr; 2], settings: &ServerSettings) {
     say(format_args!(
-        "roster {} is ready: {main} for HTTP, {grpc} for gRPC clients (they are configured with {main}), data in {}",
+        "roster {} is ready: {main} for HTTP, {grpc} for gRPC clients (they are configured with \
+         {main}), data in {}",
         env!("CARGO_PKG_VERSION"),
         settings.data.display()
     ));
     if settings.host.is_loopback() {
-        say(format_args!("only this machine can connect; --host 0.0.0.0 allows all machines"));
+        say(format_args!(
+            "only this machine can connect; --host 0.0.0.0 allows all machines"
+        ));
     } else if settings.auth != AuthMode::On {
         tracing::warn!(
-            "everybody who reaches this node can change everything, because it was started without `auth = on`"
+            "everybody who reaches this node can change everything, because it was started \
+             without `auth = on`"
         );
     }
 }

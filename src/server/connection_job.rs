@@ -43,27 +43,41 @@ impl<'a, F> ConnectionJob<'a, F> {
         connection: &'a Connection,
         clock: &'a Clock,
     ) -> Self {
-        Self { serving, stream, connection, clock, state: JobState::Unrestricted }
+        Self {
+            serving,
+            stream,
+            connection,
+            clock,
+            state: JobState::Unrestricted,
+        }
     }
 
-    /// How many received bytes wait in the kernel's buffer of the socket. 0 if the system does not tell.
+    /// How many received bytes wait in the kernel's buffer of the socket. 0 if the system does not
+    /// tell.
     fn unread_bytes(&self) -> usize {
         self.stream.inspect(|stream| unread_bytes(socket(stream)))
     }
 }
 
-/// The party that is charged for the work of a connection: the party of its last trusted response, or else an anonymous
-/// party for its address.
+/// The party that is charged for the work of a connection: the party of its last trusted response,
+/// or else an anonymous party for its address.
 ///
-/// So new connections have their own share. They do not wait behind the busy connections of their address.
+/// So new connections have their own share. They do not wait behind the busy connections of their
+/// address.
 fn party_of(connection: &Connection) -> Party {
-    connection.load().party.clone().unwrap_or(Party::Anonymous(connection.peer().ip().into()))
+    connection
+        .load()
+        .party
+        .clone()
+        .unwrap_or(Party::Anonymous(connection.peer().ip().into()))
 }
 
-/// Runs an HTTP/2 request, and charges its connection for the work that it does outside the connection's turns.
+/// Runs an HTTP/2 request, and charges its connection for the work that it does outside the
+/// connection's turns.
 ///
-/// A request that has to wait, for example for the rest of a large body, goes on in a task of its own. That task needs
-/// no permit, because it may hold locks for which others wait. Its caller pays with later turns instead.
+/// A request that has to wait, for example for the rest of a large body, goes on in a task of its
+/// own. That task needs no permit, because it may hold locks for which others wait. Its caller pays
+/// with later turns instead.
 pub(super) async fn charge_after_turn<F: Future>(
     runtime: &Runtime,
     connection: &Connection,
@@ -79,14 +93,16 @@ pub(super) async fn charge_after_turn<F: Future>(
         let cost = thread_cpu_time().saturating_sub(before);
         let class = connection.load().class;
         connection.load().charge(runtime.clock().tick(), cost);
-        runtime.admission().charge(class, &party_of(connection), cost);
+        runtime
+            .admission()
+            .charge(class, &party_of(connection), cost);
         result
     })
     .await
 }
 
-/// Whether the client has closed its side, even if its input is still unread. Does not wait. A saturated node uses this
-/// to skip the work for clients that have given up.
+/// Whether the client has closed its side, even if its input is still unread. Does not wait. A
+/// saturated node uses this to skip the work for clients that have given up.
 pub(super) fn has_client_closed(socket: &TcpStream) -> bool {
     matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
 }
@@ -106,8 +122,8 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let served = match self.state {
             JobState::Abandoned => return Poll::Ready(()),
-            // The read limit bounds a turn. Tokio's own limit would move requests into tasks, where nobody is charged
-            // for them.
+            // The read limit bounds a turn. Tokio's own limit would move requests into tasks, where
+            // nobody is charged for them.
             JobState::InTurn => unconstrained(self.serving.as_mut()).poll_unpin(context),
             JobState::Unrestricted | JobState::BetweenTurns => self.serving.as_mut().poll(context),
         };
@@ -115,29 +131,43 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
             self.state = JobState::Unrestricted;
             self.connection.load().end_backlog();
         }
-        // After an error hyper does not shut the stream down. Its last message is sent if the socket takes it now.
+        // After an error hyper does not shut the stream down. Its last message is sent if the
+        // socket takes it now.
         let has_failed = matches!(self.stream.poll_send(context), Poll::Ready(Err(_)));
-        if served.is_ready() || has_failed { Poll::Ready(()) } else { Poll::Pending }
+        if served.is_ready() || has_failed {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 
-    /// Records that the connection waits for a turn. Its unread bytes and its recent CPU time decide its class and its
-    /// place in the queue.
+    /// Records that the connection waits for a turn. Its unread bytes and its recent CPU time
+    /// decide its class and its place in the queue.
     fn enqueue(&mut self) -> TurnRequest {
         self.state = JobState::BetweenTurns;
         let unread = self.unread_bytes();
         let party = party_of(self.connection);
         let mut load = self.connection.load();
         let now = self.clock.tick();
-        TurnRequest { class: load.enqueue(now, unread), party, penalty: load.penalty(now, unread) }
+        TurnRequest {
+            class: load.enqueue(now, unread),
+            party,
+            penalty: load.penalty(now, unread),
+        }
     }
 
-    /// Limits how much this turn may read. Abandons the connection if the turn is late and the client has already
-    /// closed its side.
+    /// Limits how much this turn may read. Abandons the connection if the turn is late and the
+    /// client has already closed its side.
     fn begin_turn(&mut self, class: TrafficClass) {
         let unread = self.unread_bytes();
         let mut load = self.connection.load();
-        self.stream.limit_reads(Some(load.begin_turn(self.clock.tick(), class, unread)));
-        self.state = if load.is_late() && self.stream.inspect(|stream| has_client_closed(socket(stream))) {
+        self.stream
+            .limit_reads(Some(load.begin_turn(self.clock.tick(), class, unread)));
+        self.state = if load.is_late()
+            && self
+                .stream
+                .inspect(|stream| has_client_closed(socket(stream)))
+        {
             JobState::Abandoned
         } else {
             JobState::InTurn

@@ -4,23 +4,27 @@ use std::task::{Context, Waker};
 
 use tokio::task::coop;
 
-/// Starts each request in the task of its connection. Only one that has to wait gets a task of its own.
+/// Starts each request in the task of its connection. Only one that has to wait gets a task of its
+/// own.
 ///
-/// Most requests are answered at once. They then wake no other thread, and the responses of one read leave in one
-/// write.
+/// Most requests are answered at once. They then wake no other thread, and the responses of one
+/// read leave in one write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EagerExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for EagerExecutor {
-    /// Polls a request once in the task of its connection. Spawns a task for the request only if it must wait, or if
-    /// the connection has used up its Tokio budget.
+    /// Polls a request once in the task of its connection. Spawns a task for the request only if it
+    /// must wait, or if the connection has used up its Tokio budget.
     fn execute(&self, request: F) {
         // A spawned task is polled again, so the first poll needs no waker.
         let mut request = Box::pin(request);
         let mut context = Context::from_waker(Waker::noop());
-        // Each request uses up some of the connection's turn, so a busy connection cannot keep a thread.
+        // Each request uses up some of the connection's turn, so a busy connection cannot keep a
+        // thread.
         let has_turn = coop::has_budget_remaining()
-            && coop::poll_proceed(&mut context).map(|turn| turn.made_progress()).is_ready();
+            && coop::poll_proceed(&mut context)
+                .map(|turn| turn.made_progress())
+                .is_ready();
         if !has_turn || request.as_mut().poll(&mut context).is_pending() {
             tokio::spawn(request);
         }
@@ -48,7 +52,11 @@ mod tests {
         for answers in std::iter::repeat_n(answers, 1_000) {
             EagerExecutor.execute(async move { answers.try_send(()).expect("there is room") });
         }
-        assert!((1..500).contains(&answered.len()), "{} ran at once", answered.len());
+        assert!(
+            (1..500).contains(&answered.len()),
+            "{} ran at once",
+            answered.len()
+        );
         for _ in 0..1_000 {
             answered.recv().await.expect("all run in the end");
         }

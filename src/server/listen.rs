@@ -16,7 +16,8 @@ use crate::server::{
     transport::App,
 };
 
-/// Connections that may wait until they are accepted. After a restart all clients reconnect within a second.
+/// Connections that may wait until they are accepted. After a restart all clients reconnect within
+/// a second.
 const BACKLOG: i32 = 4_096;
 /// Pause after a failed accept. The usual reason is that there are no free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -27,8 +28,8 @@ pub(super) fn bind(host: IpAddr, port: u16) -> Result<TcpListener, StartError> {
     connection::listen(address, BACKLOG).map_err(|cause| StartError::Listen { address, cause })
 }
 
-/// Accepts connections for ever, under admission control, and serves each in its own task. A failed accept is logged
-/// and retried after a pause.
+/// Accepts connections for ever, under admission control, and serves each in its own task. A failed
+/// accept is logged and retried after a pause.
 pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc<ClientTls>>) {
     let accepting = async {
         loop {
@@ -44,11 +45,13 @@ pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc
         }
     };
     // While this waits for its turn, new connections wait in the backlog of the listener.
-    app.admission().handshake(Party::Anonymous(Source::default()), accepting).await;
+    app.admission()
+        .handshake(Party::Anonymous(Source::default()), accepting)
+        .await;
 }
 
-/// Serves one accepted socket until it closes, after the TLS handshake if there is one. Drops the socket at once if its
-/// address has used up its quota of open files.
+/// Serves one accepted socket until it closes, after the TLS handshake if there is one. Drops the
+/// socket at once if its address has used up its quota of open files.
 async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, peer: SocketAddr) {
     let Ok(local) = stream.local_addr() else {
         return;
@@ -65,9 +68,17 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
         Some(tls) => {
             let accept = async {
                 let has_given_up = app.admission().is_saturated() && has_client_closed(&stream);
-                if has_given_up { None } else { Box::pin(tls.accept(stream, peer)).await }
+                if has_given_up {
+                    None
+                } else {
+                    Box::pin(tls.accept(stream, peer)).await
+                }
             };
-            Box::pin(app.admission().handshake(Party::Address(peer.ip().into()), accept)).await
+            Box::pin(
+                app.admission()
+                    .handshake(Party::Address(peer.ip().into()), accept),
+            )
+            .await
         }
     };
     if let Some(stream) = stream {

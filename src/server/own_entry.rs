@@ -1,7 +1,7 @@
 //! Finds the entry of this node in the setting `peers` (Nacos `selfIp`).
 //!
-//! If it does not find exactly one entry, the node does not start. Two nodes that take themselves for the same member
-//! would overwrite each other's data.
+//! If it does not find exactly one entry, the node does not start. Two nodes that take themselves
+//! for the same member would overwrite each other's data.
 
 use std::{
     collections::HashMap,
@@ -27,11 +27,14 @@ pub enum OwnEntryError {
     NotAPeer(HostPort),
     /// This node listens only on this machine, but a peer is on another one.
     #[error(
-        "{0} is on another machine and cannot reach this node, which listens on {1}; --host 0.0.0.0 allows all machines"
+        "{0} is on another machine and cannot reach this node, which listens on {1}; --host \
+         0.0.0.0 allows all machines"
     )]
     Loopback(HostPort, IpAddr),
     /// No entry belongs to this node.
-    #[error("none of --peers is this node, which listens on {0}{1}; set its own entry with --advertise")]
+    #[error(
+        "none of --peers is this node, which listens on {0}{1}; set its own entry with --advertise"
+    )]
     NotFound(SocketAddr, UnresolvedHosts),
     /// Several entries belong to this node.
     #[error("{0} and {1} of --peers both are this node; set its own entry with --advertise")]
@@ -44,7 +47,11 @@ pub struct UnresolvedHosts(Vec<CompactString>);
 
 impl std::fmt::Display for UnresolvedHosts {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.0.is_empty() { Ok(()) } else { write!(out, " (no address is known of {})", self.0.join(", ")) }
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            write!(out, " (no address is known of {})", self.0.join(", "))
+        }
     }
 }
 
@@ -65,9 +72,9 @@ struct HostResolver<'a> {
     is_local: &'a dyn Fn(IpAddr) -> bool,
 }
 
-/// Splits the setting `peers` into the main address of this node, which listens on `listening`, and those of the
-/// others. Resolves host names, and fails unless exactly one entry is this node. Without `peers`, the address is the
-/// setting `advertise`, or else `reachable`.
+/// Splits the setting `peers` into the main address of this node, which listens on `listening`, and
+/// those of the others. Resolves host names, and fails unless exactly one entry is this node.
+/// Without `peers`, the address is the setting `advertise`, or else `reachable`.
 pub(super) async fn find(
     cluster: &ClusterSettings,
     listening: SocketAddr,
@@ -82,14 +89,21 @@ pub(super) async fn find(
     }
     let known = resolve(&cluster.peers).await;
     let addresses = |entry: &HostPort| known.get(&entry.host).cloned().unwrap_or_default();
-    let resolver = HostResolver { addresses: &addresses, is_local: &is_local };
+    let resolver = HostResolver {
+        addresses: &addresses,
+        is_local: &is_local,
+    };
     let own = choose(cluster, listening, &resolver)?;
     let peers = cluster.peers.iter().filter(|peer| *peer != own);
-    Ok(OwnEntry { address: own.to_compact_string(), peers: peers.map(HostPort::to_compact_string).collect() })
+    Ok(OwnEntry {
+        address: own.to_compact_string(),
+        peers: peers.map(HostPort::to_compact_string).collect(),
+    })
 }
 
-/// Picks this node's entry in `peers`: the one that `advertise` names, or else the only one that resolves to the
-/// address on which the node listens. Also fails if the node listens on loopback but has remote peers.
+/// Picks this node's entry in `peers`: the one that `advertise` names, or else the only one that
+/// resolves to the address on which the node listens. Also fails if the node listens on loopback
+/// but has remote peers.
 fn choose<'a>(
     cluster: &'a ClusterSettings,
     listening: SocketAddr,
@@ -97,8 +111,14 @@ fn choose<'a>(
 ) -> Result<&'a HostPort, OwnEntryError> {
     let host = listening.ip();
     let advertised = cluster.advertise.as_ref();
-    let others = cluster.peers.iter().filter(|peer| Some(*peer) != advertised);
-    if let Some(remote) = others.clone().find(|peer| host.is_loopback() && !is_loopback(&(resolver.addresses)(peer))) {
+    let others = cluster
+        .peers
+        .iter()
+        .filter(|peer| Some(*peer) != advertised);
+    if let Some(remote) = others
+        .clone()
+        .find(|peer| host.is_loopback() && !is_loopback(&(resolver.addresses)(peer)))
+    {
         return Err(OwnEntryError::Loopback(remote.clone(), host));
     }
     if let Some(own) = advertised {
@@ -106,8 +126,13 @@ fn choose<'a>(
         return entry.ok_or_else(|| OwnEntryError::NotAPeer(own.clone()));
     }
     let is_own = |peer: &&HostPort| {
-        let here =
-            |address: &IpAddr| if host.is_unspecified() { (resolver.is_local)(*address) } else { *address == host };
+        let here = |address: &IpAddr| {
+            if host.is_unspecified() {
+                (resolver.is_local)(*address)
+            } else {
+                *address == host
+            }
+        };
         peer.port == listening.port() && (resolver.addresses)(peer).iter().any(here)
     };
     let mut own = others.filter(is_own);
@@ -115,15 +140,18 @@ fn choose<'a>(
         (Some(own), None) => Ok(own),
         (Some(one), Some(other)) => Err(OwnEntryError::Ambiguous(one.clone(), other.clone())),
         (None, _) => {
-            let unknown = cluster.peers.iter().filter(|peer| (resolver.addresses)(peer).is_empty());
+            let unknown = cluster
+                .peers
+                .iter()
+                .filter(|peer| (resolver.addresses)(peer).is_empty());
             let unknown = unknown.map(|peer| peer.host.clone()).collect();
             Err(OwnEntryError::NotFound(listening, UnresolvedHosts(unknown)))
         }
     }
 }
 
-/// Whether a host resolves only to loopback addresses. False if it has no addresses: it is probably another machine
-/// that has not started yet.
+/// Whether a host resolves only to loopback addresses. False if it has no addresses: it is probably
+/// another machine that has not started yet.
 fn is_loopback(addresses: &[IpAddr]) -> bool {
     !addresses.is_empty() && addresses.iter().all(IpAddr::is_loopback)
 }
@@ -168,7 +196,8 @@ mod tests {
     use super::*;
     use crate::server::settings::RawSettings;
 
-    /// The result for a machine with the address 10.0.0.2 and the name n2. The name n9 cannot be resolved.
+    /// The result for a machine with the address 10.0.0.2 and the name n2. The name n9 cannot be
+    /// resolved.
     fn own(peers: &str, advertise: Option<&str>, listening: &str) -> String {
         let raw = RawSettings {
             peers: Some(peers.parse().expect("legal")),
@@ -186,32 +215,64 @@ mod tests {
             };
             entry.ip().or(named.map(IpAddr::from)).into_iter().collect()
         };
-        let is_local = |address: IpAddr| address.is_loopback() || address == IpAddr::from([10, 0, 0, 2]);
-        let resolver = HostResolver { addresses: &addresses, is_local: &is_local };
-        choose(&cluster, listening, &resolver).map_or_else(|fault| fault.to_string(), |own| own.to_string())
+        let is_local =
+            |address: IpAddr| address.is_loopback() || address == IpAddr::from([10, 0, 0, 2]);
+        let resolver = HostResolver {
+            addresses: &addresses,
+            is_local: &is_local,
+        };
+        choose(&cluster, listening, &resolver)
+            .map_or_else(|fault| fault.to_string(), |own| own.to_string())
     }
 
     #[test]
     fn the_own_entry_is_the_one_with_an_address_of_this_machine() {
-        assert_eq!(own("10.0.0.1:1,10.0.0.2:1,n9:1", None, "0.0.0.0:1"), "10.0.0.2:1");
+        assert_eq!(
+            own("10.0.0.1:1,10.0.0.2:1,n9:1", None, "0.0.0.0:1"),
+            "10.0.0.2:1"
+        );
         assert_eq!(own("n1:1,n2:1", None, "0.0.0.0:1"), "n2:1");
         assert_eq!(own("n1:1,n2:1", None, "[::]:1"), "n2:1");
-        assert_eq!(own("n2:1,n2:2", None, "10.0.0.2:2"), "n2:2", "the port tells nodes of one machine apart");
-        assert_eq!(own("127.0.0.1:1,localhost:2", None, "127.0.0.1:2"), "localhost:2");
-        assert_eq!(own("n1:1,n9:1", Some("n9:1"), "0.0.0.0:7"), "n9:1", "what is said needs no proof");
+        assert_eq!(
+            own("n2:1,n2:2", None, "10.0.0.2:2"),
+            "n2:2",
+            "the port tells nodes of one machine apart"
+        );
+        assert_eq!(
+            own("127.0.0.1:1,localhost:2", None, "127.0.0.1:2"),
+            "localhost:2"
+        );
+        assert_eq!(
+            own("n1:1,n9:1", Some("n9:1"), "0.0.0.0:7"),
+            "n9:1",
+            "what is said needs no proof"
+        );
     }
 
     #[test]
     fn an_unclear_entry_is_an_error_that_says_what_to_do() {
         let fault = own("n1:1,n9:1", None, "0.0.0.0:1");
-        assert!(fault.contains("none of --peers") && fault.contains("known of n9") && fault.contains("--advertise"));
-        assert!(own("n1:1,n2:2", None, "10.0.0.2:1").contains("--advertise"), "another port");
+        assert!(
+            fault.contains("none of --peers")
+                && fault.contains("known of n9")
+                && fault.contains("--advertise")
+        );
+        assert!(
+            own("n1:1,n2:2", None, "10.0.0.2:1").contains("--advertise"),
+            "another port"
+        );
         let fault = own("n2:1,10.0.0.2:1", None, "10.0.0.2:1");
-        assert!(fault.contains("n2:1 and 10.0.0.2:1") && fault.contains("--advertise"), "{fault}");
+        assert!(
+            fault.contains("n2:1 and 10.0.0.2:1") && fault.contains("--advertise"),
+            "{fault}"
+        );
         assert!(own("n1:1", Some("n2:1"), "0.0.0.0:1").contains("--advertise n2:1 is not among"));
         for peers in ["127.0.0.1:1,n1:1", "127.0.0.1:1,n9:1"] {
             let fault = own(peers, None, "127.0.0.1:1");
-            assert!(fault.contains("on another machine") && fault.contains("--host 0.0.0.0"), "{fault}");
+            assert!(
+                fault.contains("on another machine") && fault.contains("--host 0.0.0.0"),
+                "{fault}"
+            );
         }
     }
 
@@ -220,13 +281,30 @@ mod tests {
         let at: SocketAddr = ([127, 0, 0, 1], 1).into();
         let mut cluster = RawSettings::default().load(None).expect("legal").cluster;
         let alone = find(&cluster, at, at).await.expect("found");
-        assert_eq!(alone, OwnEntry { address: "127.0.0.1:1".into(), peers: Vec::new() });
+        assert_eq!(
+            alone,
+            OwnEntry {
+                address: "127.0.0.1:1".into(),
+                peers: Vec::new()
+            }
+        );
         cluster.advertise = "n1:80".parse().ok();
-        assert_eq!(find(&cluster, at, at).await.expect("found").address, "n1:80");
-        cluster.peers = ["localhost:80", "127.0.0.1:1"].iter().filter_map(|peer| peer.parse().ok()).collect();
+        assert_eq!(
+            find(&cluster, at, at).await.expect("found").address,
+            "n1:80"
+        );
+        cluster.peers = ["localhost:80", "127.0.0.1:1"]
+            .iter()
+            .filter_map(|peer| peer.parse().ok())
+            .collect();
         cluster.advertise = "127.0.0.1:1".parse().ok();
-        let place = find(&cluster, ([0, 0, 0, 0], 1).into(), at).await.expect("found");
-        assert_eq!((place.address.as_str(), &*place.peers), ("127.0.0.1:1", &["localhost:80".into()][..]));
+        let place = find(&cluster, ([0, 0, 0, 0], 1).into(), at)
+            .await
+            .expect("found");
+        assert_eq!(
+            (place.address.as_str(), &*place.peers),
+            ("127.0.0.1:1", &["localhost:80".into()][..])
+        );
     }
 
     #[test]

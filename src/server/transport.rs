@@ -43,20 +43,22 @@ use tower_http::cors::CorsLayer;
 
 use super::connection_job::{ConnectionJob, charge_after_turn};
 use crate::server::{
-    coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings, tls::ClientStream,
-    unread_body::ReadToEnd,
+    coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings,
+    tls::ClientStream, unread_body::ReadToEnd,
 };
 
-/// How long a connection stays open after its streams were ended, so that the client receives the end.
+/// How long a connection stays open after its streams were ended, so that the client receives the
+/// end.
 const LINGER: Duration = Duration::from_secs(1);
 /// Limit for the headers of an HTTP/2 request, in bytes. Nacos has the same.
 const HEADER_BYTES: u32 = 8 * 1024;
-/// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write a whole list of
-/// instances into the query.
+/// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write
+/// a whole list of instances into the query.
 const HEAD_BYTES: usize = 64 * 1024;
 /// Open files that clients must leave to the node at least.
 const OWN_FILES: usize = 256;
-/// So many responses to callers without a login may wait on one connection. Short ones are in no budget.
+/// So many responses to callers without a login may wait on one connection. Short ones are in no
+/// budget.
 const MAX_UNSENT_RESPONSES: usize = 64;
 
 /// What all connections share.
@@ -79,7 +81,8 @@ pub(super) struct App {
 struct HttpTimeouts {
     /// From a gRPC call to its response. Routes for plain HTTP have their own.
     request: Duration,
-    /// From the response to the next request, over HTTP/1.1. The client must also read the response within this time.
+    /// From the response to the next request, over HTTP/1.1. The client must also read the response
+    /// within this time.
     idle: Duration,
 }
 
@@ -92,20 +95,25 @@ struct ConnectionContext {
     unsent: Arc<()>,
 }
 
-/// Whether the node closes the connection after this request, because it comes directly from the Java SDK.
+/// Whether the node closes the connection after this request, because it comes directly from the
+/// Java SDK.
 ///
-/// Java 1.4.8 sends its next heartbeat over any connection that is still open. If the network drops the packets to this
-/// node, that heartbeat waits 50 s for a response, and the instance expires. A new connection fails after 3 s instead,
-/// and the SDK then tries the next node. Heartbeats are 5 s apart, so they seldom found an open connection anyway.
-/// An HTTP proxy has its own timeouts, and keeps its connections.
+/// Java 1.4.8 sends its next heartbeat over any connection that is still open. If the network drops
+/// the packets to this node, that heartbeat waits 50 s for a response, and the instance expires. A
+/// new connection fails after 3 s instead, and the SDK then tries the next node. Heartbeats are 5 s
+/// apart, so they seldom found an open connection anyway. An HTTP proxy has its own timeouts, and
+/// keeps its connections.
 fn must_not_reuse_connection(headers: &HeaderMap) -> bool {
-    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
-    agent.is_some_and(|agent| Sdk::of(agent) == Sdk::Java) && !headers.contains_key("x-forwarded-for")
+    let agent = headers
+        .get(header::USER_AGENT)
+        .and_then(|agent| agent.to_str().ok());
+    agent.is_some_and(|agent| Sdk::of(agent) == Sdk::Java)
+        && !headers.contains_key("x-forwarded-for")
 }
 
 impl App {
-    /// Configures the HTTP server for clients, and derives their quota of sockets from the process's limit for open
-    /// files.
+    /// Configures the HTTP server for clients, and derives their quota of sockets from the
+    /// process's limit for open files.
     pub(super) fn new(
         connections: Arc<Connections>,
         bridges: Arc<Bridges>,
@@ -115,25 +123,49 @@ impl App {
     ) -> Self {
         let cors = http::cors(&settings.http.browsers.origins);
         let trusted_proxies = settings.trusted_proxies.clone();
-        let timeouts = HttpTimeouts { request: settings.http.timeout, idle: settings.http_idle };
-        let files = roster_platform::process::open_file_limit().map_or(usize::MAX, |files| files as usize);
+        let timeouts = HttpTimeouts {
+            request: settings.http.timeout,
+            idle: settings.http_idle,
+        };
+        let files =
+            roster_platform::process::open_file_limit().map_or(usize::MAX, |files| files as usize);
         // The store, other nodes and health checks need the rest.
         let sockets = Quota::new(files - (files / 8).max(OWN_FILES).min(files / 2));
         let mut builder = auto::Builder::new(EagerExecutor);
-        // hyper's own timer would also run between requests, and would be created again for each request.
-        builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES);
+        // hyper's own timer would also run between requests, and would be created again for each
+        // request.
+        builder
+            .http1()
+            .header_read_timeout(None)
+            .max_buf_size(HEAD_BYTES);
         builder
             .http2()
             .timer(TokioTimer::new())
             .auto_date_header(false)
             .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
             .max_header_list_size(HEADER_BYTES);
-        Self { connections, bridges, grpc, http, cors, timeouts, trusted_proxies, sockets, builder }
+        Self {
+            connections,
+            bridges,
+            grpc,
+            http,
+            cors,
+            timeouts,
+            trusted_proxies,
+            sockets,
+            builder,
+        }
     }
 
-    /// Serves the requests of one connection under admission control, until the client or the node closes it. Also
-    /// closes a plain HTTP connection that is idle for too long, and a gRPC connection that misses its set-up deadline.
-    pub(super) async fn serve(self: Arc<Self>, stream: ClientStream, peer: SocketAddr, local: SocketAddr) {
+    /// Serves the requests of one connection under admission control, until the client or the node
+    /// closes it. Also closes a plain HTTP connection that is idle for too long, and a gRPC
+    /// connection that misses its set-up deadline.
+    pub(super) async fn serve(
+        self: Arc<Self>,
+        stream: ClientStream,
+        peer: SocketAddr,
+        local: SocketAddr,
+    ) {
         let transport = self.connections.accept(peer, local);
         let connection = transport.connection();
         let shared = Arc::new(ConnectionContext {
@@ -159,7 +191,10 @@ impl App {
             })
         });
         let stream = CoalescingStream::new(stream);
-        let serving = pin!(self.builder.serve_connection(TokioIo::new(stream.clone()), service));
+        let serving = pin!(
+            self.builder
+                .serve_connection(TokioIo::new(stream.clone()), service)
+        );
         let clock = self.connections.runtime().clock();
         let mut job = ConnectionJob::new(serving, stream, connection, clock);
         let mut deadline: Option<Tick> = Some(self.connections.setup_deadline(connection));
@@ -193,29 +228,37 @@ impl App {
         self.connections.runtime().admission()
     }
 
-    /// Called at the set-up deadline: closes the connection unless it has done the Nacos set-up, or is used for xDS or
-    /// a native gRPC watch.
+    /// Called at the set-up deadline: closes the connection unless it has done the Nacos set-up, or
+    /// is used for xDS or a native gRPC watch.
     fn expect_set_up(&self, connection: &Arc<Connection>) {
         if !connection.is_registered() && !connection.is_discovery() {
             self.connections.close(connection, CloseReason::NeverSetUp);
         }
     }
 
-    /// Routes a request to the gRPC API or to the HTTP API. Refuses requests of Roster's own bridges that have looped
-    /// back.
-    async fn answer(self: &Arc<Self>, request: Request<Incoming>, shared: &Arc<ConnectionContext>) -> Response<Body> {
+    /// Routes a request to the gRPC API or to the HTTP API. Refuses requests of Roster's own
+    /// bridges that have looped back.
+    async fn answer(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        shared: &Arc<ConnectionContext>,
+    ) -> Response<Body> {
         if let Some(refusal) = self.bridges.refuse_own_request(request.headers()) {
             return refusal;
         }
         if Grpc::is_grpc(&request) {
-            return in_time(self.timeouts.request, self.grpc.call(request, &shared.connection)).await;
+            return in_time(
+                self.timeouts.request,
+                self.grpc.call(request, &shared.connection),
+            )
+            .await;
         }
         // This future is much larger than that of a gRPC call.
         Box::pin(self.answer_plain(request, shared)).await
     }
 
-    /// Answers a request that is not gRPC: finds the client's address behind trusted proxies, applies CORS, and
-    /// restarts the idle timeout of the connection.
+    /// Answers a request that is not gRPC: finds the client's address behind trusted proxies,
+    /// applies CORS, and restarts the idle timeout of the connection.
     async fn answer_plain(
         self: &Arc<Self>,
         mut request: Request<Incoming>,
@@ -228,20 +271,32 @@ impl App {
         }
         // The route has the timeout.
         shared.until.store(u64::MAX, Relaxed);
-        let address = ClientAddress::resolve(shared.connection.peer().ip(), request.headers(), &self.trusted_proxies);
+        let address = ClientAddress::resolve(
+            shared.connection.peer().ip(),
+            request.headers(),
+            &self.trusted_proxies,
+        );
         request.extensions_mut().insert(address);
         request.extensions_mut().insert(shared.connection.clone());
         let closes = is_plain && must_not_reuse_connection(request.headers());
-        let request = if is_plain { ReadToEnd::wrap(request).map(Body::new) } else { request.map(Body::new) };
-        let answer = |request| async { Ok(self.answer_http(request, address, &shared.connection).await) };
+        let request = if is_plain {
+            ReadToEnd::wrap(request).map(Body::new)
+        } else {
+            request.map(Body::new)
+        };
+        let answer =
+            |request| async { Ok(self.answer_http(request, address, &shared.connection).await) };
         let response = match &self.cors {
             None => answer(request).await,
-            // The CORS layer also adds its headers to errors. Otherwise a web page could not read them.
+            // The CORS layer also adds its headers to errors. Otherwise a web page could not read
+            // them.
             Some(cors) => cors.layer(tower_fn(answer)).oneshot(request).await,
         };
         let mut response = response.unwrap_or_else(|never: Infallible| match never {});
         if closes {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            response
+                .headers_mut()
+                .insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         self.keep_open(shared, idle);
         if response.body().size_hint().exact().is_some() {
@@ -258,33 +313,55 @@ impl App {
         })
     }
 
-    /// Passes a request to the HTTP router, and reserves memory for the response until it is sent. If the budget has no
-    /// room, the response is replaced by an overload error, although the request has been executed.
+    /// Passes a request to the HTTP router, and reserves memory for the response until it is sent.
+    /// If the budget has no room, the response is replaced by an overload error, although the
+    /// request has been executed.
     async fn answer_http(
         &self,
         request: Request<Body>,
         from: ClientAddress,
         connection: &Connection,
     ) -> Response<Body> {
-        let response = self.http.clone().oneshot(request).await.unwrap_or_else(|never| match never {});
-        // A response without a known length is created while it is sent, so it needs no reservation.
+        let response = self
+            .http
+            .clone()
+            .oneshot(request)
+            .await
+            .unwrap_or_else(|never| match never {});
+        // A response without a known length is created while it is sent, so it needs no
+        // reservation.
         let length = response.body().size_hint().exact().unwrap_or_default();
-        let party = || response.extensions().get().cloned().unwrap_or(Party::Anonymous(from.0.into()));
+        let party = || {
+            response
+                .extensions()
+                .get()
+                .cloned()
+                .unwrap_or(Party::Anonymous(from.0.into()))
+        };
         let mut room = Reservation::default();
-        match self.connections.reserve(&mut room, connection, party, length as usize) {
+        match self
+            .connections
+            .reserve(&mut room, connection, party, length as usize)
+        {
             Ok(()) => room.hold(response),
             Err(full) => http::overloaded(full),
         }
     }
 
-    /// Records the party to which admission control charges this connection. For unauthenticated callers over HTTP/2,
-    /// counts the unsent responses instead, and closes the connection if too many pile up.
+    /// Records the party to which admission control charges this connection. For unauthenticated
+    /// callers over HTTP/2, counts the unsent responses instead, and closes the connection if too
+    /// many pile up.
     fn account_response(
         &self,
         response: Response<Body>,
-        ConnectionContext { connection, unsent, .. }: &ConnectionContext,
+        ConnectionContext {
+            connection, unsent, ..
+        }: &ConnectionContext,
     ) -> Response<Body> {
-        let is_trusted = matches!(response.extensions().get(), Some(Party::User(_) | Party::Address(_)));
+        let is_trusted = matches!(
+            response.extensions().get(),
+            Some(Party::User(_) | Party::Address(_))
+        );
         if is_trusted {
             connection.load().party = response.extensions().get().cloned();
         }

@@ -1,7 +1,7 @@
 //! Reads the rest of a request body when the request is already answered.
 //!
-//! Most HTTP/1.1 clients send the whole body before they read the response. If the node closed the connection
-//! meanwhile, the client would report a broken connection instead of the response.
+//! Most HTTP/1.1 clients send the whole body before they read the response. If the node closed the
+//! connection meanwhile, the client would report a broken connection instead of the response.
 
 use std::{
     pin::Pin,
@@ -20,7 +20,8 @@ use hyper::{
 };
 use tokio::{runtime::Handle, time::timeout};
 
-/// Limit for the bytes that are read and dropped. If the client sends more, the connection is closed.
+/// Limit for the bytes that are read and dropped. If the client sends more, the connection is
+/// closed.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024 * 1024;
 /// Time limit for reading the rest.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,16 +30,21 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct ReadToEnd {
     /// `None` after the end of the body.
     body: Option<Incoming>,
-    /// Whether the client sends the body. With `Expect: 100-continue` it waits until the node starts to read.
+    /// Whether the client sends the body. With `Expect: 100-continue` it waits until the node
+    /// starts to read.
     sent: bool,
 }
 
 impl ReadToEnd {
-    /// Wraps the body of a request, so that it is read to its end even if the handler drops it. Otherwise a client that
-    /// is still sending would see a broken connection instead of the response.
+    /// Wraps the body of a request, so that it is read to its end even if the handler drops it.
+    /// Otherwise a client that is still sending would see a broken connection instead of the
+    /// response.
     pub(super) fn wrap(request: Request<Incoming>) -> Request<Self> {
         let sent = !request.headers().contains_key(EXPECT);
-        request.map(|body| Self { body: Some(body), sent })
+        request.map(|body| Self {
+            body: Some(body),
+            sent,
+        })
     }
 }
 
@@ -46,9 +52,14 @@ impl HttpBody for ReadToEnd {
     type Data = Bytes;
     type Error = hyper::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         self.sent = true;
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let Some(body) = &mut self.body else {
+            return Poll::Ready(None);
+        };
         let polled = Pin::new(body).poll_frame(context);
         if matches!(polled, Poll::Ready(None | Some(Err(_)))) {
             self.body = None;
@@ -61,15 +72,20 @@ impl HttpBody for ReadToEnd {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or_else(|| SizeHint::with_exact(0), HttpBody::size_hint)
+        self.body
+            .as_ref()
+            .map_or_else(|| SizeHint::with_exact(0), HttpBody::size_hint)
     }
 }
 
 impl Drop for ReadToEnd {
-    /// Spawns a task that reads and discards the rest of the body, for at most `DISCARD_TIMEOUT`. Does nothing if the
-    /// client still waits for `100 Continue`.
+    /// Spawns a task that reads and discards the rest of the body, for at most `DISCARD_TIMEOUT`.
+    /// Does nothing if the client still waits for `100 Continue`.
     fn drop(&mut self) {
-        let rest = self.body.take().filter(|body| self.sent && !body.is_end_stream());
+        let rest = self
+            .body
+            .take()
+            .filter(|body| self.sent && !body.is_end_stream());
         // Without a Tokio runtime the connection is closed too.
         if let (Some(rest), Ok(runtime)) = (rest, Handle::try_current()) {
             runtime.spawn(timeout(DISCARD_TIMEOUT, discard(rest)));

@@ -1,5 +1,5 @@
-//! Compression of what a node keeps on disk. Names repeat in all of it, so LZ4 saves most of the bytes for little CPU
-//! time.
+//! Compression of what a node keeps on disk. Names repeat in all of it, so LZ4 saves most of the
+//! bytes for little CPU time.
 //!
 //! A block is its original length (4 bytes, little endian), and the LZ4 block format.
 
@@ -10,11 +10,15 @@ pub fn compress(bytes: &[u8]) -> Vec<u8> {
     block::compress_prepend_size(bytes)
 }
 
-/// Reverses [`compress`]. `None` if the block is invalid, or the result would exceed `max_bytes`. Blocks have no
-/// checksum, so some damage goes unnoticed.
+/// Reverses [`compress`]. `None` if the block is invalid, or the result would exceed `max_bytes`.
+/// Blocks have no checksum, so some damage goes unnoticed.
 pub fn decompress(block: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
-    let (length, compressed) = block::uncompressed_size(block).ok().filter(|(length, _)| *length <= max_bytes)?;
-    block::decompress(compressed, length).ok().filter(|bytes| bytes.len() == length)
+    let (length, compressed) = block::uncompressed_size(block)
+        .ok()
+        .filter(|(length, _)| *length <= max_bytes)?;
+    block::decompress(compressed, length)
+        .ok()
+        .filter(|bytes| bytes.len() == length)
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition,
+    Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation,
+    Precondition,
 };
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,10 @@ use crate::{
 
 /// A request about configs.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
+#[expect(
+    missing_docs,
+    reason = "a field has a comment if its name and type do not explain it"
+)]
 pub enum ConfigRequest {
     /// Read a config.
     Query {
@@ -36,7 +40,8 @@ pub enum ConfigRequest {
 pub struct ListenContext {
     /// The config.
     pub key: ConfigKey,
-    /// Its namespace, as the client wrote it. Answers and pushes repeat it, because clients compare it.
+    /// Its namespace, as the client wrote it. Answers and pushes repeat it, because clients compare
+    /// it.
     pub namespace: CompactString,
     /// The MD5 of the text that the client has. Empty if it has none.
     pub md5: CompactString,
@@ -109,63 +114,118 @@ struct ListeningForm {
     md5: CompactString,
 }
 
-/// Parses and validates the JSON `body` of a request about configs. An illegal config name fails a change as an invalid
-/// parameter, fails a query as "does not exist", and is skipped in a listen request.
+/// Parses and validates the JSON `body` of a request about configs. An illegal config name fails a
+/// change as an invalid parameter, fails a query as "does not exist", and is skipped in a listen
+/// request.
 pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest, RequestError> {
-    let form: ConfigForm =
-        json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
-    let key = || ConfigKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
+    let form: ConfigForm = json::read(body)
+        .map_err(|_| RequestError::malformed())?
+        .ok_or(RequestError::state(502, "Invalid request"))?;
+    let key =
+        || ConfigKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
     Ok(match request {
         RequestType::ConfigPublish => {
             let key = key()?;
             let addition = form.addition_map.0.unwrap_or_default();
             let content = form.content.filter(|content| !content.is_empty());
-            let content =
-                content.ok_or_else(|| RequestError::param("Param 'content' is illegal, it must not be empty."))?;
+            let content = content.ok_or_else(|| {
+                RequestError::param("Param 'content' is illegal, it must not be empty.")
+            })?;
             let publish = ConfigOperation::publish(addition.into_config(key, &content)?);
             ConfigRequest::Change(publish.expecting(Precondition::of_nacos(&form.cas_md5)))
         }
         RequestType::ConfigRemove => {
-            let gray = Audience::new("", &form.tag).map_err(RequestError::param)?.gray_name();
+            let gray = Audience::new("", &form.tag)
+                .map_err(RequestError::param)?
+                .gray_name();
             ConfigRequest::Change(ConfigOperation::remove(key()?, &gray, ChangedBy::default()))
         }
         RequestType::ConfigBatchListen => {
-            let contexts = form.config_listen_contexts.into_iter().flatten().filter_map(|context| context.0);
+            let contexts = form
+                .config_listen_contexts
+                .into_iter()
+                .flatten()
+                .filter_map(|context| context.0);
             let contexts = contexts.filter_map(ListeningForm::into_listening).collect();
             let listens = form.listen != Some(false);
-            if listens { ConfigRequest::Listen(contexts) } else { ConfigRequest::Unlisten(contexts) }
+            if listens {
+                ConfigRequest::Listen(contexts)
+            } else {
+                ConfigRequest::Unlisten(contexts)
+            }
         }
-        // The Python SDK crashes after an error with code 400. A config with an illegal name does not exist.
-        _ => ConfigRequest::Query { key: key().map_err(|_| absent())?, tag: form.tag.clone() },
+        // The Python SDK crashes after an error with code 400. A config with an illegal name does
+        // not exist.
+        _ => ConfigRequest::Query {
+            key: key().map_err(|_| absent())?,
+            tag: form.tag.clone(),
+        },
     })
 }
 
 impl AdditionForm {
-    /// Builds the config that a request publishes, with its attributes and its audience. Refuses `grayName`, which is
-    /// not supported.
+    /// Builds the config that a request publishes, with its attributes and its audience. Refuses
+    /// `grayName`, which is not supported.
     fn into_config(self, key: ConfigKey, content: &str) -> Result<Config, RequestError> {
         if !self.gray_name.is_empty() {
-            return Err(RequestError::typed(501, "`grayName` is not supported. Use `betaIps` or `tag`."));
+            return Err(RequestError::typed(
+                501,
+                "`grayName` is not supported. Use `betaIps` or `tag`.",
+            ));
         }
         let audience = Audience::new(&self.beta_ips, &self.tag).map_err(RequestError::param)?;
-        let Self { desc: description, app_name: app, tags, usage, effect, schema, author, .. } = self;
+        let Self {
+            desc: description,
+            app_name: app,
+            tags,
+            usage,
+            effect,
+            schema,
+            author,
+            ..
+        } = self;
         let format = ConfigFormat::named(&self.format).unwrap_or_default();
         let data_key = self.encrypted_data_key.filter(|key| !key.is_empty());
-        let attributes = ConfigAttributes { format, description, app, tags, data_key, usage, effect, schema };
-        Ok(Config { audience, ..Config::new(key, content, attributes, ChangedBy { author, ..ChangedBy::default() }) })
+        let attributes = ConfigAttributes {
+            format,
+            description,
+            app,
+            tags,
+            data_key,
+            usage,
+            effect,
+            schema,
+        };
+        Ok(Config {
+            audience,
+            ..Config::new(
+                key,
+                content,
+                attributes,
+                ChangedBy {
+                    author,
+                    ..ChangedBy::default()
+                },
+            )
+        })
     }
 }
 
 impl ListeningForm {
-    /// Validates one entry of a listen request. `None` if the name is illegal: such a config never exists, and must not
-    /// fail the other entries.
+    /// Validates one entry of a listen request. `None` if the name is illegal: such a config never
+    /// exists, and must not fail the other entries.
     fn into_listening(self) -> Option<ListenContext> {
         let key = ConfigKey::new(&self.tenant, &self.group, &self.data_id).ok()?;
-        Some(ListenContext { key, namespace: self.tenant, md5: self.md5 })
+        Some(ListenContext {
+            key,
+            namespace: self.tenant,
+            md5: self.md5,
+        })
     }
 }
 
-/// The error for a config that does not exist. It must have code 300, because SDKs treat every other code as a failure.
+/// The error for a config that does not exist. It must have code 300, because SDKs treat every
+/// other code as a failure.
 fn absent() -> RequestError {
     RequestError::typed(300, "config data not exist")
 }
@@ -198,7 +258,11 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         content_type: config.attributes.format.name(),
         last_modified: config.changed.at,
         beta: matches!(config.audience, Audience::Beta(_)),
-        tag: if let Audience::Tag(tag) = &config.audience { Some(tag) } else { None },
+        tag: if let Audience::Tag(tag) = &config.audience {
+            Some(tag)
+        } else {
+            None
+        },
         encrypted_data_key: config.attributes.data_key.as_deref(),
     }))
 }
@@ -221,14 +285,22 @@ pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> 
         success: bool,
         changed_configs: Vec<ConfigKeyJson<'a>>,
     }
-    let named =
-        |one: &'a ListenContext| ConfigKeyJson { data_id: &one.key.id, group: &one.key.group, tenant: &one.namespace };
+    let named = |one: &'a ListenContext| ConfigKeyJson {
+        data_id: &one.key.id,
+        group: &one.key.group,
+        tenant: &one.namespace,
+    };
     let changed_configs = changed.map(named).collect();
-    response::json(&ChangedConfigsBody { result_code: 200, error_code: 0, success: true, changed_configs })
+    response::json(&ChangedConfigsBody {
+        result_code: 200,
+        error_code: 0,
+        success: true,
+        changed_configs,
+    })
 }
 
-/// Builds the `ConfigChangeNotifyRequest` that tells a listener to read a config again. It has no content. `namespace`
-/// must be spelled as the listener wrote it.
+/// Builds the `ConfigChangeNotifyRequest` that tells a listener to read a config again. It has no
+/// content. `namespace` must be spelled as the listener wrote it.
 pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -239,7 +311,11 @@ pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Bod
         #[serde(flatten)]
         config: ConfigKeyJson<'a>,
     }
-    let config = ConfigKeyJson { data_id: &key.id, group: &key.group, tenant: namespace };
+    let config = ConfigKeyJson {
+        data_id: &key.id,
+        group: &key.group,
+        tenant: namespace,
+    };
     response::json(&ConfigNotifyBody {
         headers: Headers {},
         request_id: request_id.to_string(),
@@ -259,10 +335,14 @@ mod tests {
     #[test]
     fn an_empty_tenant_is_public_and_is_repeated_as_it_was_written() {
         let body = r#"{"listen":true,"configListenContexts":[{"group":"g","dataId":"a","tenant":"","md5":null}]}"#;
-        let Ok(ConfigRequest::Listen(listening)) = read(RequestType::ConfigBatchListen, body) else {
+        let Ok(ConfigRequest::Listen(listening)) = read(RequestType::ConfigBatchListen, body)
+        else {
             panic!("listens")
         };
-        assert_eq!(listening[0].key, ConfigKey::new("public", "g", "a").expect("legal"));
+        assert_eq!(
+            listening[0].key,
+            ConfigKey::new("public", "g", "a").expect("legal")
+        );
         assert_eq!(
             changed_configs(listening.iter()),
             r#"{"resultCode":200,"errorCode":0,"success":true,"changedConfigs":[{"dataId":"a","group":"g","tenant":""}]}"#
@@ -275,12 +355,23 @@ mod tests {
 
     #[test]
     fn what_would_be_lost_is_refused() {
-        let publish = |more: &str| read(RequestType::ConfigPublish, &format!(r#"{{"dataId":"a","group":"g",{more}}}"#));
-        assert!(publish(r#""content":"x","casMd5":"0","additionMap":{"type":"yaml","appName":"a"}"#).is_ok());
+        let publish = |more: &str| {
+            read(
+                RequestType::ConfigPublish,
+                &format!(r#"{{"dataId":"a","group":"g",{more}}}"#),
+            )
+        };
+        assert!(
+            publish(r#""content":"x","casMd5":"0","additionMap":{"type":"yaml","appName":"a"}"#)
+                .is_ok()
+        );
         assert!(publish(r#""content":"x","additionMap":null"#).is_ok());
         for (more, code) in [
             (r#""content":"x","additionMap":{"grayName":"g"}"#, 501),
-            (r#""content":"x","additionMap":{"tag":"t","betaIps":"10.0.0.1"}"#, 400),
+            (
+                r#""content":"x","additionMap":{"tag":"t","betaIps":"10.0.0.1"}"#,
+                400,
+            ),
             (r#""content":"""#, 400),
             (r#""tenant":"a b","content":"x""#, 400),
         ] {

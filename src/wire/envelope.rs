@@ -1,7 +1,7 @@
 //! Wraps JSON messages in the protobuf message of the Nacos gRPC protocol, and unwraps them.
 //!
-//! Clients use [`payload`] and [`open`] with the codec of tonic. The server uses [`write_message`], because that codec
-//! would copy and compress a shared instance list again for each client.
+//! Clients use [`payload`] and [`open`] with the codec of tonic. The server uses [`write_message`],
+//! because that codec would copy and compress a shared instance list again for each client.
 
 use std::sync::Arc;
 
@@ -13,27 +13,43 @@ use crate::{
     proto::{Metadata, Payload, google::protobuf::Any},
 };
 
-/// Wraps a JSON body in the protobuf message of the Nacos gRPC protocol. `kind` is its class name, such as
-/// `InstanceResponse`.
+/// Wraps a JSON body in the protobuf message of the Nacos gRPC protocol. `kind` is its class name,
+/// such as `InstanceResponse`.
 pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
     Payload {
-        metadata: Some(Metadata { r#type: kind.to_owned(), ..Metadata::default() }),
-        body: Some(Any { type_url: String::new(), value: body.into() }),
+        metadata: Some(Metadata {
+            r#type: kind.to_owned(),
+            ..Metadata::default()
+        }),
+        body: Some(Any {
+            type_url: String::new(),
+            value: body.into(),
+        }),
     }
 }
 
-/// Unwraps a message of the Nacos gRPC protocol into its class name and its JSON body. Each is empty if it is missing.
+/// Unwraps a message of the Nacos gRPC protocol into its class name and its JSON body. Each is
+/// empty if it is missing.
 pub fn open(payload: Payload) -> (String, Bytes) {
-    let kind = payload.metadata.map(|metadata| metadata.r#type).unwrap_or_default();
-    (kind, payload.body.map(|body| body.value).unwrap_or_default())
+    let kind = payload
+        .metadata
+        .map(|metadata| metadata.r#type)
+        .unwrap_or_default();
+    (
+        kind,
+        payload.body.map(|body| body.value).unwrap_or_default(),
+    )
 }
 
-/// The length of the prefix of a gRPC message: a byte that says whether it is compressed, and its length.
+/// The length of the prefix of a gRPC message: a byte that says whether it is compressed, and its
+/// length.
 pub const PREFIX_BYTES: usize = 5;
-/// A list up to this length is copied into its message. For a longer one, separate HTTP/2 frames cost less than a copy.
+/// A list up to this length is copied into its message. For a longer one, separate HTTP/2 frames
+/// cost less than a copy.
 const COPIED_LIST_BYTES: usize = 16 * 1024;
-/// A list is sent compressed only if that saves so many bytes. It is more than gzip adds around the list, so a message
-/// that is within a client's limit without compression is also within it with compression.
+/// A list is sent compressed only if that saves so many bytes. It is more than gzip adds around the
+/// list, so a message that is within a client's limit without compression is also within it with
+/// compression.
 const MIN_SAVED_BYTES: usize = 256;
 
 // The numbers of the fields in `proto/nacos.proto`.
@@ -43,8 +59,8 @@ const METADATA_TYPE: u32 = 3;
 const METADATA_CLIENT_IP: u32 = 8;
 const ANY_VALUE: u32 = 2;
 
-/// The JSON of a message from the server, in three parts. If it has an instance list, that is the middle part, which
-/// all clients share without a copy.
+/// The JSON of a message from the server, in three parts. If it has an instance list, that is the
+/// middle part, which all clients share without a copy.
 #[derive(Debug, Default)]
 pub struct BodyParts {
     head: Bytes,
@@ -55,14 +71,22 @@ pub struct BodyParts {
 
 impl From<Body> for BodyParts {
     fn from(head: Body) -> Self {
-        Self { head, ..Self::default() }
+        Self {
+            head,
+            ..Self::default()
+        }
     }
 }
 
 impl BodyParts {
     /// The JSON that consists of `head`, the hosts of `list`, and `tail`.
     pub(crate) fn around(head: Vec<u8>, list: &EncodedList, tail: &'static [u8]) -> Self {
-        Self { head: head.into(), hosts: list.hosts.clone(), compressed: list.compressed.clone(), tail }
+        Self {
+            head: head.into(),
+            hosts: list.hosts.clone(),
+            compressed: list.compressed.clone(),
+            tail,
+        }
     }
 
     /// The length of the JSON without compression, which is what all size limits count.
@@ -76,11 +100,12 @@ impl BodyParts {
     }
 }
 
-/// Appends a gRPC message with its prefix to `out`. `kind` is its class name, and `sender` the IP address of this node,
-/// or empty. The message is compressed if `compression` allows it and its list was compressed before.
+/// Appends a gRPC message with its prefix to `out`. `kind` is its class name, and `sender` the IP
+/// address of this node, or empty. The message is compressed if `compression` allows it and its
+/// list was compressed before.
 ///
-/// A long list is not copied. Then the rest of the message is returned, as the list and what follows it, and the caller
-/// must send both after `out`.
+/// A long list is not copied. Then the rest of the message is returned, as the list and what
+/// follows it, and the caller must send both after `out`.
 #[must_use]
 pub fn write_message(
     out: &mut Vec<u8>,
@@ -89,12 +114,20 @@ pub fn write_message(
     body: &BodyParts,
     compression: Compression,
 ) -> Option<[Bytes; 2]> {
-    let saves_bytes = |list: &&CompressedList| list.blocks().len() + MIN_SAVED_BYTES <= list.plain().len();
-    let compressed = body.compressed.as_deref().filter(|_| compression == Compression::Gzip).filter(saves_bytes);
+    let saves_bytes =
+        |list: &&CompressedList| list.blocks().len() + MIN_SAVED_BYTES <= list.plain().len();
+    let compressed = body
+        .compressed
+        .as_deref()
+        .filter(|_| compression == Compression::Gzip)
+        .filter(saves_bytes);
     let list = compressed.map_or(&body.hosts, CompressedList::blocks);
     let is_copied = list.len() <= COPIED_LIST_BYTES;
-    // The constant is room for the protobuf keys and lengths, and for the header and the trailer of gzip.
-    out.reserve(96 + kind.len() + sender.len() + body.head.len() + if is_copied { list.len() } else { 0 });
+    // The constant is room for the protobuf keys and lengths, and for the header and the trailer of
+    // gzip.
+    out.reserve(
+        96 + kind.len() + sender.len() + body.head.len() + if is_copied { list.len() } else { 0 },
+    );
 
     let prefix = out.len();
     let start = prefix + PREFIX_BYTES;
@@ -130,8 +163,14 @@ fn write_payload_head(out: &mut Vec<u8>, kind: &str, sender: &str, json_bytes: u
         encode_varint(bytes as u64, out);
     };
     // Protobuf leaves out empty texts.
-    let texts = [(METADATA_TYPE, kind), (METADATA_CLIENT_IP, sender)].into_iter().filter(|(_, text)| !text.is_empty());
-    begin_field(out, PAYLOAD_METADATA, texts.clone().map(|(_, text)| field_bytes(text.len())).sum());
+    let texts = [(METADATA_TYPE, kind), (METADATA_CLIENT_IP, sender)]
+        .into_iter()
+        .filter(|(_, text)| !text.is_empty());
+    begin_field(
+        out,
+        PAYLOAD_METADATA,
+        texts.clone().map(|(_, text)| field_bytes(text.len())).sum(),
+    );
     for (number, text) in texts {
         begin_field(out, number, text.len());
         out.extend_from_slice(text.as_bytes());
@@ -159,10 +198,17 @@ mod tests {
             (COPIED_LIST_BYTES + 1, Compression::None, ""),
             (300_000, Compression::Gzip, "::1"),
         ] {
-            let hosts: Bytes =
-                (0_u64..).flat_map(|number| number.pow(3).to_string().into_bytes()).take(length).collect();
+            let hosts: Bytes = (0_u64..)
+                .flat_map(|number| number.pow(3).to_string().into_bytes())
+                .take(length)
+                .collect();
             let compressed = Some(Arc::new(CompressedList::new(&hosts, None)));
-            let body = BodyParts { head: Bytes::from_static(b"{"), hosts, compressed, tail: b"}" };
+            let body = BodyParts {
+                head: Bytes::from_static(b"{"),
+                hosts,
+                compressed,
+                tail: b"}",
+            };
             let mut expected = payload("Kind", body.concat());
             expected.metadata.get_or_insert_default().client_ip = sender.to_owned();
 
@@ -170,15 +216,26 @@ mod tests {
             let rest = write_message(&mut out, "Kind", sender, &body, compression);
             out.extend(rest.into_iter().flatten().flatten());
             let framed = out.strip_prefix(b"earlier").expect("earlier messages stay");
-            let ([flag, announced @ ..], message) = framed.split_first_chunk::<PREFIX_BYTES>().expect("a prefix");
+            let ([flag, announced @ ..], message) = framed
+                .split_first_chunk::<PREFIX_BYTES>()
+                .expect("a prefix");
             assert_eq!(u32::from_be_bytes(*announced) as usize, message.len());
-            assert_eq!(*flag == 1, compression == Compression::Gzip && length > 100, "{length} {compression:?}");
+            assert_eq!(
+                *flag == 1,
+                compression == Compression::Gzip && length > 100,
+                "{length} {compression:?}"
+            );
             let mut plain = message.to_vec();
             if *flag == 1 {
                 plain.clear();
-                GzDecoder::new(message).read_to_end(&mut plain).expect("valid gzip");
+                GzDecoder::new(message)
+                    .read_to_end(&mut plain)
+                    .expect("valid gzip");
             }
-            assert!(plain == expected.encode_to_vec(), "{length} {compression:?}");
+            assert!(
+                plain == expected.encode_to_vec(),
+                "{length} {compression:?}"
+            );
         }
     }
 }

@@ -40,21 +40,37 @@ struct ErrorBody<'a> {
 }
 
 impl RequestError {
-    /// An `ErrorResponse` about the state of the connection or the server, with `resultCode` 500 and `code` as
-    /// `errorCode`.
+    /// An `ErrorResponse` about the state of the connection or the server, with `resultCode` 500
+    /// and `code` as `errorCode`.
     pub fn state(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { shape: ResponseShape::Error, result: 500, code, message: Some(message.into()) }
+        Self {
+            shape: ResponseShape::Error,
+            result: 500,
+            code,
+            message: Some(message.into()),
+        }
     }
 
-    /// An `ErrorResponse` as Nacos sends it when a handler throws: `resultCode` and `errorCode` are both `code`.
+    /// An `ErrorResponse` as Nacos sends it when a handler throws: `resultCode` and `errorCode` are
+    /// both `code`.
     pub fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { shape: ResponseShape::Error, result: code, code, message: Some(message.into()) }
+        Self {
+            shape: ResponseShape::Error,
+            result: code,
+            code,
+            message: Some(message.into()),
+        }
     }
 
-    /// A refusal in the request's own response class, with `resultCode` 500 and `code` as `errorCode`. SDKs hand it to
-    /// their caller instead of retrying.
+    /// A refusal in the request's own response class, with `resultCode` 500 and `code` as
+    /// `errorCode`. SDKs hand it to their caller instead of retrying.
     pub fn typed(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { shape: ResponseShape::Typed, result: 500, code, message: Some(message.into()) }
+        Self {
+            shape: ResponseShape::Typed,
+            result: 500,
+            code,
+            message: Some(message.into()),
+        }
     }
 
     /// The refusal, with code 400, of a parameter that fails validation.
@@ -67,14 +83,15 @@ impl RequestError {
         Self::state(502, "errCode: 101, errMsg: Nacos deserialize failed.  ")
     }
 
-    /// The refusal as the JSON of a response: its two codes, its message, and `success: false`. Refusals of service
-    /// lists and configs need the extra fields of `list_body` and `config_body`.
+    /// The refusal as the JSON of a response: its two codes, its message, and `success: false`.
+    /// Refusals of service lists and configs need the extra fields of `list_body` and
+    /// `config_body`.
     pub fn body(&self) -> Body {
         super::response::json(&self.error_body())
     }
 
-    /// The refusal as the JSON of a config response. Adds `lastModified` and `beta`, without which the Rust SDK cannot
-    /// read it.
+    /// The refusal as the JSON of a config response. Adds `lastModified` and `beta`, without which
+    /// the Rust SDK cannot read it.
     pub fn config_body(&self) -> Body {
         #[derive(Serialize)]
         struct ConfigBody<'a> {
@@ -84,11 +101,15 @@ impl RequestError {
             last_modified: u64,
             beta: bool,
         }
-        super::response::json(&ConfigBody { refusal: self.error_body(), last_modified: 0, beta: false })
+        super::response::json(&ConfigBody {
+            refusal: self.error_body(),
+            last_modified: 0,
+            beta: false,
+        })
     }
 
-    /// The refusal as the JSON of a service list response. Adds `count` and `serviceNames`, without which the Python
-    /// and Rust SDKs cannot read it.
+    /// The refusal as the JSON of a service list response. Adds `count` and `serviceNames`, without
+    /// which the Python and Rust SDKs cannot read it.
     pub fn list_body(&self) -> Body {
         #[derive(Serialize)]
         struct ListBody<'a> {
@@ -98,10 +119,19 @@ impl RequestError {
             #[serde(rename = "serviceNames")]
             names: [&'a str; 0],
         }
-        super::response::json(&ListBody { refusal: self.error_body(), count: 0, names: [] })
+        super::response::json(&ListBody {
+            refusal: self.error_body(),
+            count: 0,
+            names: [],
+        })
     }
 
     fn error_body(&self) -> ErrorBody<'_> {
-        ErrorBody { result: self.result, code: self.code, message: self.message.as_deref(), success: false }
+        ErrorBody {
+            result: self.result,
+            code: self.code,
+            message: self.message.as_deref(),
+            success: false,
+        }
     }
 }

@@ -41,38 +41,65 @@ struct FuzzyWatchForm {
     received_group_keys: Vec<CompactString>,
 }
 
-/// Parses the JSON `body` of a request to start or cancel a fuzzy watch. Fails for malformed JSON, a missing or unknown
-/// `watchType`, and a missing or overlong pattern. Illegal names among those that the client knows are skipped.
-pub(super) fn decode(resources: ResourceKind, body: &[u8]) -> Result<FuzzyWatchRequest, RequestError> {
-    let form: FuzzyWatchForm =
-        json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
-    let kind = form.watch_type.ok_or(RequestError::thrown(500, "The request has no watchType"))?;
-    let text = form.group_key_pattern.ok_or(RequestError::thrown(500, "The request has no groupKeyPattern"))?;
+/// Parses the JSON `body` of a request to start or cancel a fuzzy watch. Fails for malformed JSON,
+/// a missing or unknown `watchType`, and a missing or overlong pattern. Illegal names among those
+/// that the client knows are skipped.
+pub(super) fn decode(
+    resources: ResourceKind,
+    body: &[u8],
+) -> Result<FuzzyWatchRequest, RequestError> {
+    let form: FuzzyWatchForm = json::read(body)
+        .map_err(|_| RequestError::malformed())?
+        .ok_or(RequestError::state(502, "Invalid request"))?;
+    let kind = form
+        .watch_type
+        .ok_or(RequestError::thrown(500, "The request has no watchType"))?;
+    let text = form.group_key_pattern.ok_or(RequestError::thrown(
+        500,
+        "The request has no groupKeyPattern",
+    ))?;
     if text.len() > limits::PATTERN {
-        return Err(RequestError::param(format_args!("the pattern has more than {} bytes", limits::PATTERN)));
+        return Err(RequestError::param(format_args!(
+            "the pattern has more than {} bytes",
+            limits::PATTERN
+        )));
     }
     let watch = match kind.as_str() {
         "CANCEL_WATCH" => None,
         "WATCH" => {
-            let known = form.received_group_keys.iter().filter_map(|text| read_name(resources, text)).collect();
-            Some(FuzzyWatchParams { known, initial: form.initializing })
+            let known = form
+                .received_group_keys
+                .iter()
+                .filter_map(|text| read_name(resources, text))
+                .collect();
+            Some(FuzzyWatchParams {
+                known,
+                initial: form.initializing,
+            })
         }
         other => return Err(unsupported(other)),
     };
-    Ok(FuzzyWatchRequest { pattern: Arc::new(NamePattern::new(resources, &text)), watch })
+    Ok(FuzzyWatchRequest {
+        pattern: Arc::new(NamePattern::new(resources, &text)),
+        watch,
+    })
 }
 
-/// Parses a name that a fuzzy watcher already knows: `namespace@@group@@name` of a service, or `dataId+group+namespace`
-/// of a config. `None` if the name is malformed or illegal.
+/// Parses a name that a fuzzy watcher already knows: `namespace@@group@@name` of a service, or
+/// `dataId+group+namespace` of a config. `None` if the name is malformed or illegal.
 fn read_name(resources: ResourceKind, text: &str) -> Option<WatchedName> {
     if resources == ResourceKind::Configs {
         let (id, rest) = text.split_once('+')?;
         let (group, namespace) = rest.split_once('+').unwrap_or((rest, ""));
-        return ConfigKey::new(namespace, group, id).ok().map(WatchedName::from);
+        return ConfigKey::new(namespace, group, id)
+            .ok()
+            .map(WatchedName::from);
     }
     let (namespace, grouped) = text.split_once("@@")?;
     let (group, name) = grouped.split_once("@@")?;
-    ServiceKey::new(namespace, group, name).ok().map(WatchedName::from)
+    ServiceKey::new(namespace, group, name)
+        .ok()
+        .map(WatchedName::from)
 }
 
 #[derive(Serialize)]
@@ -94,24 +121,39 @@ enum NameChangeJson {
 }
 
 impl NameChangeJson {
-    /// The entry of a fuzzy watch push that says that a service or config was added (`exists`) or deleted.
+    /// The entry of a fuzzy watch push that says that a service or config was added (`exists`) or
+    /// deleted.
     fn new(name: &WatchedName, exists: bool) -> Self {
         match name {
             WatchedName::Service(service) => {
-                let changed_type = if exists { "ADD_SERVICE" } else { "DELETE_SERVICE" };
-                Self::Service { service_key: service.to_string(), changed_type }
+                let changed_type = if exists {
+                    "ADD_SERVICE"
+                } else {
+                    "DELETE_SERVICE"
+                };
+                Self::Service {
+                    service_key: service.to_string(),
+                    changed_type,
+                }
             }
             WatchedName::Config(key) => {
-                let changed_type = if exists { "ADD_CONFIG" } else { "DELETE_CONFIG" };
-                Self::Config { group_key: format!("{}+{}+{}", key.id, key.group, key.namespace), changed_type }
+                let changed_type = if exists {
+                    "ADD_CONFIG"
+                } else {
+                    "DELETE_CONFIG"
+                };
+                Self::Config {
+                    group_key: format!("{}+{}+{}", key.id, key.group, key.namespace),
+                    changed_type,
+                }
             }
         }
     }
 }
 
-/// Builds the fuzzy watch push that lists existing `names`, for the `initial` synchronization or a later one. Without
-/// names it says that the initial synchronization is complete. The last argument is the number of this message and the
-/// number of all. Returns the class name and the body.
+/// Builds the fuzzy watch push that lists existing `names`, for the `initial` synchronization or a
+/// later one. Without names it says that the initial synchronization is complete. The last argument
+/// is the number of this message and the number of all. Returns the class name and the body.
 pub fn notify_names(
     request_id: u64,
     pattern: &NamePattern,
@@ -146,16 +188,23 @@ pub fn notify_names(
         module,
         sync_type,
         group_key_pattern: &pattern.text,
-        contexts: names.iter().map(|name| NameChangeJson::new(name, true)).collect(),
+        contexts: names
+            .iter()
+            .map(|name| NameChangeJson::new(name, true))
+            .collect(),
         total_batch,
         current_batch,
     };
     (class, response::json(&body))
 }
 
-/// Builds the fuzzy watch push for a service or config that appeared (`exists`) or disappeared. Returns the class name
-/// and the body.
-pub fn notify_name_changed(request_id: u64, name: &WatchedName, exists: bool) -> (&'static str, Body) {
+/// Builds the fuzzy watch push for a service or config that appeared (`exists`) or disappeared.
+/// Returns the class name and the body.
+pub fn notify_name_changed(
+    request_id: u64,
+    name: &WatchedName,
+    exists: bool,
+) -> (&'static str, Body) {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct FuzzyChangeBody<'a> {
@@ -168,16 +217,36 @@ pub fn notify_name_changed(request_id: u64, name: &WatchedName, exists: bool) ->
         change: NameChangeJson,
     }
     let (class, module, sync_type, change) = match NameChangeJson::new(name, exists) {
-        NameChangeJson::Config { group_key, changed_type: change_type } => (
+        NameChangeJson::Config {
+            group_key,
+            changed_type: change_type,
+        } => (
             "ConfigFuzzyWatchChangeNotifyRequest",
             "config",
             None,
-            NameChangeJson::OneConfig { group_key, change_type },
+            NameChangeJson::OneConfig {
+                group_key,
+                change_type,
+            },
         ),
-        service => ("NamingFuzzyWatchChangeNotifyRequest", "naming", Some("FUZZY_WATCH_RESOURCE_CHANGED"), service),
+        service => (
+            "NamingFuzzyWatchChangeNotifyRequest",
+            "naming",
+            Some("FUZZY_WATCH_RESOURCE_CHANGED"),
+            service,
+        ),
     };
     let request_id = request_id.to_string();
-    (class, response::json(&FuzzyChangeBody { headers: Headers {}, request_id, module, sync_type, change }))
+    (
+        class,
+        response::json(&FuzzyChangeBody {
+            headers: Headers {},
+            request_id,
+            module,
+            sync_type,
+            change,
+        }),
+    )
 }
 
 #[cfg(test)]

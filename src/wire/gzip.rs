@@ -1,8 +1,8 @@
 //! Compresses an instance list once for all clients, although each of their messages is different.
 //!
-//! A push has its own id and timestamp before the list, so the gzip of one message is of no use for the next. But
-//! DEFLATE (RFC 1951) is a sequence of blocks, and a block may be stored without compression. So each message is one
-//! gzip member (RFC 1952) that is put together from parts:
+//! A push has its own id and timestamp before the list, so the gzip of one message is of no use for
+//! the next. But DEFLATE (RFC 1951) is a sequence of blocks, and a block may be stored without
+//! compression. So each message is one gzip member (RFC 1952) that is put together from parts:
 //!
 //! ```text
 //! gzip header | stored: the client's head | the shared blocks of the list | stored: the tail | CRC-32 and length
@@ -25,20 +25,28 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// The compression that a client allows with these values of the header `grpc-accept-encoding`. Each value is a
-    /// list such as `identity, deflate, gzip`.
+    /// The compression that a client allows with these values of the header `grpc-accept-encoding`.
+    /// Each value is a list such as `identity, deflate, gzip`.
     pub fn accepted<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let mut names = values.into_iter().flat_map(|value| value.split(|byte| *byte == b','));
-        if names.any(|name| name.trim_ascii() == b"gzip") { Self::Gzip } else { Self::None }
+        let mut names = values
+            .into_iter()
+            .flat_map(|value| value.split(|byte| *byte == b','));
+        if names.any(|name| name.trim_ascii() == b"gzip") {
+            Self::Gzip
+        } else {
+            Self::None
+        }
     }
 }
 
-/// Shorter lists are not compressed. They fit into a packet or two, so the time would be spent for nothing.
+/// Shorter lists are not compressed. They fit into a packet or two, so the time would be spent for
+/// nothing.
 const MIN_LIST_BYTES: usize = 2 * 1024;
-/// The most plain bytes in a segment. A segment has at least half as many, unless the whole list is shorter. Shorter
-/// segments would compress worse, and longer ones would make a change cost more.
+/// The most plain bytes in a segment. A segment has at least half as many, unless the whole list is
+/// shorter. Shorter segments would compress worse, and longer ones would make a change cost more.
 const SEGMENT_BYTES: usize = 128 * 1024;
-/// A gzip header without a name or a time: the magic number, DEFLATE, and an unknown operating system.
+/// A gzip header without a name or a time: the magic number, DEFLATE, and an unknown operating
+/// system.
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
 /// An instance list as DEFLATE blocks, which can stand in the middle of any gzip member.
@@ -52,8 +60,8 @@ pub struct CompressedList {
     checksum: u32,
 }
 
-/// The lengths of a part of a list that is compressed on its own. It refers to no earlier bytes and ends at a byte
-/// boundary, so the next version of the list can use it again at another position.
+/// The lengths of a part of a list that is compressed on its own. It refers to no earlier bytes and
+/// ends at a byte boundary, so the next version of the list can use it again at another position.
 #[derive(Clone, Copy, Debug, Default)]
 struct SegmentLengths {
     plain: usize,
@@ -68,10 +76,13 @@ impl CompressedList {
 
     /// Compresses a list.
     ///
-    /// `previous` is an earlier version of the list. Its segments before the first difference and after the last one
-    /// are copied, so a change of one instance compresses about one segment, however long the list is.
+    /// `previous` is an earlier version of the list. Its segments before the first difference and
+    /// after the last one are copied, so a change of one instance compresses about one segment,
+    /// however long the list is.
     pub fn new(plain: &Bytes, previous: Option<&Self>) -> Self {
-        let (front, back) = previous.map_or((&[][..], &[][..]), |previous| previous.unchanged_segments(plain));
+        let (front, back) = previous.map_or((&[][..], &[][..]), |previous| {
+            previous.unchanged_segments(plain)
+        });
         let previous_blocks = previous.map_or(&[][..], |previous| &previous.blocks);
         let changed = &plain[total(front).plain..plain.len() - total(back).plain];
 
@@ -79,16 +90,29 @@ impl CompressedList {
         let mut segments = front.to_vec();
         if !changed.is_empty() {
             let mut compressor = Compress::new(flate2::Compression::fast(), false);
-            let even_length = changed.len().div_ceil(changed.len().div_ceil(SEGMENT_BYTES));
-            segments.extend(changed.chunks(even_length).map(|part| deflate(&mut compressor, part, &mut blocks)));
+            let even_length = changed
+                .len()
+                .div_ceil(changed.len().div_ceil(SEGMENT_BYTES));
+            segments.extend(
+                changed
+                    .chunks(even_length)
+                    .map(|part| deflate(&mut compressor, part, &mut blocks)),
+            );
         }
-        blocks.extend_from_slice(&previous_blocks[previous_blocks.len() - total(back).compressed..]);
+        blocks
+            .extend_from_slice(&previous_blocks[previous_blocks.len() - total(back).compressed..]);
         segments.extend_from_slice(back);
         blocks.shrink_to_fit();
-        Self { plain: plain.clone(), blocks: blocks.into(), segments, checksum: crc32fast::hash(plain) }
+        Self {
+            plain: plain.clone(),
+            blocks: blocks.into(),
+            segments,
+            checksum: crc32fast::hash(plain),
+        }
     }
 
-    /// Whether the next version of the list may be able to copy parts of this one. A list of one segment has none.
+    /// Whether the next version of the list may be able to copy parts of this one. A list of one
+    /// segment has none.
     pub fn is_reusable(&self) -> bool {
         self.segments.len() > 1
     }
@@ -103,25 +127,31 @@ impl CompressedList {
         &self.blocks
     }
 
-    /// The segments at the front and at the back of this list with which `next` also begins and ends.
+    /// The segments at the front and at the back of this list with which `next` also begins and
+    /// ends.
     fn unchanged_segments(&self, next: &[u8]) -> (&[SegmentLengths], &[SegmentLengths]) {
         let mut old = &self.plain[..];
         let mut new = next;
         let mut front = 0;
         for segment in &self.segments {
             let (part, rest) = old.split_at(segment.plain);
-            let Some(after) = new.strip_prefix(part) else { break };
+            let Some(after) = new.strip_prefix(part) else {
+                break;
+            };
             (old, new) = (rest, after);
             front += 1;
         }
         let mut back = self.segments.len();
         for segment in self.segments[front..].iter().rev() {
             let (rest, part) = old.split_at(old.len() - segment.plain);
-            let Some(before) = new.strip_suffix(part) else { break };
+            let Some(before) = new.strip_suffix(part) else {
+                break;
+            };
             (old, new) = (rest, before);
             back -= 1;
         }
-        // A short remainder is compressed together with a neighbour. Otherwise the segments would shrink over time.
+        // A short remainder is compressed together with a neighbour. Otherwise the segments would
+        // shrink over time.
         if (1..SEGMENT_BYTES / 2).contains(&new.len()) {
             match front {
                 0 => back = self.segments.len().min(back + 1),
@@ -131,8 +161,8 @@ impl CompressedList {
         (&self.segments[..front], &self.segments[back..])
     }
 
-    /// The parts of a gzip member that come before and after [`Self::blocks`]. The member decompresses to `head`, the
-    /// list, and `tail`.
+    /// The parts of a gzip member that come before and after [`Self::blocks`]. The member
+    /// decompresses to `head`, the list, and `tail`.
     pub(crate) fn surround(&self, head: &[u8], tail: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let mut before = Vec::with_capacity(GZIP_HEADER.len() + STORED_HEADER_BYTES + head.len());
         before.extend_from_slice(&GZIP_HEADER);
@@ -140,7 +170,10 @@ impl CompressedList {
 
         let mut checksum = Hasher::new();
         checksum.update(head);
-        checksum.combine(&Hasher::new_with_initial_len(self.checksum, self.plain.len() as u64));
+        checksum.combine(&Hasher::new_with_initial_len(
+            self.checksum,
+            self.plain.len() as u64,
+        ));
         checksum.update(tail);
         let length = head.len() + self.plain.len() + tail.len();
 
@@ -159,14 +192,15 @@ fn total(segments: &[SegmentLengths]) -> SegmentLengths {
     SegmentLengths { plain, compressed }
 }
 
-/// Appends `plain` to `blocks` as one segment. The full flush ends it at a byte boundary, and makes the compressor
-/// forget it, so that the next segment does not refer to it.
+/// Appends `plain` to `blocks` as one segment. The full flush ends it at a byte boundary, and makes
+/// the compressor forget it, so that the next segment does not refer to it.
 fn deflate(compressor: &mut Compress, plain: &[u8], blocks: &mut Vec<u8>) -> SegmentLengths {
     let start = blocks.len();
     let (read_before, written_before) = (compressor.total_in(), compressor.total_out());
     blocks.resize(start + plain.len(), 0);
-    // One call must do it all. After a call with too little room, nothing tells whether the flush is complete:
-    // miniz_oxide 0.9.1 may have read all input and leave room in the output, and still hold back the last bytes.
+    // One call must do it all. After a call with too little room, nothing tells whether the flush
+    // is complete: miniz_oxide 0.9.1 may have read all input and leave room in the output, and
+    // still hold back the last bytes.
     let result = compressor.compress(plain, &mut blocks[start..], FlushCompress::Full);
     let read = (compressor.total_in() - read_before) as usize;
     let written = (compressor.total_out() - written_before) as usize;
@@ -178,10 +212,14 @@ fn deflate(compressor: &mut Compress, plain: &[u8], blocks: &mut Vec<u8>) -> Seg
         blocks.truncate(start);
         write_stored_blocks(blocks, plain);
     }
-    SegmentLengths { plain: plain.len(), compressed: blocks.len() - start }
+    SegmentLengths {
+        plain: plain.len(),
+        compressed: blocks.len() - start,
+    }
 }
 
-/// The bytes before the data of a stored block: its type, its length, and the complement of its length.
+/// The bytes before the data of a stored block: its type, its length, and the complement of its
+/// length.
 const STORED_HEADER_BYTES: usize = 5;
 
 /// Appends `data` of any length without compression, in blocks that are not final.
@@ -191,7 +229,8 @@ fn write_stored_blocks(out: &mut Vec<u8>, data: &[u8]) {
     }
 }
 
-/// Appends a DEFLATE block that holds `data` without compression. Panics if that is longer than 65,535 bytes.
+/// Appends a DEFLATE block that holds `data` without compression. Panics if that is longer than
+/// 65,535 bytes.
 fn write_stored_block(out: &mut Vec<u8>, data: &[u8], is_final: bool) {
     let length = u16::try_from(data.len()).expect("callers split longer data");
     out.push(u8::from(is_final));
@@ -213,9 +252,14 @@ mod tests {
     fn hosts(count: usize, salt: u64) -> Vec<u8> {
         let host = |number: u64| {
             let id = (number + salt).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-            format!(r#"{{"ip":"10.0.0.{number}","metadata":{{"id":"{id:x}","padding":"{:>400}"}}}},"#, "spring")
+            format!(
+                r#"{{"ip":"10.0.0.{number}","metadata":{{"id":"{id:x}","padding":"{:>400}"}}}},"#,
+                "spring"
+            )
         };
-        (0..count as u64).flat_map(|number| host(number).into_bytes()).collect()
+        (0..count as u64)
+            .flat_map(|number| host(number).into_bytes())
+            .collect()
     }
 
     /// Decodes exactly one gzip member, which checks its CRC-32 and its length.
@@ -225,18 +269,33 @@ mod tests {
         let mut decoder = GzDecoder::new(member.as_slice());
         let mut plain = Vec::new();
         decoder.read_to_end(&mut plain).expect("valid gzip");
-        assert!(decoder.into_inner().is_empty(), "nothing follows the member");
+        assert!(
+            decoder.into_inner().is_empty(),
+            "nothing follows the member"
+        );
         plain
     }
 
-    /// The values are those of nacos-client 2.5.1 and of nacos-sdk-python 3.2.0. Go and Rust send no such header.
+    /// The values are those of nacos-client 2.5.1 and of nacos-sdk-python 3.2.0. Go and Rust send
+    /// no such header.
     #[test]
     fn only_a_client_that_names_gzip_gets_it() {
-        let accepted = |values: &[&str]| Compression::accepted(values.iter().map(|value| value.as_bytes()));
-        for values in [&["gzip"][..], &["identity, deflate, gzip"], &["identity", "gzip,zstd"]] {
+        let accepted =
+            |values: &[&str]| Compression::accepted(values.iter().map(|value| value.as_bytes()));
+        for values in [
+            &["gzip"][..],
+            &["identity, deflate, gzip"],
+            &["identity", "gzip,zstd"],
+        ] {
             assert_eq!(accepted(values), Compression::Gzip, "{values:?}");
         }
-        for values in [&[][..], &[""], &["identity,deflate"], &["x-gzip"], &["gzip2"]] {
+        for values in [
+            &[][..],
+            &[""],
+            &["identity,deflate"],
+            &["x-gzip"],
+            &["gzip2"],
+        ] {
             assert_eq!(accepted(values), Compression::None, "{values:?}");
         }
     }
@@ -248,7 +307,10 @@ mod tests {
         assert!(list.blocks().len() < plain.len() / 7);
         for length in [0, 1, 65_535, 65_536, 200_000] {
             let head = vec![b'h'; length];
-            assert!(unzipped(&list, &head, b"}}") == [&head[..], &plain, b"}}"].concat(), "{length}");
+            assert!(
+                unzipped(&list, &head, b"}}") == [&head[..], &plain, b"}}"].concat(),
+                "{length}"
+            );
         }
     }
 
@@ -256,28 +318,43 @@ mod tests {
     fn noise(length: usize, bits: u32) -> Bytes {
         let mut state = 1_u64;
         let next = |_| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (state >> (64 - bits)) as u8
         };
         (0..length).map(next).collect()
     }
 
-    /// Once, the end of a segment was lost if it came just after the compressor had finished a block. With six random
-    /// bits in each byte, as in Base64, that is after about 58,400 and 116,800 bytes.
+    /// Once, the end of a segment was lost if it came just after the compressor had finished a
+    /// block. With six random bits in each byte, as in Base64, that is after about 58,400 and
+    /// 116,800 bytes.
     #[test]
     fn metadata_that_hardly_shrinks_arrives_whole_at_any_length() {
         let text = noise(SEGMENT_BYTES, 6);
         for length in (56_000..64_000).chain(114_000..122_000).step_by(1_000) {
             let list = CompressedList::new(&text.slice(..length), None);
-            assert!(list.blocks().len() < length && unzipped(&list, b"", b"") == text[..length], "{length}");
+            assert!(
+                list.blocks().len() < length && unzipped(&list, b"", b"") == text[..length],
+                "{length}"
+            );
         }
     }
 
     #[test]
     fn a_segment_that_would_grow_is_stored_and_the_next_one_is_compressed() {
-        let plain = Bytes::from([&noise(SEGMENT_BYTES, 8)[..], &hosts(300, 0)[..SEGMENT_BYTES]].concat());
+        let plain = Bytes::from(
+            [
+                &noise(SEGMENT_BYTES, 8)[..],
+                &hosts(300, 0)[..SEGMENT_BYTES],
+            ]
+            .concat(),
+        );
         let list = CompressedList::new(&plain, None);
-        assert!(list.segments[0].compressed > SEGMENT_BYTES && list.segments[1].compressed < SEGMENT_BYTES / 7);
+        assert!(
+            list.segments[0].compressed > SEGMENT_BYTES
+                && list.segments[1].compressed < SEGMENT_BYTES / 7
+        );
         assert!(unzipped(&list, b"", b"") == plain);
     }
 
@@ -292,7 +369,8 @@ mod tests {
     }
 
     proptest! {
-        /// Each edit is a position, the bytes that it removes there, and the instances that it inserts.
+        /// Each edit is a position, the bytes that it removes there, and the instances that it
+        /// inserts.
         #[test]
         fn edits_keep_the_content_and_do_not_shorten_the_segments(
             edits in prop::collection::vec(

@@ -1,7 +1,8 @@
 //! The JSON dialect of Nacos (Jackson with its default coercions), where it differs from serde's.
 //!
-//! `null` is the default of a field; numbers, booleans and texts convert into each other as Jackson converts them; an
-//! array is never an object. What does not convert is an error, as in Nacos. Recorded cases: `tests/server/golden`.
+//! `null` is the default of a field; numbers, booleans and texts convert into each other as Jackson
+//! converts them; an array is never an object. What does not convert is an error, as in Nacos.
+//! Recorded cases: `tests/server/golden`.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -79,7 +80,9 @@ impl Scalar<'_> {
 }
 
 /// Reads a text, also from a number or a boolean. Null is `None`. Fails for objects and arrays.
-pub(super) fn optional_text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<CompactString>, D::Error> {
+pub(super) fn optional_text<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<CompactString>, D::Error> {
     Ok(Scalar::deserialize(from)?.into_text())
 }
 
@@ -93,24 +96,32 @@ pub(super) fn boolean<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Err
     Ok(optional_boolean(from)?.unwrap_or(false))
 }
 
-/// Reads a boolean, also from an integer (0 is false) or a text such as `"True"` (a blank one is false). Null is
-/// `None`. Fails for anything else.
-pub(super) fn optional_boolean<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
+/// Reads a boolean, also from an integer (0 is false) or a text such as `"True"` (a blank one is
+/// false). Null is `None`. Fails for anything else.
+pub(super) fn optional_boolean<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<bool>, D::Error> {
     match Scalar::deserialize(from)? {
         Scalar::Null => Ok(None),
         Scalar::Bool(value) => Ok(Some(value)),
         Scalar::Integer(value) => Ok(Some(value != 0)),
-        Scalar::Float(value) => Err(de::Error::invalid_type(de::Unexpected::Float(value), &"a boolean")),
+        Scalar::Float(value) => Err(de::Error::invalid_type(
+            de::Unexpected::Float(value),
+            &"a boolean",
+        )),
         Scalar::Text(value) => match value.trim() {
             "true" | "True" | "TRUE" => Ok(Some(true)),
             "false" | "False" | "FALSE" | "" => Ok(Some(false)),
-            _ => Err(de::Error::invalid_value(de::Unexpected::Str(&value), &"a boolean")),
+            _ => Err(de::Error::invalid_value(
+                de::Unexpected::Str(&value),
+                &"a boolean",
+            )),
         },
     }
 }
 
-/// Reads a 32-bit integer, also from a text. Null and a blank text are 0, and the fraction of a JSON number is cut off.
-/// Fails for booleans, and for values out of range.
+/// Reads a 32-bit integer, also from a text. Null and a blank text are 0, and the fraction of a
+/// JSON number is cut off. Fails for booleans, and for values out of range.
 pub(super) fn integer<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     let wide = match Scalar::deserialize(from)? {
         Scalar::Null => 0,
@@ -123,8 +134,8 @@ pub(super) fn integer<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Erro
     i32::try_from(wide).map_err(|_| de::Error::custom("integer beyond 32 bits"))
 }
 
-/// Reads a number, also from a text. Null and a blank text are 0. A value that is not finite becomes 1: Nacos 3 reads
-/// `NaN` so, and Go and Rust clients could not read `Infinity`.
+/// Reads a number, also from a text. Null and a blank text are 0. A value that is not finite
+/// becomes 1: Nacos 3 reads `NaN` so, and Go and Rust clients could not read `Infinity`.
 pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
     Ok(optional_number(from)?.unwrap_or(0.0))
 }
@@ -166,14 +177,14 @@ impl<'de> Visitor<'de> for MetadataVisitor {
     }
 }
 
-/// Reads an object as metadata, converting numbers and booleans to texts. Null is empty, and null values are dropped.
-/// Fails for nested objects and arrays.
+/// Reads an object as metadata, converting numbers and booleans to texts. Null is empty, and null
+/// values are dropped. Fails for nested objects and arrays.
 pub(super) fn text_map<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D::Error> {
     from.deserialize_any(MetadataVisitor)
 }
 
-/// Reads an object of texts and discards it. The `headers` of requests are not used, but malformed ones must still fail
-/// the request.
+/// Reads an object of texts and discards it. The `headers` of requests are not used, but malformed
+/// ones must still fail the request.
 pub(super) fn ignored_map<'de, D: Deserializer<'de>>(from: D) -> Result<(), D::Error> {
     text_map(from).map(drop)
 }
@@ -193,8 +204,8 @@ impl<T> Default for Object<T> {
     }
 }
 
-/// Reads a list of objects, or `None` for null. Fails for more than [`limits::BATCH`] entries, to bound the memory: an
-/// empty object of two bytes becomes an instance of about a hundred bytes.
+/// Reads a list of objects, or `None` for null. Fails for more than [`limits::BATCH`] entries, to
+/// bound the memory: an empty object of two bytes becomes an instance of about a hundred bytes.
 pub(super) fn batch<'de, D, T>(from: D) -> Result<Option<Vec<Object<T>>>, D::Error>
 where
     D: Deserializer<'de>,
@@ -206,7 +217,11 @@ where
 /// Reads a list of at most [`limits::BATCH`] texts. A null list is empty, and so is a null text.
 pub(super) fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CompactString>, D::Error> {
     let list: Option<Vec<Scalar<'de>>> = from.deserialize_any(BatchVisitor(PhantomData))?;
-    Ok(list.into_iter().flatten().map(|text| text.into_text().unwrap_or_default()).collect())
+    Ok(list
+        .into_iter()
+        .flatten()
+        .map(|text| text.into_text().unwrap_or_default())
+        .collect())
 }
 
 struct BatchVisitor<T>(PhantomData<T>);
@@ -252,9 +267,11 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     }
 }
 
-/// Reads one JSON object from the start of `bytes`, or `None` for `null`. Fails for any other value. What follows is
-/// ignored, as Jackson ignores it.
-pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, serde_json::Error> {
+/// Reads one JSON object from the start of `bytes`, or `None` for `null`. Fails for any other
+/// value. What follows is ignored, as Jackson ignores it.
+pub(super) fn read<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+) -> Result<Option<T>, serde_json::Error> {
     let mut from = serde_json::Deserializer::from_slice(bytes);
     Object::deserialize(&mut from).map(|object| object.0)
 }
@@ -292,7 +309,10 @@ mod tests {
                 .expect("an object");
         assert_eq!((read.port, read.weight, read.healthy), (8080, 2.5, false));
         assert_eq!(read.ip.as_deref(), Some("7"));
-        assert_eq!(read.metadata.iter().collect::<Vec<_>>(), [("a", "1"), ("b", "true")]);
+        assert_eq!(
+            read.metadata.iter().collect::<Vec<_>>(),
+            [("a", "1"), ("b", "true")]
+        );
         assert_eq!(sample(r#"{"port":80.5}"#).expect("an object").port, 80);
         assert!(sample(r#"{"healthy":2}"#).expect("an object").healthy);
     }
@@ -300,16 +320,28 @@ mod tests {
     #[test]
     fn null_is_zero_false_or_absent() {
         let read =
-            sample(r#"{"port":null,"weight":null,"healthy":null,"ip":null,"metadata":null}"#).expect("an object");
-        assert_eq!((read.port, read.weight, read.healthy, read.ip), (0, 0.0, false, None));
+            sample(r#"{"port":null,"weight":null,"healthy":null,"ip":null,"metadata":null}"#)
+                .expect("an object");
+        assert_eq!(
+            (read.port, read.weight, read.healthy, read.ip),
+            (0, 0.0, false, None)
+        );
         assert!(read.metadata.is_empty());
         assert!(sample("null").is_none());
     }
 
     #[test]
     fn what_is_not_finite_becomes_one() {
-        assert_eq!(sample(r#"{"weight":"NaN"}"#).expect("an object").weight, 1.0);
-        assert_eq!(sample(r#"{"weight":"Infinity"}"#).expect("an object").weight, 1.0);
+        assert_eq!(
+            sample(r#"{"weight":"NaN"}"#).expect("an object").weight,
+            1.0
+        );
+        assert_eq!(
+            sample(r#"{"weight":"Infinity"}"#)
+                .expect("an object")
+                .weight,
+            1.0
+        );
     }
 
     #[test]
@@ -331,7 +363,10 @@ mod tests {
         ] {
             assert!(refused(text), "{text}");
         }
-        assert!(read::<Sample>(b"{\"ip\":\"\xff\"}").is_err(), "invalid UTF-8");
+        assert!(
+            read::<Sample>(b"{\"ip\":\"\xff\"}").is_err(),
+            "invalid UTF-8"
+        );
     }
 
     #[test]

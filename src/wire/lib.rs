@@ -1,17 +1,20 @@
-//! Encoding and decoding, without I/O or state. Any input becomes a typed value or a [`RequestError`], and never a
-//! panic.
+//! Encoding and decoding, without I/O or state. Any input becomes a typed value or a
+//! [`RequestError`], and never a panic.
 //!
-//! Follow one registration over gRPC. Its protobuf envelope holds a class name and a JSON body. [`RequestType::of`]
-//! recognizes the name `InstanceRequest`. [`decode`] reads the body as leniently as Nacos does, checks the parameters,
-//! and returns a [`Request`]. When the engine has stored the instance, the client gets the body from [`registered`],
-//! and the other nodes get a message that [`peer::encode`] turns into a frame. For subscribers, [`encode_host`] writes
-//! the instance as JSON, [`notify_subscriber`] wraps the list in a push, and [`ack`] reads their answers.
+//! Follow one registration over gRPC. Its protobuf envelope holds a class name and a JSON body.
+//! [`RequestType::of`] recognizes the name `InstanceRequest`. [`decode`] reads the body as
+//! leniently as Nacos does, checks the parameters, and returns a [`Request`]. When the engine has
+//! stored the instance, the client gets the body from [`registered`], and the other nodes get a
+//! message that [`peer::encode`] turns into a frame. For subscribers, [`encode_host`] writes the
+//! instance as JSON, [`notify_subscriber`] wraps the list in a push, and [`ack`] reads their
+//! answers.
 //!
 //! Start in `request.rs`.
 //!
-//! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for
-//!   refusals.
-//! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
+//! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`,
+//!   and `error.rs` for refusals.
+//! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has
+//!   Jackson's coercions.
 //! - `envelope.rs` frames gRPC messages, and `gzip.rs` compresses the lists in them.
 //! - `proto.rs` has the protobuf messages, which are generated from `proto/`.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
@@ -45,12 +48,20 @@ pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, 
 pub use gzip::{CompressedList, Compression};
 pub use instance::decode_listed_instance;
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
-pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode, may_deregister};
+pub use request::{
+    InstanceOperation, PersistentInstanceOperation, Request, decode, may_deregister,
+};
 pub use request_type::RequestType;
-pub use response::{Body, batch_registered, deregistered, done, registered, server_check, service_list, service_view};
-pub use service_info::{EncodedList, HostJson, ServiceInfo, append_as_healthy, encode_host, room_for_hosts};
+pub use response::{
+    Body, batch_registered, deregistered, done, registered, server_check, service_list,
+    service_view,
+};
+pub use service_info::{
+    EncodedList, HostJson, ServiceInfo, append_as_healthy, encode_host, room_for_hosts,
+};
 pub use service_metadata::{
-    CheckerJson, MASK, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker, decode_selector,
+    CheckerJson, MASK, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker,
+    decode_selector,
 };
 pub use setup::{Setup, decode_setup};
 pub use udp::{decode_udp_ack, udp_push};

@@ -1,4 +1,5 @@
-//! The protobuf messages of all protocols, generated from `proto/`. Their gRPC services are in `roster_net::grpc`.
+//! The protobuf messages of all protocols, generated from `proto/`. Their gRPC services are in
+//! `roster_net::grpc`.
 
 #![allow(missing_docs, clippy::large_enum_variant)]
 

@@ -1,9 +1,9 @@
 //! Encodes proposals and committed values in MessagePack, for the log, the store and other members.
 //!
-//! The same value is the same bytes on every node, in all releases: the fingerprints of the state depend on that.
-//! Fields and variants are encoded by name, and unknown fields are ignored. So both can be added anywhere, but never
-//! renamed. Tuples cannot grow. A new field needs `#[serde(default, skip_serializing_if = "…")]`. Decision 34 says when
-//! it may be used.
+//! The same value is the same bytes on every node, in all releases: the fingerprints of the state
+//! depend on that. Fields and variants are encoded by name, and unknown fields are ignored. So both
+//! can be added anywhere, but never renamed. Tuples cannot grow. A new field needs
+//! `#[serde(default, skip_serializing_if = "…")]`. Decision 34 says when it may be used.
 
 use bytes::Bytes;
 use roster_model::{Proposal, ProposalId};
@@ -15,8 +15,8 @@ use thiserror::Error;
 #[error("this cannot be decoded: {0}")]
 pub struct DecodeError(String);
 
-/// Encodes a value in MessagePack with named fields. Equal values give the same bytes on all nodes, so the result can
-/// be hashed.
+/// Encodes a value in MessagePack with named fields. Equal values give the same bytes on all nodes,
+/// so the result can be hashed.
 pub fn encode(value: &impl Serialize) -> Bytes {
     let mut bytes = Vec::with_capacity(512);
     append(value, &mut bytes);
@@ -24,15 +24,22 @@ pub fn encode(value: &impl Serialize) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }
 
-/// Appends the MessagePack encoding of a value to `to`. The bytes are the same as those of [`encode`].
+/// Appends the MessagePack encoding of a value to `to`. The bytes are the same as those of
+/// [`encode`].
 pub fn append(value: &impl Serialize, to: &mut Vec<u8>) {
-    rmp_serde::encode::write_named(to, value).expect("these types have no values that cannot be encoded");
+    rmp_serde::encode::write_named(to, value)
+        .expect("these types have no values that cannot be encoded");
 }
 
-/// Decodes a value from MessagePack. Fails for invalid data, and for bytes after the end of the value.
+/// Decodes a value from MessagePack. Fails for invalid data, and for bytes after the end of the
+/// value.
 pub fn decode<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
     let value = rmp_serde::from_read(&mut bytes).map_err(|error| DecodeError(error.to_string()))?;
-    if bytes.is_empty() { Ok(value) } else { Err(DecodeError(format!("{} bytes are left", bytes.len()))) }
+    if bytes.is_empty() {
+        Ok(value)
+    } else {
+        Err(DecodeError(format!("{} bytes are left", bytes.len())))
+    }
 }
 
 /// Encodes a proposal as an entry of the log carries it.
@@ -40,8 +47,8 @@ pub fn encode_command(id: &ProposalId, proposal: &Proposal) -> Bytes {
     encode(&(id, proposal))
 }
 
-/// Decodes the id and the proposal from the payload of a Raft log entry, which [`encode_command`] wrote. Fails for
-/// invalid data.
+/// Decodes the id and the proposal from the payload of a Raft log entry, which [`encode_command`]
+/// wrote. Fails for invalid data.
 pub fn decode_command(bytes: &[u8]) -> Result<(ProposalId, Proposal), DecodeError> {
     decode(bytes)
 }

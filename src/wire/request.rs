@@ -1,7 +1,9 @@
 //! The bodies of unary naming requests.
 
 use compact_str::CompactString;
-use roster_model::{ClusterFilter, Instance, ParamName, Published, ResourceKind, ServiceKey, check_param};
+use roster_model::{
+    ClusterFilter, Instance, ParamName, Published, ResourceKind, ServiceKey, check_param,
+};
 use serde::Deserialize;
 
 use crate::{
@@ -67,7 +69,10 @@ impl Request {
             Request::Batch(_, content) => content.instances(),
             _ => &[],
         };
-        instances.iter().try_for_each(|instance| instance.metadata.check_length(max_bytes)).map_err(RequestError::param)
+        instances
+            .iter()
+            .try_for_each(|instance| instance.metadata.check_length(max_bytes))
+            .map_err(RequestError::param)
     }
 }
 
@@ -76,8 +81,8 @@ impl Request {
 pub enum InstanceOperation {
     /// Publish it in place of whatever this client published for the service.
     Register(Box<Instance>),
-    /// Publish nothing for the service any more.
-    /// The named instance, if it is valid, only serves to find what the client published over an earlier connection.
+    /// Publish nothing for the service any more. The named instance, if it is valid, only serves to
+    /// find what the client published over an earlier connection.
     Deregister(Option<Box<Instance>>),
 }
 
@@ -126,20 +131,25 @@ struct RequestForm {
     page_size: i32,
 }
 
-/// Parses and validates the JSON `body` of a gRPC request. The checks run in the order of Nacos, so that clients get
-/// the same error. Only what the operation uses is checked, so an illegal instance can still be deregistered.
-/// Unsupported types give [`Request::NotImplemented`], not an error.
+/// Parses and validates the JSON `body` of a gRPC request. The checks run in the order of Nacos, so
+/// that clients get the same error. Only what the operation uses is checked, so an illegal instance
+/// can still be deregistered. Unsupported types give [`Request::NotImplemented`], not an error.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
     if request.is_about_configs() {
         return config::decode(request, body).map(Request::Config);
     }
     match request {
-        RequestType::NamingFuzzyWatch => return fuzzy_watch::decode(ResourceKind::Services, body).map(Request::Names),
-        RequestType::ConfigFuzzyWatch => return fuzzy_watch::decode(ResourceKind::Configs, body).map(Request::Names),
+        RequestType::NamingFuzzyWatch => {
+            return fuzzy_watch::decode(ResourceKind::Services, body).map(Request::Names);
+        }
+        RequestType::ConfigFuzzyWatch => {
+            return fuzzy_watch::decode(ResourceKind::Configs, body).map(Request::Names);
+        }
         _ => {}
     }
-    let form: RequestForm =
-        json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
+    let form: RequestForm = json::read(body)
+        .map_err(|_| RequestError::malformed())?
+        .ok_or(RequestError::state(502, "Invalid request"))?;
     match request {
         RequestType::HealthCheck => Ok(Request::HealthCheck),
         RequestType::Instance => form.instance_request(),
@@ -155,16 +165,19 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
 impl RequestForm {
     /// The validated name of the service that the request is for.
     fn service(&self) -> Result<ServiceKey, RequestError> {
-        ServiceKey::new(&self.namespace, &self.group_name, &self.service_name).map_err(RequestError::param)
+        ServiceKey::new(&self.namespace, &self.group_name, &self.service_name)
+            .map_err(RequestError::param)
     }
 
     /// The field `type`, such as `registerInstance`. Fails if it is missing.
     fn operation(&self) -> Result<&str, RequestError> {
-        self.operation.as_deref().ok_or(RequestError::thrown(500, "The request has no type"))
+        self.operation
+            .as_deref()
+            .ok_or(RequestError::thrown(500, "The request has no type"))
     }
 
-    /// Validates the registration or deregistration of one ephemeral instance. A deregistration is accepted even if its
-    /// instance is illegal.
+    /// Validates the registration or deregistration of one ephemeral instance. A deregistration is
+    /// accepted even if its instance is illegal.
     fn instance_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         if !self.deregisters() {
@@ -173,14 +186,24 @@ impl RequestForm {
         refuse_blank(&service)?;
         let operation = match self.operation()? {
             "registerInstance" => {
-                let form = self.instance.0.ok_or(RequestError::thrown(400, "Instance can not be null."))?;
+                let form = self
+                    .instance
+                    .0
+                    .ok_or(RequestError::thrown(400, "Instance can not be null."))?;
                 let instance = form.into_instance(&service)?;
-                instance.check_legal().map_err(|fault| RequestError::thrown(400, fault.to_string()))?;
+                instance
+                    .check_legal()
+                    .map_err(|fault| RequestError::thrown(400, fault.to_string()))?;
                 InstanceOperation::Register(Box::new(instance))
             }
             "deregisterInstance" => {
-                let form = self.instance.0.ok_or(RequestError::thrown(500, "Instance can not be null."))?;
-                InstanceOperation::Deregister(form.into_lenient_instance(&service).ok().map(Box::new))
+                let form = self
+                    .instance
+                    .0
+                    .ok_or(RequestError::thrown(500, "Instance can not be null."))?;
+                InstanceOperation::Deregister(
+                    form.into_lenient_instance(&service).ok().map(Box::new),
+                )
             }
             other => return Err(unsupported(other)),
         };
@@ -200,7 +223,10 @@ impl RequestForm {
             return Err(unsupported(operation));
         }
         let registers = operation == "registerInstance";
-        let form = self.instance.0.ok_or(RequestError::thrown(500, "Instance can not be null."))?;
+        let form = self
+            .instance
+            .0
+            .ok_or(RequestError::thrown(500, "Instance can not be null."))?;
         let operation = if registers {
             PersistentInstanceOperation::Register(Box::new(form.into_lenient_instance(&service)?))
         } else {
@@ -214,14 +240,17 @@ impl RequestForm {
         self.operation.as_deref() == Some("deregisterInstance")
     }
 
-    /// Checks cluster, IP and port of each instance in the request, and in a batch also its service name. Fails for a
-    /// null member of a batch, but not for a request without instances.
+    /// Checks cluster, IP and port of each instance in the request, and in a batch also its service
+    /// name. Fails for a null member of a batch, but not for a request without instances.
     fn check_instances(&self) -> Result<(), RequestError> {
         if let Some(form) = &self.instance.0 {
             form.check_params()?;
         }
         for member in self.instances.iter().flatten() {
-            let form = member.0.as_ref().ok_or_else(|| RequestError::param("an instance of the batch is null"))?;
+            let form = member
+                .0
+                .as_ref()
+                .ok_or_else(|| RequestError::param("an instance of the batch is null"))?;
             form.check_service_name()?;
             form.check_params()?;
         }
@@ -237,10 +266,16 @@ impl RequestForm {
             "batchRegisterInstance" => {}
             other => return Err(unsupported(other)),
         }
-        let forms = self.instances.ok_or(RequestError::thrown(500, "The list of instances is missing"))?;
+        let forms = self.instances.ok_or(RequestError::thrown(
+            500,
+            "The list of instances is missing",
+        ))?;
         let publish = |form: InstanceForm| form.into_lenient_instance(&service);
-        let instances: Result<Box<[Instance]>, RequestError> =
-            forms.into_iter().filter_map(|member| member.0).map(publish).collect();
+        let instances: Result<Box<[Instance]>, RequestError> = forms
+            .into_iter()
+            .filter_map(|member| member.0)
+            .map(publish)
+            .collect();
         Ok(Request::Batch(service, Published::Batch(instances?)))
     }
 
@@ -249,30 +284,47 @@ impl RequestForm {
         let service = self.service()?;
         check_clusters(&self.clusters)?;
         refuse_blank(&service)?;
-        Ok(Request::Subscribe { service, clusters: self.clusters, subscribe: self.subscribe })
+        Ok(Request::Subscribe {
+            service,
+            clusters: self.clusters,
+            subscribe: self.subscribe,
+        })
     }
 
     /// Validates the service and the clusters of a query. The service name may be blank.
     fn query_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         check_clusters(&self.cluster)?;
-        Ok(Request::Query { service, clusters: self.cluster, healthy_only: self.healthy_only })
+        Ok(Request::Query {
+            service,
+            clusters: self.cluster,
+            healthy_only: self.healthy_only,
+        })
     }
 
-    /// Validates a request for a page of service names. A page number below 1 means the first page. Fails for a
-    /// negative page size, or an illegal namespace or group.
+    /// Validates a request for a page of service names. A page number below 1 means the first page.
+    /// Fails for a negative page size, or an illegal namespace or group.
     fn list_request(self) -> Result<Request, RequestError> {
-        let group = ServiceKey::new(&self.namespace, &self.group_name, "").map_err(RequestError::param)?;
-        let size = usize::try_from(self.page_size)
-            .map_err(|_| RequestError::thrown(500, format!("pageSize {} is negative", self.page_size)))?;
-        Ok(Request::List { group, page: usize::try_from(self.page_no).unwrap_or(1).max(1), size })
+        let group =
+            ServiceKey::new(&self.namespace, &self.group_name, "").map_err(RequestError::param)?;
+        let size = usize::try_from(self.page_size).map_err(|_| {
+            RequestError::thrown(500, format!("pageSize {} is negative", self.page_size))
+        })?;
+        Ok(Request::List {
+            group,
+            page: usize::try_from(self.page_no).unwrap_or(1).max(1),
+            size,
+        })
     }
 }
 
 /// Fails, with the error of Nacos, if the service name is blank.
 fn refuse_blank(service: &ServiceKey) -> Result<(), RequestError> {
     if service.name.trim().is_empty() {
-        return Err(RequestError::thrown(500, "Param 'serviceName' is illegal, serviceName is blank"));
+        return Err(RequestError::thrown(
+            500,
+            "Param 'serviceName' is illegal, serviceName is blank",
+        ));
     }
     Ok(())
 }
@@ -285,11 +337,13 @@ pub(super) fn unsupported(operation: &str) -> RequestError {
 /// Checks the length of a comma-separated list of clusters, and each name in it.
 fn check_clusters(list: &str) -> Result<(), RequestError> {
     ClusterFilter::check_length(list).map_err(RequestError::param)?;
-    list.split(',').try_for_each(|cluster| check_param(ParamName::Cluster, cluster)).map_err(RequestError::param)
+    list.split(',')
+        .try_for_each(|cluster| check_param(ParamName::Cluster, cluster))
+        .map_err(RequestError::param)
 }
 
-/// Whether the body of an `InstanceRequest` may be a deregistration, which load shedding must not refuse. This only
-/// searches for the name of the operation, which is much cheaper than decoding.
+/// Whether the body of an `InstanceRequest` may be a deregistration, which load shedding must not
+/// refuse. This only searches for the name of the operation, which is much cheaper than decoding.
 pub fn may_deregister(body: &[u8]) -> bool {
     str::from_utf8(body).is_ok_and(|body| body.contains("deregisterInstance"))
 }
@@ -303,7 +357,12 @@ mod tests {
 
     fn refusal(request: RequestType, body: &str) -> (ResponseShape, i32, i32, String) {
         let refusal = decode(request, body.as_bytes()).expect_err("refused");
-        (refusal.shape, refusal.result, refusal.code, refusal.message.expect("a message").into_owned())
+        (
+            refusal.shape,
+            refusal.result,
+            refusal.code,
+            refusal.message.expect("a message").into_owned(),
+        )
     }
 
     fn register(instance: &str) -> String {
@@ -315,15 +374,36 @@ mod tests {
     #[test]
     fn the_first_fault_in_order_is_reported() {
         let unreadable = refusal(RequestType::Instance, "{");
-        assert_eq!((unreadable.0, unreadable.1, unreadable.2), (ResponseShape::Error, 500, 502));
+        assert_eq!(
+            (unreadable.0, unreadable.1, unreadable.2),
+            (ResponseShape::Error, 500, 502)
+        );
         let param = refusal(RequestType::Instance, &register(r#"{"ip":"a b"}"#));
-        assert_eq!((param.0, param.1, param.2), (ResponseShape::Typed, 500, 400));
-        assert!(param.3.starts_with("Param check invalid:Param 'ip' is illegal, illegal"), "{}", param.3);
+        assert_eq!(
+            (param.0, param.1, param.2),
+            (ResponseShape::Typed, 500, 400)
+        );
+        assert!(
+            param
+                .3
+                .starts_with("Param check invalid:Param 'ip' is illegal, illegal"),
+            "{}",
+            param.3
+        );
         let blank = refusal(RequestType::Instance, "{}");
-        assert_eq!((blank.0, blank.1, blank.2), (ResponseShape::Error, 500, 500));
+        assert_eq!(
+            (blank.0, blank.1, blank.2),
+            (ResponseShape::Error, 500, 500)
+        );
         let illegal = refusal(RequestType::Instance, &register(r#"{"clusterName":"c_1"}"#));
-        assert_eq!((illegal.0, illegal.1, illegal.2), (ResponseShape::Error, 400, 400));
-        assert_eq!(refusal(RequestType::HealthCheck, "null").3, "Invalid request");
+        assert_eq!(
+            (illegal.0, illegal.1, illegal.2),
+            (ResponseShape::Error, 400, 400)
+        );
+        assert_eq!(
+            refusal(RequestType::HealthCheck, "null").3,
+            "Invalid request"
+        );
     }
 
     #[test]
@@ -346,7 +426,9 @@ mod tests {
     #[test]
     fn absent_values_of_an_instance_have_nacos_defaults() {
         let read = decode(RequestType::Instance, register("{}").as_bytes()).expect("reads");
-        let Request::Instance(_, InstanceOperation::Register(instance)) = read else { panic!("not a registration") };
+        let Request::Instance(_, InstanceOperation::Register(instance)) = read else {
+            panic!("not a registration")
+        };
         assert_eq!(*instance, Instance::default());
     }
 
@@ -366,13 +448,18 @@ mod tests {
     fn lists_that_cost_more_than_they_say_are_refused() {
         let batch = |count: usize| {
             let instances = vec!["{}"; count].join(",");
-            let body = format!(r#"{{"serviceName":"s","type":"batchRegisterInstance","instances":[{instances}]}}"#);
+            let body = format!(
+                r#"{{"serviceName":"s","type":"batchRegisterInstance","instances":[{instances}]}}"#
+            );
             decode(RequestType::BatchInstance, body.as_bytes()).map(drop)
         };
         assert!(batch(limits::BATCH).is_ok());
         assert_eq!(batch(limits::BATCH + 1), Err(RequestError::malformed()));
         let query = |bytes: usize| {
-            let body = format!(r#"{{"serviceName":"s","cluster":"{}"}}"#, "c,".repeat(bytes / 2));
+            let body = format!(
+                r#"{{"serviceName":"s","cluster":"{}"}}"#,
+                "c,".repeat(bytes / 2)
+            );
             decode(RequestType::ServiceQuery, body.as_bytes()).map(drop)
         };
         assert!(query(limits::CLUSTERS).is_ok());
@@ -384,7 +471,8 @@ mod tests {
     fn pages_count_from_one() {
         for (page, expected) in [("0", 1), ("-5", 1), ("3", 3)] {
             let body = format!(r#"{{"pageNo":{page},"pageSize":10}}"#);
-            let Ok(Request::List { page, .. }) = decode(RequestType::ServiceList, body.as_bytes()) else {
+            let Ok(Request::List { page, .. }) = decode(RequestType::ServiceList, body.as_bytes())
+            else {
                 panic!("a list")
             };
             assert_eq!(page, expected);

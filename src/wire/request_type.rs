@@ -37,8 +37,9 @@ pub enum RequestType {
     ClusterOnly(&'static str),
 }
 
-/// Types of clients that expect more than naming, each with the response class its SDK waits for. These are the classes
-/// of Java 3.3.0. After an `ErrorResponse` it would treat its connection as unhealthy.
+/// Types of clients that expect more than naming, each with the response class its SDK waits for.
+/// These are the classes of Java 3.3.0. After an `ErrorResponse` it would treat its connection as
+/// unhealthy.
 const NOT_IMPLEMENTED: [(&str, &str); 16] = [
     ("LockOperationRequest", "LockOperationResponse"),
     ("QueryMcpServerRequest", "QueryMcpServerResponse"),
@@ -50,8 +51,14 @@ const NOT_IMPLEMENTED: [(&str, &str); 16] = [
     ("QueryPromptRequest", "QueryPromptResponse"),
     ("BatchAgentEndpointRequest", "AgentEndpointResponse"),
     ("AgentDiscoveryRpcRequest", "AgentDiscoveryResponse"),
-    ("AgentEndpointRegisterRpcRequest", "AgentEndpointOperationResponse"),
-    ("AgentEndpointDeregisterRpcRequest", "AgentEndpointOperationResponse"),
+    (
+        "AgentEndpointRegisterRpcRequest",
+        "AgentEndpointOperationResponse",
+    ),
+    (
+        "AgentEndpointDeregisterRpcRequest",
+        "AgentEndpointOperationResponse",
+    ),
     ("AgentPublishRpcRequest", "AgentPublishRpcResponse"),
     ("AgentSearchRpcRequest", "AgentSearchResponse"),
     ("AgentSubscribeRpcRequest", "AgentSubscribeRpcResponse"),
@@ -88,14 +95,25 @@ impl RequestType {
 
     /// The request type with this class name. `None` if the name is unknown.
     pub fn of(name: &str) -> Option<Self> {
-        let foreign = NOT_IMPLEMENTED.iter().map(|(request, response)| Self::NotImplemented(request, response));
+        let foreign = NOT_IMPLEMENTED
+            .iter()
+            .map(|(request, response)| Self::NotImplemented(request, response));
         let cluster_only = CLUSTER_ONLY.iter().copied().map(Self::ClusterOnly);
-        Self::SERVED.iter().copied().chain(foreign).chain(cluster_only).find(|kind| kind.name() == name)
+        Self::SERVED
+            .iter()
+            .copied()
+            .chain(foreign)
+            .chain(cluster_only)
+            .find(|kind| kind.name() == name)
     }
 
-    /// Whether the request reads, changes or listens to configs. False for a fuzzy watch of configs.
+    /// Whether the request reads, changes or listens to configs. False for a fuzzy watch of
+    /// configs.
     pub fn is_about_configs(self) -> bool {
-        matches!(self, Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen)
+        matches!(
+            self,
+            Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen
+        )
     }
 
     /// The class name of the request.
@@ -124,7 +142,10 @@ impl RequestType {
             Self::ConfigQuery => ("ConfigQueryRequest", "ConfigQueryResponse"),
             Self::ConfigPublish => ("ConfigPublishRequest", "ConfigPublishResponse"),
             Self::ConfigRemove => ("ConfigRemoveRequest", "ConfigRemoveResponse"),
-            Self::ConfigBatchListen => ("ConfigBatchListenRequest", "ConfigChangeBatchListenResponse"),
+            Self::ConfigBatchListen => (
+                "ConfigBatchListenRequest",
+                "ConfigChangeBatchListenResponse",
+            ),
             Self::NotImplemented(request, response) => (request, response),
             Self::ClusterOnly(request) => (request, "ErrorResponse"),
         }
@@ -139,7 +160,11 @@ mod tests {
     fn names_are_case_sensitive_and_responses_are_no_requests() {
         assert_eq!(RequestType::of("serverCheckRequest"), None);
         assert_eq!(RequestType::of("HealthCheckResponse"), None);
-        assert_eq!(RequestType::of("ConnectionSetupRequest"), None, "travels on the stream only");
+        assert_eq!(
+            RequestType::of("ConnectionSetupRequest"),
+            None,
+            "travels on the stream only"
+        );
         assert_eq!(RequestType::of("NotifySubscriberRequest"), None);
     }
 
@@ -150,9 +175,16 @@ mod tests {
             assert_eq!((found.name(), found.response()), (request, response));
         }
         for request in CLUSTER_ONLY {
-            assert_eq!(RequestType::of(request), Some(RequestType::ClusterOnly(request)));
+            assert_eq!(
+                RequestType::of(request),
+                Some(RequestType::ClusterOnly(request))
+            );
         }
-        for request in ["ServerCheckRequest", "InstanceRequest", "ConfigBatchListenRequest"] {
+        for request in [
+            "ServerCheckRequest",
+            "InstanceRequest",
+            "ConfigBatchListenRequest",
+        ] {
             assert_eq!(RequestType::of(request).expect("known").name(), request);
         }
     }

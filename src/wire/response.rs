@@ -1,5 +1,5 @@
-//! The bodies of unary responses. Every body has `resultCode`, `errorCode` and `success`, and never a null: the Rust
-//! and Go SDKs need the keys, the Python SDK refuses nulls.
+//! The bodies of unary responses. Every body has `resultCode`, `errorCode` and `success`, and never
+//! a null: the Rust and Go SDKs need the keys, the Python SDK refuses nulls.
 
 use bytes::Bytes;
 use roster_model::ClientId;
@@ -10,10 +10,12 @@ use crate::{BodyParts, ServiceInfo, service_info::ENVELOPE};
 /// The JSON of a message, ready to be sent and shared.
 pub type Body = Bytes;
 
-/// Serializes a message of this crate as a JSON body. Panics if serde refuses the value, which cannot happen with these
-/// types.
+/// Serializes a message of this crate as a JSON body. Panics if serde refuses the value, which
+/// cannot happen with these types.
 pub(super) fn json<T: Serialize>(value: &T) -> Body {
-    serde_json::to_vec(value).expect("own types have text keys and finite numbers").into()
+    serde_json::to_vec(value)
+        .expect("own types have text keys and finite numbers")
+        .into()
 }
 
 /// A plain success response, for example to a health check.
@@ -23,21 +25,27 @@ pub fn done() -> Body {
 
 /// The answer to a registration of an instance of either kind.
 pub fn registered() -> Body {
-    Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"registerInstance"}"#)
+    Bytes::from_static(
+        br#"{"resultCode":200,"errorCode":0,"success":true,"type":"registerInstance"}"#,
+    )
 }
 
 /// The answer to a deregistration.
 pub fn deregistered() -> Body {
-    Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"deregisterInstance"}"#)
+    Bytes::from_static(
+        br#"{"resultCode":200,"errorCode":0,"success":true,"type":"deregisterInstance"}"#,
+    )
 }
 
 /// The success response to the registration of a batch of instances.
 pub fn batch_registered() -> Body {
-    Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#)
+    Bytes::from_static(
+        br#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#,
+    )
 }
 
-/// The response to a `ServerCheckRequest`: tells the client the id of its connection, and that it may negotiate
-/// abilities.
+/// The response to a `ServerCheckRequest`: tells the client the id of its connection, and that it
+/// may negotiate abilities.
 pub fn server_check(connection: &ClientId) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -57,8 +65,8 @@ pub fn server_check(connection: &ClientId) -> Body {
     })
 }
 
-/// The response with one page of service `names`, and the `count` over all pages. If it does not fit into a gRPC
-/// message of `limit` bytes, fails with its length in bytes.
+/// The response with one page of service `names`, and the `count` over all pages. If it does not
+/// fit into a gRPC message of `limit` bytes, fails with its length in bytes.
 pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Result<Body, usize> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -70,12 +78,23 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
         service_names: Vec<&'a str>,
     }
     let service_names = names.iter().map(AsRef::as_ref).collect();
-    let body = json(&ServiceList { result_code: 200, error_code: 0, success: true, count, service_names });
-    if body.len() + ENVELOPE > limit { Err(body.len()) } else { Ok(body) }
+    let body = json(&ServiceList {
+        result_code: 200,
+        error_code: 0,
+        success: true,
+        count,
+        service_names,
+    });
+    if body.len() + ENVELOPE > limit {
+        Err(body.len())
+    } else {
+        Ok(body)
+    }
 }
 
-/// The success response with the instance list of a service. `message` is `None` for a query, and the text `success`
-/// for a subscription. The message must need no JSON escaping, because it is copied as it is.
+/// The success response with the instance list of a service. `message` is `None` for a query, and
+/// the text `success` for a subscription. The message must need no JSON escaping, because it is
+/// copied as it is.
 pub fn service_view(info: &ServiceInfo<'_>, message: Option<&str>) -> BodyParts {
     const SUCCESS: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"#;
     match message {

@@ -1,7 +1,7 @@
 //! The service list as clients read it (Nacos `ServiceInfo` and `Instance`).
 //!
-//! `hosts` is encoded once per view and selection and shared; names, the echoed clusters and the stamp are written
-//! around it for each reader. Datagrams hold the same members in another order.
+//! `hosts` is encoded once per view and selection and shared; names, the echoed clusters and the
+//! stamp are written around it for each reader. Datagrams hold the same members in another order.
 
 use std::sync::Arc;
 
@@ -17,11 +17,13 @@ use crate::{BodyParts, CompressedList, MetadataJson};
 pub struct EncodedList {
     /// The JSON array of hosts, shared with all who get the same.
     pub hosts: Bytes,
-    /// The same hosts for gzip. `None` if they are short, or no reader that accepts gzip has asked for them.
+    /// The same hosts for gzip. `None` if they are short, or no reader that accepts gzip has asked
+    /// for them.
     pub compressed: Option<Arc<CompressedList>>,
     /// How many hosts are in it.
     pub count: usize,
-    /// `lastRefTime`: clients ignore a list whose stamp is not greater than that of the one they have.
+    /// `lastRefTime`: clients ignore a list whose stamp is not greater than that of the one they
+    /// have.
     pub stamp: Millis,
     /// Whether protection made all hosts look healthy.
     pub protected: bool,
@@ -34,7 +36,8 @@ pub struct EncodedList {
 pub struct ServiceInfo<'a> {
     /// The service.
     pub service: &'a ServiceKey,
-    /// The cluster filter exactly as the reader asked: older Java and C# clients build their cache key from it.
+    /// The cluster filter exactly as the reader asked: older Java and C# clients build their cache
+    /// key from it.
     pub clusters: &'a str,
     /// The list.
     pub list: &'a EncodedList,
@@ -76,7 +79,8 @@ struct UdpSuffix<'a> {
     valid: bool,
 }
 
-/// Appends `head` as a JSON object without its closing brace, so that the caller can append more members.
+/// Appends `head` as a JSON object without its closing brace, so that the caller can append more
+/// members.
 fn write_open(out: &mut Vec<u8>, head: &impl Serialize) {
     serde_json::to_writer(&mut *out, head).expect("own types have text keys and finite numbers");
     let closing = out.pop();
@@ -89,15 +93,17 @@ pub(super) const ENVELOPE: usize = 256;
 /// The most bytes of a list without its hosts and texts.
 const HEAD_BYTES: usize = 194;
 
-/// How many bytes of encoded hosts fit into a gRPC message of `limit` bytes. The rest is reserved for the envelope, and
-/// for the service name and the `clusters` that the list repeats.
+/// How many bytes of encoded hosts fit into a gRPC message of `limit` bytes. The rest is reserved
+/// for the envelope, and for the service name and the `clusters` that the list repeats.
 pub fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
     let escaped = |byte| match byte {
         ..b' ' => "\\u0000".len(),
         b'"' | b'\\' => 2,
         _ => 1,
     };
-    let texts = [&service.name, &service.group, clusters].into_iter().flat_map(str::bytes);
+    let texts = [&service.name, &service.group, clusters]
+        .into_iter()
+        .flat_map(str::bytes);
     limit.saturating_sub(texts.map(escaped).sum::<usize>() + HEAD_BYTES + ENVELOPE)
 }
 
@@ -112,8 +118,8 @@ impl ServiceInfo<'_> {
         self.head_size_hint() + self.list.hosts.len()
     }
 
-    /// The JSON of a gRPC message whose last member is this list, as `"serviceInfo":{...}`. The texts in `start` are the
-    /// JSON before that member, from the opening brace to the comma.
+    /// The JSON of a gRPC message whose last member is this list, as `"serviceInfo":{...}`. The
+    /// texts in `start` are the JSON before that member, from the opening brace to the comma.
     pub(super) fn to_message(&self, start: &[&str]) -> BodyParts {
         let mut head = Vec::with_capacity(96 + self.head_size_hint());
         for text in start {
@@ -131,8 +137,8 @@ impl ServiceInfo<'_> {
         out.push(b'}');
     }
 
-    /// Appends the JSON object of the list up to and including `"hosts":`. The caller must append the array of hosts
-    /// and the closing brace. `name` is written as the name of the service.
+    /// Appends the JSON object of the list up to and including `"hosts":`. The caller must append
+    /// the array of hosts and the closing brace. `name` is written as the name of the service.
     fn write_head(&self, name: impl Serialize, out: &mut Vec<u8>) {
         let head = ServiceInfoHead {
             name,
@@ -149,8 +155,8 @@ impl ServiceInfo<'_> {
         out.extend_from_slice(br#","hosts":"#);
     }
 
-    /// The list as JSON for a UDP push: with the grouped name and no group. The fields are in the order of Nacos,
-    /// because clients that search the text may rely on it.
+    /// The list as JSON for a UDP push: with the grouped name and no group. The fields are in the
+    /// order of Nacos, because clients that search the text may rely on it.
     pub(super) fn to_udp_json(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size_hint());
         let front = UdpPrefix {
@@ -169,7 +175,8 @@ impl ServiceInfo<'_> {
             valid: true,
         };
         let opening = out.len();
-        serde_json::to_writer(&mut out, &back).expect("own types have text keys and finite numbers");
+        serde_json::to_writer(&mut out, &back)
+            .expect("own types have text keys and finite numbers");
         // The members of the second object go on with the first.
         out[opening] = b',';
         out
@@ -182,7 +189,8 @@ impl ServiceInfo<'_> {
         out.into()
     }
 
-    /// The list as a JSON object with the name `group@@service`, which HTTP clients use as their cache key.
+    /// The list as a JSON object with the name `group@@service`, which HTTP clients use as their
+    /// cache key.
     pub fn to_grouped_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(format_args!("{}", self.service.grouped()), &mut out);
@@ -226,8 +234,14 @@ fn grouped<S: Serializer>(service: &&ServiceKey, to: S) -> Result<S::Ok, S::Erro
 }
 
 impl<'a> HostJson<'a> {
-    /// The JSON form of an instance of `service`. `healthy` is shown instead of the instance's own flag.
-    pub fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
+    /// The JSON form of an instance of `service`. `healthy` is shown instead of the instance's own
+    /// flag.
+    pub fn new(
+        service: &'a ServiceKey,
+        instance: &'a Instance,
+        healthy: bool,
+        ephemeral: bool,
+    ) -> Self {
         let beat = instance.heart_beat();
         Self {
             instance_id: DisplayId(instance, service),
@@ -248,19 +262,28 @@ impl<'a> HostJson<'a> {
     }
 }
 
-/// Appends an instance of `service` as a JSON object, without a separator. `healthy` is written instead of the
-/// instance's own flag.
-pub fn encode_host(out: &mut Vec<u8>, service: &ServiceKey, instance: &Instance, healthy: bool, ephemeral: bool) {
+/// Appends an instance of `service` as a JSON object, without a separator. `healthy` is written
+/// instead of the instance's own flag.
+pub fn encode_host(
+    out: &mut Vec<u8>,
+    service: &ServiceKey,
+    instance: &Instance,
+    healthy: bool,
+    ephemeral: bool,
+) {
     serde_json::to_writer(out, &HostJson::new(service, instance, healthy, ephemeral))
         .expect("own types have text keys and finite numbers");
 }
 
-/// Appends a copy of `host` with `healthy` set to true, for the protection threshold. Panics unless [`encode_host`]
-/// encoded it as unhealthy.
+/// Appends a copy of `host` with `healthy` set to true, for the protection threshold. Panics unless
+/// [`encode_host`] encoded it as unhealthy.
 pub fn append_as_healthy(out: &mut Vec<u8>, host: &[u8]) {
     // Quotes in texts are escaped, so the first match is the member.
     const UNHEALTHY: &[u8] = br#","healthy":false"#;
-    let at = host.windows(UNHEALTHY.len()).position(|part| part == UNHEALTHY).expect("it is unhealthy");
+    let at = host
+        .windows(UNHEALTHY.len())
+        .position(|part| part == UNHEALTHY)
+        .expect("it is unhealthy");
     out.extend_from_slice(&host[..at]);
     out.extend_from_slice(br#","healthy":true"#);
     out.extend_from_slice(&host[at + UNHEALTHY.len()..]);
@@ -279,15 +302,35 @@ mod tests {
         let (clusters, limit) = ("c1,c2", 10_000);
         let room = room_for_hosts(&service, clusters, limit);
         let hosts = Bytes::from(vec![b' '; room]);
-        let list =
-            EncodedList { hosts, compressed: None, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
-        let info = ServiceInfo { service: &service, clusters, list: &list };
+        let list = EncodedList {
+            hosts,
+            compressed: None,
+            count: 0,
+            stamp: Millis::MAX,
+            protected: true,
+            cache: Millis::MAX,
+        };
+        let info = ServiceInfo {
+            service: &service,
+            clusters,
+            list: &list,
+        };
         let longest = "1234:1234:1234:1234:1234:1234:123.123.123.123";
-        let mut push = payload("NotifySubscriberRequest", notify_subscriber(u64::MAX, &info).concat());
+        let mut push = payload(
+            "NotifySubscriberRequest",
+            notify_subscriber(u64::MAX, &info).concat(),
+        );
         push.metadata.get_or_insert_default().client_ip = longest.into();
-        let answer = payload("SubscribeServiceResponse", service_view(&info, Some("success")).concat());
+        let answer = payload(
+            "SubscribeServiceResponse",
+            service_view(&info, Some("success")).concat(),
+        );
         for message in [push, answer] {
-            assert!((limit - ENVELOPE..=limit).contains(&message.encoded_len()), "{}", message.encoded_len());
+            assert!(
+                (limit - ENVELOPE..=limit).contains(&message.encoded_len()),
+                "{}",
+                message.encoded_len()
+            );
         }
     }
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use compact_str::CompactString;
-use roster_model::{HealthChecker, HttpProbeError, Metadata, Millis, ProbePace, ProbePaceError, Selector};
+use roster_model::{
+    HealthChecker, HttpProbeError, Metadata, Millis, ProbePace, ProbePaceError, Selector,
+};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{self, DeserializeOwned},
@@ -44,8 +46,8 @@ pub enum HealthCheckerError {
 /// Types of selectors there are.
 pub const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
 
-/// Parses the JSON of a service's selector. Fails if it is malformed, if its `type` is not `none` or `label`, or if its
-/// label expression is invalid.
+/// Parses the JSON of a service's selector. Fails if it is malformed, if its `type` is not `none`
+/// or `label`, or if its label expression is invalid.
 pub fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -58,19 +60,23 @@ pub fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
         Some("none") => Ok(Selector::None),
         Some("label") => {
             let labels = form.expression.as_deref().map_or(Ok(Vec::new()), labels)?;
-            Ok(Selector::Label { expression: form.expression, labels })
+            Ok(Selector::Label {
+                expression: form.expression,
+                labels,
+            })
         }
         _ => Err(SelectorError::Type),
     }
 }
 
-/// Reads an object in which a member may stand twice, as `type` does in selectors of the Java 3 SDK; the last counts.
+/// Reads an object in which a member may stand twice, as `type` does in selectors of the Java 3
+/// SDK; the last counts.
 fn read<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_value(serde_json::from_str(text)?)
 }
 
-/// The label names in an expression `CONSUMER.label.x=PROVIDER.label.x & …`. Fails unless each term has this form, with
-/// the same name on both sides.
+/// The label names in an expression `CONSUMER.label.x=PROVIDER.label.x & …`. Fails unless each term
+/// has this form, with the same name on both sides.
 fn labels(expression: &str) -> Result<Vec<CompactString>, SelectorError> {
     let label = |term: &str| {
         let (consumer, provider) = term.split_once('=')?;
@@ -78,7 +84,10 @@ fn labels(expression: &str) -> Result<Vec<CompactString>, SelectorError> {
         let provider = provider.trim().strip_prefix("PROVIDER.label.")?;
         (consumer == provider && !consumer.is_empty()).then(|| CompactString::from(consumer))
     };
-    expression.split('&').map(|term| label(term).ok_or(SelectorError::Expression)).collect()
+    expression
+        .split('&')
+        .map(|term| label(term).ok_or(SelectorError::Expression))
+        .collect()
 }
 
 /// Serializes a selector in the JSON format of Nacos.
@@ -105,9 +114,9 @@ impl Serialize for SelectorJson<'_> {
     }
 }
 
-/// Reads a health checker from JSON, with the timing of its probes, which is Roster's extension. A missing or unknown
-/// type switches checks off, as in Nacos. Fails for malformed JSON, an illegal path, header or timing, and for [`MASK`]
-/// in place of a secret.
+/// Reads a health checker from JSON, with the timing of its probes, which is Roster's extension. A
+/// missing or unknown type switches checks off, as in Nacos. Fails for malformed JSON, an illegal
+/// path, header or timing, and for [`MASK`] in place of a secret.
 pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
@@ -123,19 +132,32 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         #[serde(flatten)]
         pace: PaceForm,
     }
-    let form: CheckerForm = read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
-    if [&form.pwd, &form.headers].into_iter().flatten().any(|secret| secret == MASK) {
-        return Err(HealthCheckerError::Unreadable(format!("{MASK} stands for a hidden value; send the value itself")));
+    let form: CheckerForm =
+        read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
+    if [&form.pwd, &form.headers]
+        .into_iter()
+        .flatten()
+        .any(|secret| secret == MASK)
+    {
+        return Err(HealthCheckerError::Unreadable(format!(
+            "{MASK} stands for a hidden value; send the value itself"
+        )));
     }
     let checker = match form.r#type.as_deref() {
         Some("TCP") => HealthChecker::Tcp,
         Some("HTTP") => {
-            let code = form.expected_response_code.and_then(|code| code.parse().ok());
+            let code = form
+                .expected_response_code
+                .and_then(|code| code.parse().ok());
             let path = form.path.unwrap_or_default();
             let headers = form.headers.unwrap_or_default();
             HealthChecker::http(path, headers, code.unwrap_or(200))?
         }
-        Some("MYSQL") => HealthChecker::Mysql { user: form.user, password: form.pwd, command: form.cmd },
+        Some("MYSQL") => HealthChecker::Mysql {
+            user: form.user,
+            password: form.pwd,
+            command: form.cmd,
+        },
         _ => HealthChecker::None,
     };
     let pace = ProbePace::from(form.pace);
@@ -173,25 +195,55 @@ impl<'de> Deserialize<'de> for DurationText {
         const MAX_BYTES: usize = 20;
         let text = CompactString::deserialize(from)?;
         if text.len() > MAX_BYTES {
-            return Err(de::Error::custom("a duration is too long; write it like 500ms or 5s"));
+            return Err(de::Error::custom(
+                "a duration is too long; write it like 500ms or 5s",
+            ));
         }
         let duration = humantime::parse_duration(&text).map_err(|fault| {
-            de::Error::custom(format_args!("`{text}` is not a duration such as 500ms or 5s: {fault}"))
+            de::Error::custom(format_args!(
+                "`{text}` is not a duration such as 500ms or 5s: {fault}"
+            ))
         })?;
-        Ok(Self(u64::try_from(duration.as_millis()).unwrap_or(Millis::MAX)))
+        Ok(Self(
+            u64::try_from(duration.as_millis()).unwrap_or(Millis::MAX),
+        ))
     }
 }
 
 impl From<PaceForm> for ProbePace {
-    fn from(PaceForm { interval, timeout, failures, recoveries }: PaceForm) -> Self {
+    fn from(
+        PaceForm {
+            interval,
+            timeout,
+            failures,
+            recoveries,
+        }: PaceForm,
+    ) -> Self {
         let millis = |text: DurationText| text.0;
-        Self { interval: interval.map(millis), timeout: timeout.map(millis), failures, recoveries }
+        Self {
+            interval: interval.map(millis),
+            timeout: timeout.map(millis),
+            failures,
+            recoveries,
+        }
     }
 }
 
 impl From<ProbePace> for PaceForm {
-    fn from(ProbePace { interval, timeout, failures, recoveries }: ProbePace) -> Self {
-        Self { interval: interval.map(DurationText), timeout: timeout.map(DurationText), failures, recoveries }
+    fn from(
+        ProbePace {
+            interval,
+            timeout,
+            failures,
+            recoveries,
+        }: ProbePace,
+    ) -> Self {
+        Self {
+            interval: interval.map(DurationText),
+            timeout: timeout.map(DurationText),
+            failures,
+            recoveries,
+        }
     }
 }
 
@@ -209,28 +261,52 @@ pub const MASK: &str = "******";
 impl<'a> CheckerJson<'a> {
     /// Shows a health check without its secrets.
     pub fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
-        Self { checker, pace, shows_secrets: false }
+        Self {
+            checker,
+            pace,
+            shows_secrets: false,
+        }
     }
 
-    /// Shows the password and the headers unmasked if `is_admin`, because admins' tools write back what they read.
+    /// Shows the password and the headers unmasked if `is_admin`, because admins' tools write back
+    /// what they read.
     pub fn with_secrets(self, is_admin: bool) -> Self {
-        Self { shows_secrets: is_admin, ..self }
+        Self {
+            shows_secrets: is_admin,
+            ..self
+        }
     }
 
     /// The secret as it may be shown: [`MASK`], unless it is empty or the reader is an admin.
     fn masked(&self, secret: &'a str) -> &'a str {
-        if self.shows_secrets || secret.is_empty() { secret } else { MASK }
+        if self.shows_secrets || secret.is_empty() {
+            secret
+        } else {
+            MASK
+        }
     }
 }
 
 impl Serialize for CheckerJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
-        #[serde(tag = "type", rename_all = "UPPERCASE", rename_all_fields = "camelCase")]
+        #[serde(
+            tag = "type",
+            rename_all = "UPPERCASE",
+            rename_all_fields = "camelCase"
+        )]
         enum TaggedChecker<'a> {
             Tcp,
-            Http { path: &'a str, headers: &'a str, expected_response_code: u16 },
-            Mysql { user: Option<&'a str>, pwd: Option<&'a str>, cmd: Option<&'a str> },
+            Http {
+                path: &'a str,
+                headers: &'a str,
+                expected_response_code: u16,
+            },
+            Mysql {
+                user: Option<&'a str>,
+                pwd: Option<&'a str>,
+                cmd: Option<&'a str>,
+            },
             None,
         }
         #[derive(Serialize)]
@@ -242,19 +318,31 @@ impl Serialize for CheckerJson<'_> {
         }
         let checker = match self.checker {
             HealthChecker::Tcp => TaggedChecker::Tcp,
-            HealthChecker::Http { path, headers, expected_response_code } => TaggedChecker::Http {
+            HealthChecker::Http {
+                path,
+                headers,
+                expected_response_code,
+            } => TaggedChecker::Http {
                 path,
                 headers: self.masked(headers),
                 expected_response_code: *expected_response_code,
             },
-            HealthChecker::Mysql { user, password, command } => TaggedChecker::Mysql {
+            HealthChecker::Mysql {
+                user,
+                password,
+                command,
+            } => TaggedChecker::Mysql {
                 user: user.as_deref(),
                 pwd: password.as_deref().map(|password| self.masked(password)),
                 cmd: command.as_deref(),
             },
             HealthChecker::None => TaggedChecker::None,
         };
-        CheckerWithPace { checker, pace: self.pace.into() }.serialize(to)
+        CheckerWithPace {
+            checker,
+            pace: self.pace.into(),
+        }
+        .serialize(to)
     }
 }
 
@@ -278,23 +366,40 @@ mod tests {
     }
 
     fn rewritten(text: &str) -> Result<String, SelectorError> {
-        decode_selector(text).map(|selector| serde_json::to_string(&SelectorJson(&selector)).expect("text keys"))
+        decode_selector(text)
+            .map(|selector| serde_json::to_string(&SelectorJson(&selector)).expect("text keys"))
     }
 
     #[test]
     fn selectors_read_and_are_written_as_nacos_writes_them() {
-        assert_eq!(rewritten(r#"{"type":"none","x":1}"#), Ok(r#"{"type":"none","contextType":"NONE"}"#.into()));
-        let two = "CONSUMER.label.zone=PROVIDER.label.zone & CONSUMER.label.room = PROVIDER.label.room";
+        assert_eq!(
+            rewritten(r#"{"type":"none","x":1}"#),
+            Ok(r#"{"type":"none","contextType":"NONE"}"#.into())
+        );
+        let two =
+            "CONSUMER.label.zone=PROVIDER.label.zone & CONSUMER.label.room = PROVIDER.label.room";
         assert_eq!(
             rewritten(&format!(r#"{{"type":"label","expression":"{two}"}}"#)),
-            Ok(format!(r#"{{"type":"label","expression":"{two}","labels":["zone","room"],"contextType":"CMDB"}}"#))
+            Ok(format!(
+                r#"{{"type":"label","expression":"{two}","labels":["zone","room"],"contextType":"CMDB"}}"#
+            ))
         );
-        assert_eq!(rewritten(r#"{"type":"label"}"#), Ok(r#"{"type":"label","labels":[],"contextType":"CMDB"}"#.into()));
+        assert_eq!(
+            rewritten(r#"{"type":"label"}"#),
+            Ok(r#"{"type":"label","labels":[],"contextType":"CMDB"}"#.into())
+        );
         let java_3 = r#"{"type":"none","type":"none","contextType":"none"}"#;
-        assert_eq!(rewritten(java_3), Ok(r#"{"type":"none","contextType":"NONE"}"#.into()));
+        assert_eq!(
+            rewritten(java_3),
+            Ok(r#"{"type":"none","contextType":"NONE"}"#.into())
+        );
         assert_eq!(rewritten("{}"), Err(SelectorError::Type));
         assert_eq!(rewritten(r#"{"type""#), Err(SelectorError::Unreadable));
-        for wrong in ["xyz", "CONSUMER.label.a=PROVIDER.label.b", "CONSUMER.label.=PROVIDER.label."] {
+        for wrong in [
+            "xyz",
+            "CONSUMER.label.a=PROVIDER.label.b",
+            "CONSUMER.label.=PROVIDER.label.",
+        ] {
             let text = format!(r#"{{"type":"label","expression":"{wrong}"}}"#);
             assert_eq!(rewritten(&text), Err(SelectorError::Expression), "{wrong}");
         }
@@ -304,7 +409,8 @@ mod tests {
     fn checkers_read_and_are_written_as_nacos_writes_them() {
         let rewritten = |text: &str| {
             decode_checker(text).map(|(checker, pace)| {
-                serde_json::to_string(&CheckerJson::new(&checker, pace).with_secrets(true)).expect("text keys")
+                serde_json::to_string(&CheckerJson::new(&checker, pace).with_secrets(true))
+                    .expect("text keys")
             })
         };
         for same in [
@@ -316,12 +422,28 @@ mod tests {
         ] {
             assert_eq!(rewritten(same).as_deref(), Ok(same));
         }
-        assert_eq!(rewritten(r#"{"type":"FOO"}"#).as_deref(), Ok(r#"{"type":"NONE"}"#));
-        assert!(matches!(rewritten("TCP"), Err(HealthCheckerError::Unreadable(_))));
+        assert_eq!(
+            rewritten(r#"{"type":"FOO"}"#).as_deref(),
+            Ok(r#"{"type":"NONE"}"#)
+        );
+        assert!(matches!(
+            rewritten("TCP"),
+            Err(HealthCheckerError::Unreadable(_))
+        ));
         let refused = |text: &str| rewritten(text).expect_err("illegal").to_string();
-        assert!(refused(r#"{"type":"HTTP","path":"http://10.0.0.1/x"}"#).ends_with("and name no host"));
-        assert!(refused(r#"{"type":"HTTP","path":"/","headers":"A:1\r\nB:2"}"#).ends_with("not contain line breaks"));
-        assert!(refused(r#"{"type":"TCP","interval":"5"}"#).contains("`5` is not a duration such as 500ms or 5s"));
-        assert!(refused(r#"{"type":"TCP","interval":"1ms"}"#).contains("between 1 second and 1 hour"));
+        assert!(
+            refused(r#"{"type":"HTTP","path":"http://10.0.0.1/x"}"#).ends_with("and name no host")
+        );
+        assert!(
+            refused(r#"{"type":"HTTP","path":"/","headers":"A:1\r\nB:2"}"#)
+                .ends_with("not contain line breaks")
+        );
+        assert!(
+            refused(r#"{"type":"TCP","interval":"5"}"#)
+                .contains("`5` is not a duration such as 500ms or 5s")
+        );
+        assert!(
+            refused(r#"{"type":"TCP","interval":"1ms"}"#).contains("between 1 second and 1 hour")
+        );
     }
 }

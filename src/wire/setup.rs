@@ -6,29 +6,37 @@ use serde::Deserialize;
 
 use crate::json::{self, Object};
 
-/// What a client says of itself (Nacos `ConnectionSetupRequest`). Nothing of it is validated, by Nacos neither.
+/// What a client says of itself (Nacos `ConnectionSetupRequest`). Nothing of it is validated, by
+/// Nacos neither.
 #[derive(Debug)]
 pub struct Setup {
     /// Free text such as `Nacos-Java-Client:v2.5.1`.
     pub client_version: CompactString,
     /// `source`, `module`, `AppName` and more.
     pub labels: Metadata,
-    /// Whether it sent an ability table and so waits for an ack; one that sent none must not get one (the C# SDK stops
-    /// reading its stream when it does).
+    /// Whether it sent an ability table and so waits for an ack; one that sent none must not get
+    /// one (the C# SDK stops reading its stream when it does).
     pub negotiates: bool,
 }
 
 impl Setup {
-    /// The client's SDK version and its label `AppName`, truncated if they are long. The host is left empty.
+    /// The client's SDK version and its label `AppName`, truncated if they are long. The host is
+    /// left empty.
     pub fn attributes(&self) -> Attributes {
-        Attributes::new(&self.client_version, self.labels.get("AppName").unwrap_or_default())
+        Attributes::new(
+            &self.client_version,
+            self.labels.get("AppName").unwrap_or_default(),
+        )
     }
 
-    /// The tag that selects gray releases of configs: the label `app_Vipserver-Tag`, or else `Vipserver-Tag`. Empty and
-    /// overlong values are skipped. Empty if there is none.
+    /// The tag that selects gray releases of configs: the label `app_Vipserver-Tag`, or else
+    /// `Vipserver-Tag`. Empty and overlong values are skipped. Empty if there is none.
     pub fn tag(&self) -> &str {
-        let mut tags = ["app_Vipserver-Tag", "Vipserver-Tag"].into_iter().filter_map(|label| self.labels.get(label));
-        tags.find(|tag| (1..=limits::GROUP).contains(&tag.len())).unwrap_or_default()
+        let mut tags = ["app_Vipserver-Tag", "Vipserver-Tag"]
+            .into_iter()
+            .filter_map(|label| self.labels.get(label));
+        tags.find(|tag| (1..=limits::GROUP).contains(&tag.len()))
+            .unwrap_or_default()
     }
 }
 
@@ -49,11 +57,15 @@ struct AbilityForm {
     _abilities: std::collections::BTreeMap<String, bool>,
 }
 
-/// Reads a `ConnectionSetupRequest`. `None` if it cannot be parsed; it is then ignored, and the client may send
-/// another.
+/// Reads a `ConnectionSetupRequest`. `None` if it cannot be parsed; it is then ignored, and the
+/// client may send another.
 pub fn decode_setup(body: &[u8]) -> Option<Setup> {
     let form: SetupForm = json::read(body).ok()??;
-    Some(Setup { client_version: form.client_version, labels: form.labels, negotiates: form.ability_table.0.is_some() })
+    Some(Setup {
+        client_version: form.client_version,
+        labels: form.labels,
+        negotiates: form.ability_table.0.is_some(),
+    })
 }
 
 #[cfg(test)]
@@ -64,7 +76,10 @@ mod tests {
     fn only_a_table_negotiates_and_an_empty_one_does() {
         let negotiates = |body: &str| decode_setup(body.as_bytes()).map(|setup| setup.negotiates);
         assert_eq!(negotiates(r#"{"abilityTable":{}}"#), Some(true));
-        assert_eq!(negotiates(r#"{"abilityTable":{"fuzzyWatch":true,"x":false}}"#), Some(true));
+        assert_eq!(
+            negotiates(r#"{"abilityTable":{"fuzzyWatch":true,"x":false}}"#),
+            Some(true)
+        );
         assert_eq!(negotiates(r#"{"abilityTable":null}"#), Some(false));
         assert_eq!(negotiates("{}"), Some(false));
         assert_eq!(negotiates(r#"{"abilityTable":{"foo":"bar"}}"#), None);

@@ -1,6 +1,7 @@
 //! UDP pushes and their acks (Nacos `AckEntry`).
 //!
-//! A datagram is an object around a list that is written as a *text*, compressed as a whole when it is long.
+//! A datagram is an object around a list that is written as a *text*, compressed as a whole when it
+//! is long.
 
 use std::io::Write;
 
@@ -24,10 +25,11 @@ pub struct DatagramTooLargeError {
     pub bytes: usize,
 }
 
-/// Builds the datagram that pushes a list, compressed with gzip from 1 KiB on. Fails if the list does not fit into one
-/// datagram.
+/// Builds the datagram that pushes a list, compressed with gzip from 1 KiB on. Fails if the list
+/// does not fit into one datagram.
 ///
-/// The ack will name `number`. It must stay below 2^53, because some clients read it as a floating-point number.
+/// The ack will name `number`. It must stay below 2^53, because some clients read it as a
+/// floating-point number.
 pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -37,16 +39,29 @@ pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTo
         last_ref_time: u64,
     }
     if info.list.hosts.len() > limits::UDP_LIST_BYTES {
-        return Err(DatagramTooLargeError { bytes: info.list.hosts.len() });
+        return Err(DatagramTooLargeError {
+            bytes: info.list.hosts.len(),
+        });
     }
     let data = info.to_udp_json();
     let data = std::str::from_utf8(&data).expect("JSON is UTF-8");
     let mut plain = Vec::with_capacity(64 + data.len() + data.len() / 8);
-    let packet = Packet { r#type: "dom", data, last_ref_time: number };
-    serde_json::to_writer(&mut plain, &packet).expect("own types have text keys and finite numbers");
-    let datagram = if plain.len() < COMPRESSED_FROM { plain } else { compressed(&plain) };
+    let packet = Packet {
+        r#type: "dom",
+        data,
+        last_ref_time: number,
+    };
+    serde_json::to_writer(&mut plain, &packet)
+        .expect("own types have text keys and finite numbers");
+    let datagram = if plain.len() < COMPRESSED_FROM {
+        plain
+    } else {
+        compressed(&plain)
+    };
     if datagram.len() > limits::DATAGRAM_BYTES {
-        return Err(DatagramTooLargeError { bytes: datagram.len() });
+        return Err(DatagramTooLargeError {
+            bytes: datagram.len(),
+        });
     }
     Ok(datagram.into())
 }
@@ -95,8 +110,15 @@ mod tests {
             if hosts.len() > 1 {
                 hosts.push(b',');
             }
-            let metadata = [("k".into(), label(port).as_str().into())].into_iter().collect();
-            let instance = Instance { ip: "10.0.0.1".into(), port, metadata, ..Instance::default() };
+            let metadata = [("k".into(), label(port).as_str().into())]
+                .into_iter()
+                .collect();
+            let instance = Instance {
+                ip: "10.0.0.1".into(),
+                port,
+                metadata,
+                ..Instance::default()
+            };
             encode_host(&mut hosts, &service, &instance, true, true);
         }
         hosts.push(b']');
@@ -105,14 +127,29 @@ mod tests {
 
     fn datagram(number: u64, hosts: &Bytes) -> Result<Bytes, DatagramTooLargeError> {
         let service = ServiceKey::new("", "g", "order").expect("legal");
-        let list =
-            EncodedList { hosts: hosts.clone(), compressed: None, count: 0, stamp: 7, protected: true, cache: 10_000 };
-        udp_push(number, &ServiceInfo { service: &service, clusters: "c1,\"c2\"", list: &list })
+        let list = EncodedList {
+            hosts: hosts.clone(),
+            compressed: None,
+            count: 0,
+            stamp: 7,
+            protected: true,
+            cache: 10_000,
+        };
+        udp_push(
+            number,
+            &ServiceInfo {
+                service: &service,
+                clusters: "c1,\"c2\"",
+                list: &list,
+            },
+        )
     }
 
     fn inflated(datagram: &[u8]) -> Vec<u8> {
         let mut plain = Vec::new();
-        GzDecoder::new(datagram).read_to_end(&mut plain).expect("gzip");
+        GzDecoder::new(datagram)
+            .read_to_end(&mut plain)
+            .expect("gzip");
         plain
     }
 
@@ -120,7 +157,10 @@ mod tests {
     fn a_short_datagram_is_plain_and_to_the_letter() {
         let sent = datagram(9_007_199_254_740_991, &Bytes::from_static(b"[]")).expect("fits");
         let data = r#"{\"name\":\"g@@order\",\"clusters\":\"c1,\\\"c2\\\"\",\"cacheMillis\":10000,\"hosts\":[],\"lastRefTime\":7,\"checksum\":\"\",\"allIPs\":false,\"reachProtectionThreshold\":true,\"valid\":true}"#;
-        assert_eq!(sent, format!(r#"{{"type":"dom","data":"{data}","lastRefTime":9007199254740991}}"#));
+        assert_eq!(
+            sent,
+            format!(r#"{{"type":"dom","data":"{data}","lastRefTime":9007199254740991}}"#)
+        );
     }
 
     #[test]
@@ -130,13 +170,18 @@ mod tests {
         assert_eq!(sent[..2], [0x1f, 0x8b]);
         assert!(sent.len() < 2_000, "{} bytes", sent.len());
         let packet: Value = serde_json::from_slice(&inflated(&sent)).expect("JSON");
-        let data: Value = serde_json::from_str(packet["data"].as_str().expect("a text")).expect("JSON");
-        assert_eq!(data["hosts"], serde_json::from_slice::<Value>(&list).expect("JSON"));
+        let data: Value =
+            serde_json::from_str(packet["data"].as_str().expect("a text")).expect("JSON");
+        assert_eq!(
+            data["hosts"],
+            serde_json::from_slice::<Value>(&list).expect("JSON")
+        );
     }
 
     #[test]
     fn compression_begins_at_its_length() {
-        let plain = |pad: usize| datagram(1, &format!("[{}]", " ".repeat(pad)).into()).expect("fits");
+        let plain =
+            |pad: usize| datagram(1, &format!("[{}]", " ".repeat(pad)).into()).expect("fits");
         let pad = COMPRESSED_FROM - 1 - plain(0).len();
         assert_eq!(plain(pad).len(), COMPRESSED_FROM - 1);
         assert_eq!(plain(pad + 1)[..2], [0x1f, 0x8b]);
@@ -146,12 +191,21 @@ mod tests {
     #[test]
     fn what_no_datagram_holds_is_refused() {
         // Texts that do not compress to much less than half.
-        let label =
-            |port: u16| (0..900).map(|n| format!("{:x}", (n * n * 7 + n * usize::from(port)) % 4_093)).collect();
+        let label = |port: u16| {
+            (0..900)
+                .map(|n| format!("{:x}", (n * n * 7 + n * usize::from(port)) % 4_093))
+                .collect()
+        };
         let refused = datagram(1, &hosts(1..200, label)).expect_err("too large");
         assert!(refused.bytes > limits::DATAGRAM_BYTES, "{refused}");
         let endless = Bytes::from(vec![b' '; limits::UDP_LIST_BYTES + 1]);
-        assert_eq!(datagram(1, &endless), Err(DatagramTooLargeError { bytes: endless.len() }), "not even compressed");
+        assert_eq!(
+            datagram(1, &endless),
+            Err(DatagramTooLargeError {
+                bytes: endless.len()
+            }),
+            "not even compressed"
+        );
     }
 
     #[test]
@@ -188,7 +242,10 @@ mod tests {
         for other in others {
             assert_eq!(decode_udp_ack(other.as_bytes()), None, "{other}");
         }
-        assert_eq!(decode_udp_ack(b"{\"type\":\"push-ack\",\"lastRefTime\":\"\xff\"}"), None);
+        assert_eq!(
+            decode_udp_ack(b"{\"type\":\"push-ack\",\"lastRefTime\":\"\xff\"}"),
+            None
+        );
     }
 
     proptest! {

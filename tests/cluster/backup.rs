@@ -14,8 +14,8 @@ use roster_process::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, config, eventually, group, leader,
-    publish_patiently, put, put_done, roster, run_command, same_state, until, voters,
+    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, config, eventually, group,
+    leader, publish_patiently, put, put_done, roster, run_command, same_state, until, voters,
 };
 
 /// Runs `roster cluster` and returns its output, or its error.
@@ -38,21 +38,48 @@ async fn a_restored_backup_is_a_new_cluster() {
     }
     let file = dir.path().join("backup");
     run(&["backup", path(&file), "--server", &node.address]).expect("copies");
-    assert!(run(&["backup", path(&file), "--server", &node.address]).is_err(), "an existing file is not replaced");
-    assert_eq!(put(&node.address, "ledger", 4, 1).await, WriteOutcome::Done, "written after the backup");
-    let (data, port) = (dir.path().join("new"), free_ports(1).expect("a free port")[0]);
+    assert!(
+        run(&["backup", path(&file), "--server", &node.address]).is_err(),
+        "an existing file is not replaced"
+    );
+    assert_eq!(
+        put(&node.address, "ledger", 4, 1).await,
+        WriteOutcome::Done,
+        "written after the backup"
+    );
+    let (data, port) = (
+        dir.path().join("new"),
+        free_ports(1).expect("a free port")[0],
+    );
     let address = format!("127.0.0.1:{port}");
-    let restore = ["restore", path(&file), "--data", path(&data), "--advertise", &address];
+    let restore = [
+        "restore",
+        path(&file),
+        "--data",
+        path(&data),
+        "--advertise",
+        &address,
+    ];
     run(&restore).expect("restores");
     let refused = run(&restore).expect_err("the directory is not empty");
     assert!(refused.contains("empty directory"), "{refused}");
-    let restored = Node::start(Launch { port, data, ..Launch::default() });
+    let restored = Node::start(Launch {
+        port,
+        data,
+        ..Launch::default()
+    });
     restored.wait_until_ready().await;
     leader(std::slice::from_ref(&restored)).await;
     all_show(&[&restored], "ledger", &Ports::from([1, 2, 3]), DEADLINE).await;
     put_done(&restored, "ledger", 5, 1).await;
-    let groups = (group(&node).await.expect("answers"), group(&restored).await.expect("answers"));
-    assert_ne!(groups.0["group"], groups.1["group"], "the restored node has a new group");
+    let groups = (
+        group(&node).await.expect("answers"),
+        group(&restored).await.expect("answers"),
+    );
+    assert_ne!(
+        groups.0["group"], groups.1["group"],
+        "the restored node has a new group"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,54 +87,102 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
     publish_patiently(&cluster.nodes[0], "db", "secret").await;
     let dir = tempfile::tempdir().expect("a directory");
-    let old = ["2001-01-01T000000Z", "2002-01-01T000000Z", "2999-01-01T000000Z", "before-the-upgrade"]
-        .map(|time| format!("roster-{time}.backup"));
-    for name in
-        old.iter().cloned().chain(["", ".new"].map(|end| format!("roster-2003-01-01T000000Z.backup.unconfirmed{end}")))
+    let old = [
+        "2001-01-01T000000Z",
+        "2002-01-01T000000Z",
+        "2999-01-01T000000Z",
+        "before-the-upgrade",
+    ]
+    .map(|time| format!("roster-{time}.backup"));
+    for name in old
+        .iter()
+        .cloned()
+        .chain(["", ".new"].map(|end| format!("roster-2003-01-01T000000Z.backup.unconfirmed{end}")))
     {
         fs::write(dir.path().join(name), "").expect("writes");
     }
     let exist = || old.each_ref().map(|name| dir.path().join(name).exists());
     let age = async |node: &Node| {
-        node.metrics()
-            .await
-            .lines()
-            .find_map(|line| line.strip_prefix("roster_backup_age_seconds ")?.parse::<f64>().ok())
+        node.metrics().await.lines().find_map(|line| {
+            line.strip_prefix("roster_backup_age_seconds ")?
+                .parse::<f64>()
+                .ok()
+        })
     };
     assert_eq!(age(&cluster.nodes[0]).await, None);
     let address = cluster.nodes[0].address.clone();
-    let back_up = |keep| run(&["backup", path(dir.path()), "--keep", keep, "--server", &address]);
+    let back_up = |keep| {
+        run(&[
+            "backup",
+            path(dir.path()),
+            "--keep",
+            keep,
+            "--server",
+            &address,
+        ])
+    };
     eventually("the cluster has its version", async || {
-        group(&cluster.nodes[0]).await.is_some_and(|raft| raft["version"] != 1)
+        group(&cluster.nodes[0])
+            .await
+            .is_some_and(|raft| raft["version"] != 1)
     })
     .await;
     back_up("2").expect("succeeds");
-    assert_eq!((exist(), fs::read_dir(dir.path()).expect("reads").count()), ([false, true, true, true], 4));
+    assert_eq!(
+        (exist(), fs::read_dir(dir.path()).expect("reads").count()),
+        ([false, true, true, true], 4)
+    );
 
     cluster.nodes[1].kill();
     cluster.nodes[1].start_again();
     cluster.wait_until_whole().await;
-    let first = until("a restarted node knows the age", DEADLINE, async || age(&cluster.nodes[1]).await).await;
-    until("a second has passed", DEADLINE, async || age(&cluster.nodes[1]).await.filter(|age| *age > first + 1.0))
-        .await;
+    let first = until("a restarted node knows the age", DEADLINE, async || {
+        age(&cluster.nodes[1]).await
+    })
+    .await;
+    until("a second has passed", DEADLINE, async || {
+        age(&cluster.nodes[1])
+            .await
+            .filter(|age| *age > first + 1.0)
+    })
+    .await;
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let refused = back_up("1").expect_err("no leader confirms it");
     assert!(refused.contains("may be outdated"), "{refused}");
     assert_eq!(exist(), [false, true, true, true]);
-    assert!(refused.contains(".backup.unconfirmed"), "it will never displace a good one: {refused}");
+    assert!(
+        refused.contains(".backup.unconfirmed"),
+        "it will never displace a good one: {refused}"
+    );
     assert!(age(&cluster.nodes[0]).await > Some(first + 1.0));
 }
 
 #[test]
 fn a_scheduled_backup_does_not_replace_one_of_the_same_second() {
     let dir = tempfile::tempdir().expect("a directory");
-    #[expect(clippy::disallowed_methods, reason = "the command names its file by the real time")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the command names its file by the real time"
+    )]
     let now = SystemTime::now();
     for second in 0..600 {
         let time = humantime::format_rfc3339_seconds(now + Duration::from_secs(second));
-        fs::write(dir.path().join(format!("roster-{time}.backup").replace(':', "")), "").expect("is written");
+        fs::write(
+            dir.path()
+                .join(format!("roster-{time}.backup").replace(':', "")),
+            "",
+        )
+        .expect("is written");
     }
-    let refused = run(&["backup", path(dir.path()), "--keep", "1", "--server", "127.0.0.1:1"]).expect_err("is taken");
+    let refused = run(&[
+        "backup",
+        path(dir.path()),
+        "--keep",
+        "1",
+        "--server",
+        "127.0.0.1:1",
+    ])
+    .expect_err("is taken");
     assert!(refused.contains("exists already"), "{refused}");
 }
 
@@ -115,7 +190,11 @@ fn a_scheduled_backup_does_not_replace_one_of_the_same_second() {
 fn begin_answer(listener: &TcpListener, bytes: &str) -> TcpStream {
     let (mut stream, _) = listener.accept().expect("a request");
     assert_ne!(stream.read(&mut [0; 4_096]).expect("a request"), 0);
-    write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\n{bytes}").expect("is sent");
+    write!(
+        stream,
+        "HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\n{bytes}"
+    )
+    .expect("is sent");
     stream
 }
 
@@ -128,7 +207,11 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
     let start = || {
         let mut command = roster();
         command.args(["cluster", "backup", path(&file), "--server", &address]);
-        command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("starts")
+        command
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("starts")
     };
     let names = || fs::read_dir(dir.path()).expect("a directory").count();
 
@@ -136,7 +219,10 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
     drop(begin_answer(&listener, "some"));
     let output = cut_off.wait_with_output().expect("ends");
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && message.contains("stopped sending"), "{message}");
+    assert!(
+        !output.status.success() && message.contains("stopped sending"),
+        "{message}"
+    );
     assert_eq!(names(), 0, "no file is left");
 
     for signal in [Signal::INT, Signal::TERM, Signal::KILL] {
@@ -144,19 +230,32 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
         let _open = begin_answer(&listener, "some");
         until("the first bytes are written", DEADLINE, async || {
             let mut files = fs::read_dir(dir.path()).ok()?;
-            files.any(|file| file.is_ok_and(|file| file.metadata().is_ok_and(|file| file.len() == 4))).then_some(())
+            files
+                .any(|file| {
+                    file.is_ok_and(|file| file.metadata().is_ok_and(|file| file.len() == 4))
+                })
+                .then_some(())
         })
         .await;
         assert!(!file.exists());
         kill_process(Pid::from_child(&interrupted), signal).expect("a process");
-        assert!(!interrupted.wait_with_output().expect("ends").status.success());
+        assert!(
+            !interrupted
+                .wait_with_output()
+                .expect("ends")
+                .status
+                .success()
+        );
         assert_eq!(names(), usize::from(signal == Signal::KILL), "{signal:?}");
     }
 
     let whole = start();
     let _open = begin_answer(&listener, "all of it.");
     assert!(whole.wait_with_output().expect("ends").status.success());
-    assert_eq!((fs::read_to_string(&file).expect("a file"), names()), ("all of it.".to_owned(), 1));
+    assert_eq!(
+        (fs::read_to_string(&file).expect("a file"), names()),
+        ("all of it.".to_owned(), 1)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -165,7 +264,10 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     leader(&cluster.nodes).await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;
-    let (data, address) = (cluster.nodes[0].launch.data.clone(), cluster.nodes[0].address.clone());
+    let (data, address) = (
+        cluster.nodes[0].launch.data.clone(),
+        cluster.nodes[0].address.clone(),
+    );
     let recover = ["recover", "--data", path(&data), "--advertise", &address];
     let refused = run(&recover).expect_err("the node is running");
     assert!(refused.contains("in use"), "{refused}");
@@ -181,7 +283,10 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     for node in &mut cluster.nodes {
         node.start_again();
     }
-    eventually("the other nodes have joined", async || voters(&cluster.nodes[0]).await == Some(3)).await;
+    eventually("the other nodes have joined", async || {
+        voters(&cluster.nodes[0]).await == Some(3)
+    })
+    .await;
     cluster.wait_until_whole().await;
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;
     put_done(&cluster.nodes[2], "ledger", 2, 1).await;
@@ -192,23 +297,47 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
 async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = Node::start_in(dir.path().join("data"), None);
-    for name in ["changed&tenant=shop", "deleted&tenant=shop", "same&tenant=shop", "other"] {
+    for name in [
+        "changed&tenant=shop",
+        "deleted&tenant=shop",
+        "same&tenant=shop",
+        "other",
+    ] {
         publish_patiently(&node, name, "old").await;
     }
-    let instance = "/nacos/v2/ns/instance?namespaceId=shop&serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
+    let instance =
+        "/nacos/v2/ns/instance?namespaceId=shop&serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
     node.ok("POST", instance, "").await;
     node.ok("PUT", &format!("{instance}&weight=7"), "").await;
     let file = dir.path().join("backup");
-    assert!(!run(&["backup", path(&file), "--server", &node.address]).expect("copies").contains("warning"));
+    assert!(
+        !run(&["backup", path(&file), "--server", &node.address])
+            .expect("copies")
+            .contains("warning")
+    );
     let contents = run(&["check-backup", path(&file)]).expect("is intact");
-    assert!(contents.contains("namespace shop: 3 configs, 1 persistent instances"), "{contents}");
+    assert!(
+        contents.contains("namespace shop: 3 configs, 1 persistent instances"),
+        "{contents}"
+    );
 
     for name in ["changed&tenant=shop", "added&tenant=shop", "other"] {
         publish_patiently(&node, name, "new").await;
     }
-    node.ok("DELETE", "/nacos/v1/cs/configs?group=g&dataId=deleted&tenant=shop", "").await;
+    node.ok(
+        "DELETE",
+        "/nacos/v1/cs/configs?group=g&dataId=deleted&tenant=shop",
+        "",
+    )
+    .await;
     node.ok("DELETE", instance, "").await;
-    let restore = ["restore-namespace", path(&file), "shop", "--server", &node.address];
+    let restore = [
+        "restore-namespace",
+        path(&file),
+        "shop",
+        "--server",
+        &node.address,
+    ];
     let preview = run(&restore).expect("compares");
     for line in [
         "replace  config g:changed",
@@ -218,16 +347,30 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     ] {
         assert!(preview.contains(line), "{preview}");
     }
-    assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404, "a preview changes nothing");
+    assert_eq!(
+        config(&node, "deleted&tenant=shop").await.0,
+        404,
+        "a preview changes nothing"
+    );
 
     run(&[&restore[..], &["--apply"]].concat()).expect("restores");
-    for (name, content) in
-        [("changed&tenant=shop", "old"), ("deleted&tenant=shop", "old"), ("added&tenant=shop", "new"), ("other", "new")]
-    {
+    for (name, content) in [
+        ("changed&tenant=shop", "old"),
+        ("deleted&tenant=shop", "old"),
+        ("added&tenant=shop", "new"),
+        ("other", "new"),
+    ] {
         assert_eq!(config(&node, name).await.1, content, "{name}");
     }
-    assert_eq!(node.hosts("db&namespace=shop").await.expect("answers")[0]["weight"], 7.0);
-    assert!(run(&restore).expect("compares").contains("0 of 5 values differ"));
+    assert_eq!(
+        node.hosts("db&namespace=shop").await.expect("answers")[0]["weight"],
+        7.0
+    );
+    assert!(
+        run(&restore)
+            .expect("compares")
+            .contains("0 of 5 values differ")
+    );
 
     flip_bit(&file, fastrand::u64(..)).expect("a file");
     run(&["check-backup", path(&file)]).expect_err("is damaged");

@@ -1,5 +1,6 @@
-//! The disk of a node is full, or its syncs fail. The node leaves the Raft group, and everything else works. No acknowledged
-//! write is lost. After the disk is repaired and the node restarted, it has all data again.
+//! The disk of a node is full, or its syncs fail. The node leaves the Raft group, and everything
+//! else works. No acknowledged write is lost. After the disk is repaired and the node restarted, it
+//! has all data again.
 
 use std::sync::{
     Arc,
@@ -10,14 +11,18 @@ use roster_chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, PATIENT, Ports, WriteOutcome, all_show, eventually, group, leader, metric, put, put_done,
-    read, same_state, until,
+    Cluster, DEADLINE, Node, PATIENT, Ports, WriteOutcome, all_show, eventually, group, leader,
+    metric, put, put_done, read, same_state, until,
 };
 
 const SERVICE: &str = "ledger";
 /// The fault of each round, and whether it hits the leader.
-const ROUNDS: [(ShimFault, bool); 4] =
-    [(ShimFault::Full, false), (ShimFault::Sync, true), (ShimFault::Sync, false), (ShimFault::Full, true)];
+const ROUNDS: [(ShimFault, bool); 4] = [
+    (ShimFault::Full, false),
+    (ShimFault::Sync, true),
+    (ShimFault::Sync, false),
+    (ShimFault::Full, true),
+];
 /// Callers that write in parallel. Each has its own instance.
 const CALLERS: u16 = 4;
 /// Minimum number of writes by each caller while the disk is broken.
@@ -63,26 +68,45 @@ async fn check_refuses_persistent_writes(node: &Node) {
     .await;
     assert!(why.contains("raft"), "{why}");
     println!("{}: {why}", node.address);
-    assert_eq!(metric(&node.metrics().await, "roster_raft_part", "broken"), 1.0);
+    assert_eq!(
+        metric(&node.metrics().await, "roster_raft_part", "broken"),
+        1.0
+    );
     let WriteOutcome::NotDone(refused) = put(&node.address, SERVICE, 99, 1).await else {
         panic!("a node with a broken disk accepted a write")
     };
-    assert!(refused.contains("cannot be written to") && refused.contains("nothing was changed"), "{refused}");
+    assert!(
+        refused.contains("cannot be written to") && refused.contains("nothing was changed"),
+        "{refused}"
+    );
 }
 
-/// Checks that a node with a broken disk still takes ephemeral instances, pushes them, and shows its persistent ones.
+/// Checks that a node with a broken disk still takes ephemeral instances, pushes them, and shows
+/// its persistent ones.
 async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) {
     let watcher = node.connect("Nacos-Rust-Client:0.8.3").await;
     watcher.subscribe("own").await;
     let register = format!("/nacos/v2/ns/instance?serviceName=own&ip=10.0.0.1&port={port}");
     node.ok("POST", &register, "").await;
-    eventually("the subscriber gets the list", async || watcher.lists().iter().any(|list| list.contains(&port))).await;
+    eventually("the subscriber gets the list", async || {
+        watcher.lists().iter().any(|list| list.contains(&port))
+    })
+    .await;
     for other in others {
-        let is_shown = async || other.ports("own").await.is_some_and(|ports| ports.contains(&port));
+        let is_shown = async || {
+            other
+                .ports("own")
+                .await
+                .is_some_and(|ports| ports.contains(&port))
+        };
         eventually("the other nodes show the instance", is_shown).await;
     }
     let shown = node.ports(SERVICE).await.expect("answers");
-    assert_eq!(shown, (1..=CALLERS).collect::<Ports>(), "the persistent instances are still shown");
+    assert_eq!(
+        shown,
+        (1..=CALLERS).collect::<Ports>(),
+        "the persistent instances are still shown"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,7 +120,10 @@ async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
     for (round, (how, leads)) in ROUNDS.iter().enumerate() {
         let led = leader(&cluster.nodes).await;
         let index = if *leads { led } else { (led + 1) % 3 };
-        let others = [&cluster.nodes[(index + 1) % 3], &cluster.nodes[(index + 2) % 3]];
+        let others = [
+            &cluster.nodes[(index + 1) % 3],
+            &cluster.nodes[(index + 2) % 3],
+        ];
         let broken = &cluster.nodes[index];
         for port in 1..=CALLERS {
             put_done(broken, SERVICE, port, from + 1).await;
@@ -117,7 +144,11 @@ async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
                 );
             }
         }
-        from = acknowledged.iter().map(|(_, version)| *version).max().expect("callers");
+        from = acknowledged
+            .iter()
+            .map(|(_, version)| *version)
+            .max()
+            .expect("callers");
         broken.start_fault(ShimFault::Nothing);
         let broken = &mut cluster.nodes[index];
         broken.kill();

@@ -1,4 +1,5 @@
-//! The clock of a node is wrong by up to a day, and jumps. Every node still takes persistent writes.
+//! The clock of a node is wrong by up to a day, and jumps. Every node still takes persistent
+//! writes.
 
 use roster_chaos::shim::{self, ShimFault};
 
@@ -21,7 +22,11 @@ async fn every_node_takes_persistent_writes_while_a_clock_is_wrong() {
             for node in &cluster.nodes {
                 port += 1;
                 let outcome = put(&node.address, "ledger", port, 1).await;
-                let who = if wrong == leads { "the leader" } else { "a follower" };
+                let who = if wrong == leads {
+                    "the leader"
+                } else {
+                    "a follower"
+                };
                 assert_eq!(
                     outcome,
                     WriteOutcome::Done,

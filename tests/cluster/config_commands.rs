@@ -10,83 +10,181 @@ use crate::support::{Cluster, Node};
 /// Runs `roster config` in a directory. Returns whether it succeeded, and all that it printed.
 async fn config(node: &Node, dir: &Path, words: &str) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_roster"));
-    command.arg("config").args(words.split(' ')).args(["--server", &node.address]).current_dir(dir);
+    command
+        .arg("config")
+        .args(words.split(' '))
+        .args(["--server", &node.address])
+        .current_dir(dir);
     let output = command.output().await.expect("it starts");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
 }
 
 /// Checks how a command ends, and that it prints these texts.
 async fn expect(node: &Node, dir: &Path, words: &str, succeeds: bool, texts: &[&str]) {
     let (succeeded, said) = config(node, dir, words).await;
-    assert!(succeeded == succeeds && texts.iter().all(|text| said.contains(text)), "roster config {words}:\n{said}");
+    assert!(
+        succeeded == succeeds && texts.iter().all(|text| said.contains(text)),
+        "roster config {words}:\n{said}"
+    );
 }
 
 #[tokio::test]
 async fn configs_are_managed_from_the_command_line() {
-    let (cluster, dir) = (Cluster::start().await, tempfile::tempdir().expect("a directory"));
+    let (cluster, dir) = (
+        Cluster::start().await,
+        tempfile::tempdir().expect("a directory"),
+    );
     fs::create_dir_all(dir.path().join("repo/SHOP")).expect("created");
     waits_for_listeners_of_other_nodes(&cluster, dir.path()).await;
     applies_a_directory(&cluster.nodes[1], dir.path()).await;
 
-    let run =
-        async |words, succeeds, texts: &[&str]| expect(&cluster.nodes[2], dir.path(), words, succeeds, texts).await;
+    let run = async |words, succeeds, texts: &[&str]| {
+        expect(&cluster.nodes[2], dir.path(), words, succeeds, texts).await
+    };
     run("export all.zip --namespace copy", false, &["no configs"]).await;
     run("export all.zip", true, &["wrote"]).await;
-    run("import all.zip --namespace copy", false, &["namespace not exist"]).await;
+    run(
+        "import all.zip --namespace copy",
+        false,
+        &["namespace not exist"],
+    )
+    .await;
     run("remove a.yaml", true, &["removed"]).await;
-    run("import all.zip", true, &["imported 1 configs", "skipped SHOP/b.json"]).await;
+    run(
+        "import all.zip",
+        true,
+        &["imported 1 configs", "skipped SHOP/b.json"],
+    )
+    .await;
     run("get a.yaml", true, &["a: 2"]).await;
     imports_a_dump(&cluster.nodes[0], dir.path()).await;
     keeps_attributes_with_their_versions(&cluster.nodes[0], dir.path()).await;
 }
 
 async fn imports_a_dump(node: &Node, dir: &Path) {
-    let run = async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
-    let dump = "insert into config_info(data_id, content, tenant_id) values ('订单.json', 'to do', 'shop.dev');\n";
+    let run =
+        async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
+    let dump = "insert into config_info(data_id, content, tenant_id) values ('订单.json', 'to \
+                do', 'shop.dev');\n";
     fs::write(dir.join("whole.sql"), dump).expect("written");
-    fs::write(dir.join("cut.sql"), format!("{dump}insert into config_info values (")).expect("written");
+    fs::write(
+        dir.join("cut.sql"),
+        format!("{dump}insert into config_info values ("),
+    )
+    .expect("written");
     run("import cut.sql", false, &["nothing was imported", "line 2"]).await;
-    run("import whole.sql --dry-run", true, &["create", "shop.dev:DEFAULT_GROUP:订单.json"]).await;
-    run("import whole.sql", true, &["imported 1 configs", "new namespace: shop.dev"]).await;
+    run(
+        "import whole.sql --dry-run",
+        true,
+        &["create", "shop.dev:DEFAULT_GROUP:订单.json"],
+    )
+    .await;
+    run(
+        "import whole.sql",
+        true,
+        &["imported 1 configs", "new namespace: shop.dev"],
+    )
+    .await;
     run("get 订单.json --namespace shop.dev", true, &["to do"]).await;
 }
 
 #[test]
 fn an_error_of_diff_has_another_exit_code_than_a_difference() {
-    let output = crate::support::roster().args(["config", "diff", "no-such-directory"]).output().expect("it starts");
+    let output = crate::support::roster()
+        .args(["config", "diff", "no-such-directory"])
+        .output()
+        .expect("it starts");
     assert_eq!(output.status.code(), Some(2));
 }
 
 async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
-    let run = async |words: &str, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
-    node.ok("POST", "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c.json&content=1", "").await;
-    let first = node.get("/roster/v1/configs/content?dataId=c.json").await.expect("it is there");
+    let run = async |words: &str, succeeds, texts: &[&str]| {
+        expect(node, dir, words, succeeds, texts).await
+    };
+    node.ok(
+        "POST",
+        "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c.json&content=1",
+        "",
+    )
+    .await;
+    let first = node
+        .get("/roster/v1/configs/content?dataId=c.json")
+        .await
+        .expect("it is there");
     run("set c.json one", false, &["invalid json"]).await;
-    for (clients, error) in [("--tag \t", "blank"), ("--beta-ips \t", "IP addresses"), ("--beta-ips x", "IP addresses")]
-    {
-        run(&format!("set c.json one --skip-check {clients}"), false, &[error]).await;
+    for (clients, error) in [
+        ("--tag \t", "blank"),
+        ("--beta-ips \t", "IP addresses"),
+        ("--beta-ips x", "IP addresses"),
+    ] {
+        run(
+            &format!("set c.json one --skip-check {clients}"),
+            false,
+            &[error],
+        )
+        .await;
     }
-    run("set c.json one --tag blue --format yaml --app shop", true, &[]).await;
+    run(
+        "set c.json one --tag blue --format yaml --app shop",
+        true,
+        &[],
+    )
+    .await;
     run("promote c.json --tag blue", true, &[]).await;
-    run("get c.json --json", true, &[r#""format":"yaml""#, r#""app":"shop""#]).await;
-    run(&format!("restore c.json --revision {}", first["revision"]), true, &[]).await;
-    run("get c.json --json", true, &[r#""format":"text""#, r#""app":"""#]).await;
+    run(
+        "get c.json --json",
+        true,
+        &[r#""format":"yaml""#, r#""app":"shop""#],
+    )
+    .await;
+    run(
+        &format!("restore c.json --revision {}", first["revision"]),
+        true,
+        &[],
+    )
+    .await;
+    run(
+        "get c.json --json",
+        true,
+        &[r#""format":"text""#, r#""app":"""#],
+    )
+    .await;
 }
 
 async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
-    let run = async |words, succeeds, texts: &[&str]| expect(&cluster.nodes[0], dir, words, succeeds, texts).await;
+    let run = async |words, succeeds, texts: &[&str]| {
+        expect(&cluster.nodes[0], dir, words, succeeds, texts).await
+    };
     let listener = cluster.nodes[2].connect("Slow-Client").await;
     let listen = json!({"configListenContexts": [{"dataId": "a.yaml", "md5": ""}]});
-    listener.call("ConfigBatchListenRequest", listen).await.expect("it listens");
-    for (name, content) in [("bad", "a: 1\nb: c: d\n"), ("one", "a: 1\n"), ("two", "a: 2\n")] {
+    listener
+        .call("ConfigBatchListenRequest", listen)
+        .await
+        .expect("it listens");
+    for (name, content) in [
+        ("bad", "a: 1\nb: c: d\n"),
+        ("one", "a: 1\n"),
+        ("two", "a: 2\n"),
+    ] {
         fs::write(dir.join(name), content).expect("written");
     }
     run("set a.yaml bad", false, &["line 2, column 5"]).await;
-    run("set a.yaml one -m first --wait --timeout 200ms", false, &["do not have"]).await;
+    run(
+        "set a.yaml one -m first --wait --timeout 200ms",
+        false,
+        &["do not have"],
+    )
+    .await;
     run("listeners a.yaml", true, &["Slow-Client", "outdated"]).await;
     let reads = async {
         loop {
-            listener.call("ConfigQueryRequest", json!({"dataId": "a.yaml"})).await.expect("it reads");
+            listener
+                .call("ConfigQueryRequest", json!({"dataId": "a.yaml"}))
+                .await
+                .expect("it reads");
         }
     };
     tokio::select! {
@@ -96,8 +194,12 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     run("get a.yaml", true, &["a: 1"]).await;
     run("promote a.yaml --tag blue -m works", true, &[]).await;
     run("history a.yaml", true, &["first", "tag_blue", "works"]).await;
-    let all: serde_json::Value =
-        serde_json::from_str(&config(&cluster.nodes[0], dir, "history a.yaml --json").await.1).expect("JSON");
+    let all: serde_json::Value = serde_json::from_str(
+        &config(&cluster.nodes[0], dir, "history a.yaml --json")
+            .await
+            .1,
+    )
+    .expect("JSON");
     expect(
         &cluster.nodes[0],
         dir,
@@ -109,26 +211,74 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
 }
 
 async fn applies_a_directory(node: &Node, dir: &Path) {
-    let run = async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
-    let write = |name: &str, content| fs::write(dir.join("repo/SHOP").join(name), content).expect("written");
+    let run =
+        async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
+    let write = |name: &str, content| {
+        fs::write(dir.join("repo/SHOP").join(name), content).expect("written")
+    };
     write("a.txt", "a");
     write("b.json", "{");
-    run("apply repo", false, &["nothing was changed", "SHOP/b.json", "line 1"]).await;
+    run(
+        "apply repo",
+        false,
+        &["nothing was changed", "SHOP/b.json", "line 1"],
+    )
+    .await;
     write("b.json", "1");
-    run("diff repo", false, &["create SHOP/a.txt\n@@ -0,0 +1,1 @@\n  1 + a"]).await;
-    run("apply repo", true, &["created SHOP/a.txt", "created SHOP/b.json"]).await;
+    run(
+        "diff repo",
+        false,
+        &["create SHOP/a.txt\n@@ -0,0 +1,1 @@\n  1 + a"],
+    )
+    .await;
+    run(
+        "apply repo",
+        true,
+        &["created SHOP/a.txt", "created SHOP/b.json"],
+    )
+    .await;
     run("diff repo", true, &["no differences"]).await;
-    node.ok("POST", "/nacos/v1/cs/configs?group=SHOP&dataId=b.json&content=2", "").await;
+    node.ok(
+        "POST",
+        "/nacos/v1/cs/configs?group=SHOP&dataId=b.json&content=2",
+        "",
+    )
+    .await;
     fs::remove_file(dir.join("repo/SHOP/a.txt")).expect("removed");
     run("apply repo --prune", false, &["SHOP/b.json is not as"]).await;
-    run("diff repo", false, &["change SHOP/b.json\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 1"]).await;
+    run(
+        "diff repo",
+        false,
+        &["change SHOP/b.json\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 1"],
+    )
+    .await;
     run("apply repo --prune", false, &["SHOP/a.txt is not as"]).await;
     run("diff repo --prune", false, &["remove SHOP/a.txt"]).await;
-    run("apply repo --prune", true, &["removed SHOP/a.txt", "changed SHOP/b.json"]).await;
+    run(
+        "apply repo --prune",
+        true,
+        &["removed SHOP/a.txt", "changed SHOP/b.json"],
+    )
+    .await;
     run("list", true, &["a.yaml", "b.json"]).await;
-    node.ok("POST", "/nacos/v1/cs/configs?group=SHOP&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5", "").await;
+    node.ok(
+        "POST",
+        "/nacos/v1/cs/configs?group=SHOP&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5",
+        "",
+    )
+    .await;
     write("b.json", "3");
     write("cipher-db", "plain");
-    run("diff repo", false, &["change SHOP/cipher-db (its clients encrypt it"]).await;
-    run("apply repo", false, &["nothing was changed: SHOP/cipher-db"]).await;
+    run(
+        "diff repo",
+        false,
+        &["change SHOP/cipher-db (its clients encrypt it"],
+    )
+    .await;
+    run(
+        "apply repo",
+        false,
+        &["nothing was changed: SHOP/cipher-db"],
+    )
+    .await;
 }

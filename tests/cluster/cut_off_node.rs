@@ -1,4 +1,5 @@
-//! A node is cut off while providers move between the other nodes. Its subscribers lose no instance when the cut heals.
+//! A node is cut off while providers move between the other nodes. Its subscribers lose no instance
+//! when the cut heals.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use roster_chaos::proxy::LinkCondition;
 use tokio::time::timeout;
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, PATIENCE, Ports, client, group, instance, register, same_state, subscribe, until,
+    Cluster, DEADLINE, MACHINE, Node, PATIENCE, Ports, client, group, instance, register,
+    same_state, subscribe, until,
 };
 
 const PROVIDERS: usize = 3;
@@ -17,7 +19,8 @@ const LAST_PORT: u16 = 999;
 /// The timeout of one attempt to register.
 const ATTEMPT: Duration = Duration::from_secs(3);
 
-/// Connects clients that know two nodes, until the first node has enough of them. The SDK chooses its node at random.
+/// Connects clients that know two nodes, until the first node has enough of them. The SDK chooses
+/// its node at random.
 async fn connect_providers(first: &Node, second: &Node) -> Vec<NamingService> {
     let mut providers = Vec::new();
     while first.connections().await < PROVIDERS {
@@ -31,28 +34,52 @@ async fn connect_providers(first: &Node, second: &Node) -> Vec<NamingService> {
 /// Each provider updates its instance. Waits until a node shows that.
 async fn update(providers: &[NamingService], step: &str, node: &Node) {
     let updates = providers.iter().zip(1..).map(|(provider, port)| {
-        until("a provider updates its instance", DEADLINE, async move || {
-            let mut instance = instance(port);
-            instance.metadata.insert("step".to_owned(), step.to_owned());
-            timeout(ATTEMPT, provider.register_instance("orders".to_owned(), None, instance)).await.ok()?.ok()
-        })
+        until(
+            "a provider updates its instance",
+            DEADLINE,
+            async move || {
+                let mut instance = instance(port);
+                instance.metadata.insert("step".to_owned(), step.to_owned());
+                timeout(
+                    ATTEMPT,
+                    provider.register_instance("orders".to_owned(), None, instance),
+                )
+                .await
+                .ok()?
+                .ok()
+            },
+        )
     });
     join_all(updates).await;
-    until(&format!("{} shows the step `{step}`", node.address), DEADLINE, async || {
-        let hosts = node.hosts("orders").await?;
-        let updated = hosts.as_array()?.iter().filter(|host| host["metadata"]["step"] == step);
-        (updated.count() == providers.len()).then_some(())
-    })
+    until(
+        &format!("{} shows the step `{step}`", node.address),
+        DEADLINE,
+        async || {
+            let hosts = node.hosts("orders").await?;
+            let updated = hosts
+                .as_array()?
+                .iter()
+                .filter(|host| host["metadata"]["step"] == step);
+            (updated.count() == providers.len()).then_some(())
+        },
+    )
     .await;
 }
 
 /// Waits until a node has streams to so many other nodes.
 async fn wait_for_links(node: &Node, count: usize) {
-    until(&format!("{} has {count} links", node.address), DEADLINE, async || {
-        let cluster = node.cluster().await?;
-        let linked = cluster["members"].as_array()?.iter().filter(|member| member["linked"] == true);
-        (linked.count() == count).then_some(())
-    })
+    until(
+        &format!("{} has {count} links", node.address),
+        DEADLINE,
+        async || {
+            let cluster = node.cluster().await?;
+            let linked = cluster["members"]
+                .as_array()?
+                .iter()
+                .filter(|member| member["linked"] == true);
+            (linked.count() == count).then_some(())
+        },
+    )
     .await;
 }
 
@@ -64,12 +91,16 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     // A node refuses some queries while it joins the Raft group.
     for node in &cluster.nodes {
         until("the node votes", DEADLINE, async || {
-            group(node).await.filter(|raft| raft["role"] == "leader" || raft["role"] == "follower")
+            group(node)
+                .await
+                .filter(|raft| raft["role"] == "leader" || raft["role"] == "follower")
         })
         .await;
     }
     same_state(&cluster.all(), DEADLINE).await;
-    let [first, second, third] = &mut cluster.nodes[..] else { panic!("three nodes") };
+    let [first, second, third] = &mut cluster.nodes[..] else {
+        panic!("three nodes")
+    };
     let providers = connect_providers(first, second).await;
     let living: Ports = (1..).take(providers.len()).collect();
     let subscriber = client(&third.address).await;
@@ -77,9 +108,19 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     listener.wait_for(&living, DEADLINE).await;
 
     let around = [(0, 2), (2, 0), (1, 2), (2, 1)];
-    links.set(&around, LinkCondition { cut: true, ..LinkCondition::default() });
+    links.set(
+        &around,
+        LinkCondition {
+            cut: true,
+            ..LinkCondition::default()
+        },
+    );
     // A stream that outlives the cut would deliver all changes in their order.
-    tokio::join!(wait_for_links(first, 1), wait_for_links(second, 1), wait_for_links(third, 0));
+    tokio::join!(
+        wait_for_links(first, 1),
+        wait_for_links(second, 1),
+        wait_for_links(third, 0)
+    );
     update(&providers, "cut", second).await;
 
     first.kill();
@@ -91,9 +132,11 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
 
     second.kill();
     links.set(&around, LinkCondition::default());
-    until("the providers are back at the first node", DEADLINE * PATIENCE, async || {
-        (first.connections().await >= providers.len()).then_some(())
-    })
+    until(
+        "the providers are back at the first node",
+        DEADLINE * PATIENCE,
+        async || (first.connections().await >= providers.len()).then_some(()),
+    )
     .await;
     update(&providers, "healed", third).await;
     // The listener gets lists in their order. So after this one it has all earlier ones.

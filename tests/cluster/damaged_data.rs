@@ -30,15 +30,28 @@ fn roll_back(node: &Node, copy: &Path) {
 fn damage_value(node: &Node, text: &str) {
     let file = node.launch.data.join("raft/store/db/db");
     let bytes = fs::read(&file).expect("reads");
-    let places = bytes.windows(text.len()).enumerate().filter(|(_, window)| *window == text.as_bytes());
-    assert_ne!(places.map(|(at, _)| flip_bit(&file, at as u64 * 8).expect("writes")).collect::<Vec<_>>().len(), 0);
+    let places = bytes
+        .windows(text.len())
+        .enumerate()
+        .filter(|(_, window)| *window == text.as_bytes());
+    assert_ne!(
+        places
+            .map(|(at, _)| flip_bit(&file, at as u64 * 8).expect("writes"))
+            .collect::<Vec<_>>()
+            .len(),
+        0
+    );
 }
 
 async fn node_with_configs(dir: &Path) -> Node {
     let node = Node::start_in(dir.join("data"), None);
     for number in 0..CONFIGS {
-        publish_patiently(&node, &format!("name-{number}-"), &random_text(if number % 20 == 0 { 20_000 } else { 20 }))
-            .await;
+        publish_patiently(
+            &node,
+            &format!("name-{number}-"),
+            &random_text(if number % 20 == 0 { 20_000 } else { 20 }),
+        )
+        .await;
         if number == 10 {
             node.ok("POST", "/roster/v1/cluster/snapshot", "{}").await;
         }
@@ -55,10 +68,14 @@ async fn start_and_count(node: &mut Node) -> Result<usize, String> {
         if node.has_ended().is_some() {
             return Some(Err(node.log()[logged..].to_owned()));
         }
-        let (status, body) =
-            call(&node.address, "GET", "/nacos/v1/cs/configs?search=blur&dataId=&group=&pageNo=1&pageSize=1", "")
-                .await
-                .ok()?;
+        let (status, body) = call(
+            &node.address,
+            "GET",
+            "/nacos/v1/cs/configs?search=blur&dataId=&group=&pageNo=1&pageSize=1",
+            "",
+        )
+        .await
+        .ok()?;
         if status == 200 {
             return serde_json::from_str::<serde_json::Value>(&body).ok()?["totalCount"]
                 .as_u64()
@@ -78,14 +95,26 @@ async fn after_a_flipped_bit_in_any_file_a_node_has_everything_or_names_the_dama
     let intact = save(&node);
     let flips = std::env::var("BIT_FLIPS").map_or(1, |flips| flips.parse().expect("a number"));
     for file in files_below(&node.launch.data) {
-        for _ in 0..if file.ends_with("db/db") { 6 * flips } else { flips } {
+        for _ in 0..if file.ends_with("db/db") {
+            6 * flips
+        } else {
+            flips
+        } {
             roll_back(&node, &intact);
             // sled reserves room at the end of its file.
-            let used = fs::read(&file).expect("reads").iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 + 1;
+            let used = fs::read(&file)
+                .expect("reads")
+                .iter()
+                .rposition(|byte| *byte != 0)
+                .unwrap_or(0) as u64
+                + 1;
             let bit = flip_bit(&file, fastrand::u64(..used * 8)).expect("writes");
             match start_and_count(&mut node).await {
                 Ok(count) => assert_eq!(count, CONFIGS, "bit {bit} of {file:?}"),
-                Err(why) => assert!(why.contains("damaged") && !node.is_ready().await, "bit {bit} of {file:?}: {why}"),
+                Err(why) => assert!(
+                    why.contains("damaged") && !node.is_ready().await,
+                    "bit {bit} of {file:?}: {why}"
+                ),
             }
             node.kill();
         }
@@ -107,17 +136,42 @@ async fn after_a_crash_damage_is_noticed_and_recover_saves_the_rest() {
     damage_value(&node, "name-30-");
     node.launch.more = vec!["--auth".into(), "on".into()];
     let why = start_and_count(&mut node).await.expect_err("refuses");
-    assert!(why.contains("may be the only copy") && !why.contains("remove"), "{why}");
-    let (status, why) = node.call("POST", "/nacos/v1/auth/login", "username=nacos&password=secret").await;
-    assert!(status == 503 && why.contains("is damaged"), "{status} {why}");
+    assert!(
+        why.contains("may be the only copy") && !why.contains("remove"),
+        "{why}"
+    );
+    let (status, why) = node
+        .call(
+            "POST",
+            "/nacos/v1/auth/login",
+            "username=nacos&password=secret",
+        )
+        .await;
+    assert!(
+        status == 503 && why.contains("is damaged"),
+        "{status} {why}"
+    );
     node.stop().await;
 
-    let report = run(&["recover", "--data", path(&node.launch.data), "--advertise", &node.address]).expect("recovers");
+    let report = run(&[
+        "recover",
+        "--data",
+        path(&node.launch.data),
+        "--advertise",
+        &node.address,
+    ])
+    .expect("recovers");
     assert!(
-        report.contains("public: 99 configs") && report.contains("lost: the changes in the log entries"),
+        report.contains("public: 99 configs")
+            && report.contains("lost: the changes in the log entries"),
         "{report}"
     );
-    assert!(node.launch.data.join("raft.quarantine/1/raft/store/db/db").exists());
+    assert!(
+        node.launch
+            .data
+            .join("raft.quarantine/1/raft/store/db/db")
+            .exists()
+    );
     node.launch.more.clear();
     assert_eq!(start_and_count(&mut node).await, Ok(99));
     publish_patiently(&node, "later", "x").await;
@@ -128,16 +182,27 @@ async fn recover_loses_nothing_if_the_log_is_intact() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = node_with_configs(dir.path()).await;
     node.stop().await;
-    for file in files_below(&node.launch.data.join("raft")).iter().filter(|file| !file.ends_with("db/db")) {
+    for file in files_below(&node.launch.data.join("raft"))
+        .iter()
+        .filter(|file| !file.ends_with("db/db"))
+    {
         flip_bit(file, 3).expect("writes");
     }
-    run(&["recover", "--data", path(&node.launch.data), "--advertise", &node.address]).expect("recovers");
+    run(&[
+        "recover",
+        "--data",
+        path(&node.launch.data),
+        "--advertise",
+        &node.address,
+    ])
+    .expect("recovers");
     assert_eq!(start_and_count(&mut node).await, Ok(CONFIGS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
-    // Only the leader that got the acknowledgements can notice, so a busy machine must not cause an election.
+    // Only the leader that got the acknowledgements can notice, so a busy machine must not cause an
+    // election.
     let mut cluster = Cluster::start_with(&["--raft-election", "5s"]).await;
     publish_patiently(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
@@ -155,12 +220,22 @@ async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
     node.start_again();
 
     eventually("it votes as a new member", async || {
-        group(node).await.is_some_and(|raft| raft["id"].is_u64() && raft["id"] != before)
+        group(node)
+            .await
+            .is_some_and(|raft| raft["id"].is_u64() && raft["id"] != before)
     })
     .await;
     has_config(node, "app", "third").await;
     let kept = node.launch.data.join("raft.quarantine/1");
-    run(&["recover", "--dry-run", "--data", path(&kept), "--advertise", &node.address]).expect("the copy is readable");
+    run(&[
+        "recover",
+        "--dry-run",
+        "--data",
+        path(&kept),
+        "--advertise",
+        &node.address,
+    ])
+    .expect("the copy is readable");
     eventually("all vote", async || voters(node).await == Some(3)).await;
     cluster.wait_until_whole().await;
     let node = &mut cluster.nodes[follower];
@@ -179,7 +254,9 @@ async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it(
     let mut cluster = Cluster::start().await;
     publish_patiently(&cluster.nodes[0], "app", "common").await;
     same_state(&cluster.all(), DEADLINE).await;
-    let [away, rolled_back, lagging] = &mut cluster.nodes[..] else { unreachable!() };
+    let [away, rolled_back, lagging] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
     lagging.kill();
     rolled_back.kill();
     let copy = save(rolled_back);
@@ -196,14 +273,26 @@ async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it(
         away.start_again();
         eventually("it has left Raft", async || {
             assert_ne!(config(away, "app&consistency=strong").await.1, "lost");
-            group(away).await.is_some_and(|raft| raft["part"] == "broken")
+            group(away)
+                .await
+                .is_some_and(|raft| raft["part"] == "broken")
         })
         .await;
         first_finding(away, "diverged").await;
-        assert_eq!((config(away, "app").await.0, away.is_ready().await), (503, false));
-        assert_eq!(metric(&away.metrics().await, "roster_raft_problem", "diverged"), 1.0);
+        assert_eq!(
+            (config(away, "app").await.0, away.is_ready().await),
+            (503, false)
+        );
+        assert_eq!(
+            metric(&away.metrics().await, "roster_raft_problem", "diverged"),
+            1.0
+        );
         let file = away.launch.data.with_extension("backup");
-        assert!(run(&["backup", path(&file), "--server", &away.address]).expect("has its copy").contains("warning"));
+        assert!(
+            run(&["backup", path(&file), "--server", &away.address])
+                .expect("has its copy")
+                .contains("warning")
+        );
         fs::remove_file(file).expect("is there");
         away.kill();
     }
@@ -216,23 +305,40 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     use roster_chaos::shim::{self, ShimFault};
 
     let dir = tempfile::tempdir().expect("a directory");
-    let mut cluster = Cluster::launch_with(&[PATIENT; 3], Some(&shim::install(dir.path()).expect("a library")));
+    let mut cluster = Cluster::launch_with(
+        &[PATIENT; 3],
+        Some(&shim::install(dir.path()).expect("a library")),
+    );
     cluster.wait_until_whole().await;
-    let [broken, healthy, _] = &mut cluster.nodes[..] else { unreachable!() };
+    let [broken, healthy, _] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
     publish_patiently(broken, "app", "first-value").await;
     let subscriber = broken.connect("consumer").await;
     subscriber.subscribe("ledger").await;
     broken.start_fault(ShimFault::Full);
     publish_patiently(healthy, "app", "second").await;
-    eventually("the store has failed", async || group(broken).await.is_some_and(|raft| raft["part"] == "broken")).await;
+    eventually("the store has failed", async || {
+        group(broken)
+            .await
+            .is_some_and(|raft| raft["part"] == "broken")
+    })
+    .await;
     publish_patiently(healthy, "new", "third").await;
     has_config(broken, "new", "third").await;
     put_done(healthy, "ledger", 1, 1).await;
-    eventually("its subscriber gets a push", async || subscriber.lists().contains(&Ports::from([1]))).await;
+    eventually("its subscriber gets a push", async || {
+        subscriber.lists().contains(&Ports::from([1]))
+    })
+    .await;
     assert_eq!(read(&broken.address, "ledger", 1).await, Ok(Some(1)));
     let file = dir.path().join("backup");
     run(&["backup", path(&file), "--server", &broken.address]).expect("needs no disk");
-    assert!(run(&["check-backup", path(&file)]).expect("is intact").contains("2 configs"));
+    assert!(
+        run(&["check-backup", path(&file)])
+            .expect("is intact")
+            .contains("2 configs")
+    );
 
     broken.kill();
     broken.start_fault(ShimFault::Nothing);
@@ -240,7 +346,14 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     broken.start_again();
     broken.wait_until_ready().await;
     assert_eq!(config(broken, "new").await.1, "third");
-    assert!(first_finding(broken, "no_group").await.contains("is damaged"));
+    assert!(
+        first_finding(broken, "no_group")
+            .await
+            .contains("is damaged")
+    );
     run(&["remove", &broken.address, "--server", &healthy.address]).expect("removes");
-    until("a removed replica stops", DEADLINE, async || broken.has_ended()).await;
+    until("a removed replica stops", DEADLINE, async || {
+        broken.has_ended()
+    })
+    .await;
 }

@@ -1,6 +1,9 @@
 //! `roster dev` with real processes. One of them is killed, and none keeps running after the test.
 
-#![expect(clippy::disallowed_methods, reason = "the test waits for real processes")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the test waits for real processes"
+)]
 
 use std::{
     net::{TcpListener, TcpStream},
@@ -32,10 +35,17 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 /// The first main port of three nodes, ten ports apart, whose ports are all free.
 fn first_port() -> u16 {
     let all_free = |first: &u16| {
-        [0, 10, 20].iter().all(|node| [0, 1_000, 1_001].iter().all(|above| is_free_port(first + node + above)))
+        [0, 10, 20].iter().all(|node| {
+            [0, 1_000, 1_001]
+                .iter()
+                .all(|above| is_free_port(first + node + above))
+        })
     };
     // Eight ports span those of the three nodes, so no other test gets one in between.
-    (0..100).map(|_| free_ports(8).expect("free ports")[0]).find(all_free).expect("free ports")
+    (0..100)
+        .map(|_| free_ports(8).expect("free ports")[0])
+        .find(all_free)
+        .expect("free ports")
 }
 
 impl Dev {
@@ -43,18 +53,31 @@ impl Dev {
         let one_at_a_time = ONE_AT_A_TIME.lock();
         let port = first_port();
         let mut command = roster();
-        command.args(["dev", "--nodes", "3", "--port", &port.to_string(), "--data"]).arg(data);
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
+        command
+            .args(["dev", "--nodes", "3", "--port", &port.to_string(), "--data"])
+            .arg(data);
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("starts");
         let (send, lines) = sync_channel(10_000);
         send_lines(child.stdout.take().expect("piped"), send.clone());
         send_lines(child.stderr.take().expect("piped"), send);
-        Self { child: ChildProcess(child), lines, port, _one_at_a_time: one_at_a_time }
+        Self {
+            child: ChildProcess(child),
+            lines,
+            port,
+            _one_at_a_time: one_at_a_time,
+        }
     }
 
     fn line(&self, containing: &str) -> String {
         let mut seen = String::new();
         loop {
-            let Ok(line) = self.lines.recv_timeout(DEADLINE) else { panic!("no line with `{containing}` in:\n{seen}") };
+            let Ok(line) = self.lines.recv_timeout(DEADLINE) else {
+                panic!("no line with `{containing}` in:\n{seen}")
+            };
             if line.contains(containing) {
                 return line;
             }
@@ -65,8 +88,15 @@ impl Dev {
 
     /// Waits for the table of nodes, and returns their process ids.
     fn pids(&self) -> Vec<i32> {
-        let rows = (0..3).map(|node| self.line(&format!("127.0.0.1:{}  ready", self.port + 10 * node)));
-        rows.map(|row| row.split_whitespace().nth(3).and_then(|pid| pid.parse().ok()).expect("a process id")).collect()
+        let rows =
+            (0..3).map(|node| self.line(&format!("127.0.0.1:{}  ready", self.port + 10 * node)));
+        rows.map(|row| {
+            row.split_whitespace()
+                .nth(3)
+                .and_then(|pid| pid.parse().ok())
+                .expect("a process id")
+        })
+        .collect()
     }
 
     fn is_served(&self, node: u16) -> bool {
@@ -89,7 +119,9 @@ fn the_others_keep_running_after_a_kill_and_stop_on_a_signal() {
     let mut dev = Dev::start(data.path());
     let pids = dev.pids();
     let told = dev.line("clients connect to");
-    let addresses: Vec<String> = (0..3).map(|node| format!("127.0.0.1:{}", dev.port + 10 * node)).collect();
+    let addresses: Vec<String> = (0..3)
+        .map(|node| format!("127.0.0.1:{}", dev.port + 10 * node))
+        .collect();
     assert!(told.contains(&addresses.join(",")), "{told}");
     assert!(data.path().join("node3").is_dir());
     kill_process(Pid::from_raw(pids[1]).expect("not 0"), Signal::KILL).expect("a process");
@@ -122,10 +154,16 @@ fn a_taken_port_is_reported_before_a_node_starts() {
     let port = first_port();
     let _taken = TcpListener::bind(("127.0.0.1", port + 1_010)).expect("free");
     let mut command = roster();
-    let output = command.args(["dev", "--port", &port.to_string(), "--data"]).arg(data.path().join("none")).output();
+    let output = command
+        .args(["dev", "--port", &port.to_string(), "--data"])
+        .arg(data.path().join("none"))
+        .output();
     let output = output.expect("runs");
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && text.contains(&format!("port {} cannot", port + 1_010)), "{text}");
+    assert!(
+        !output.status.success() && text.contains(&format!("port {} cannot", port + 1_010)),
+        "{text}"
+    );
     assert!(!data.path().join("none").exists());
 }
 

@@ -1,21 +1,31 @@
-//! A node is killed. Clients that reconnect to another node stay in all lists. The others are removed after their leases.
+//! A node is killed. Clients that reconnect to another node stay in all lists. The others are
+//! removed after their leases.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::support::{
-    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, all_show, connect_to_all, register_all, subscribe_to_all,
-    until,
+    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, all_show, connect_to_all, register_all,
+    subscribe_to_all, until,
 };
 
 /// SDKs as they name themselves, with their leases in seconds (`engine/distro/lease.rs`).
-const LOST_CLIENTS: [(&str, u64); 2] = [("Nacos-Go-Client:v2.3.5", 20), ("Nacos-Java-Client:v2.5.1", 30)];
+const LOST_CLIENTS: [(&str, u64); 2] = [
+    ("Nacos-Go-Client:v2.3.5", 20),
+    ("Nacos-Java-Client:v2.5.1", 30),
+];
 /// How long a client of the Rust SDK may need to reconnect and register again.
 const RECONNECT: Duration = Duration::from_secs(20);
 
-/// Waits until no node shows this instance. Returns how long that took on the first node and on the last one.
-async fn wait_until_removed(nodes: &[Node], port: u16, killed: Instant, within: Duration) -> (Duration, Duration) {
+/// Waits until no node shows this instance. Returns how long that took on the first node and on the
+/// last one.
+async fn wait_until_removed(
+    nodes: &[Node],
+    port: u16,
+    killed: Instant,
+    within: Duration,
+) -> (Duration, Duration) {
     let mut took = Vec::new();
     let mut left: Vec<&Node> = nodes.iter().collect();
     until(&format!("instance {port} is removed"), within, async || {
@@ -37,7 +47,11 @@ async fn wait_until_removed(nodes: &[Node], port: u16, killed: Instant, within: 
 async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_lease() {
     let mut cluster = Cluster::start().await;
     let clients = connect_to_all(&cluster, 2).await;
-    let living: Ports = register_all(&clients, "orders").await.into_iter().flatten().collect();
+    let living: Ports = register_all(&clients, "orders")
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
     let watchers = subscribe_to_all(&clients[..2], "orders", &living).await;
     let mut lost = Vec::new();
     for (number, (agent, _)) in LOST_CLIENTS.iter().enumerate() {
@@ -56,19 +70,36 @@ async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_l
     let mut left = cluster.nodes;
     left.truncate(2);
     let back = async {
-        until("all clients have reconnected", RECONNECT * PATIENCE, async || {
-            (left[0].connections().await + left[1].connections().await >= all).then_some(())
-        })
+        until(
+            "all clients have reconnected",
+            RECONNECT * PATIENCE,
+            async || {
+                (left[0].connections().await + left[1].connections().await >= all).then_some(())
+            },
+        )
         .await;
-        eprintln!("clients of the killed node were connected again after {:.1?}", killed.elapsed());
+        eprintln!(
+            "clients of the killed node were connected again after {:.1?}",
+            killed.elapsed()
+        );
     };
     let expire = async {
         for (number, (agent, lease)) in LOST_CLIENTS.iter().enumerate() {
             let lease = Duration::from_secs(*lease);
-            let (first, last) =
-                wait_until_removed(&left, number as u16 + 1, killed, (CONFIRMATION + lease) * PATIENCE).await;
-            eprintln!("instances of {agent} were gone between {first:.1?} and {last:.1?} after the kill");
-            assert!(first >= lease, "{agent}: gone after {first:?}, before its lease ended");
+            let (first, last) = wait_until_removed(
+                &left,
+                number as u16 + 1,
+                killed,
+                (CONFIRMATION + lease) * PATIENCE,
+            )
+            .await;
+            eprintln!(
+                "instances of {agent} were gone between {first:.1?} and {last:.1?} after the kill"
+            );
+            assert!(
+                first >= lease,
+                "{agent}: gone after {first:?}, before its lease ended"
+            );
         }
     };
     tokio::join!(back, expire);

@@ -19,7 +19,12 @@ async fn large_configs_get_over_a_slow_link_and_a_follower_catches_up() {
     let (follower, away) = ((led + 1) % 3, (led + 2) % 3);
     cluster.nodes[away].kill();
     for number in 0..100 {
-        publish_patiently(&cluster.nodes[led], &number.to_string(), &random_text(20_000)).await;
+        publish_patiently(
+            &cluster.nodes[led],
+            &number.to_string(),
+            &random_text(20_000),
+        )
+        .await;
     }
     set_all(&links, LinkCondition::NARROW);
     cluster.nodes[away].start_again();
@@ -36,10 +41,20 @@ async fn a_snapshot_that_takes_longer_than_a_join_arrives() {
     let _shared = MACHINE.read().await;
     let (mut cluster, links) = Cluster::start_linked().await;
     for number in 0..24 {
-        publish_patiently(&cluster.nodes[0], &number.to_string(), &random_text(1_000_000)).await;
+        publish_patiently(
+            &cluster.nodes[0],
+            &number.to_string(),
+            &random_text(1_000_000),
+        )
+        .await;
     }
     for node in &cluster.nodes {
-        eventually("the log is purged", async || group(node).await.is_some_and(|raft| raft["purged"].is_u64())).await;
+        eventually("the log is purged", async || {
+            group(node)
+                .await
+                .is_some_and(|raft| raft["purged"].is_u64())
+        })
+        .await;
     }
     same_state(&cluster.all(), DEADLINE).await;
     let emptied = &mut cluster.nodes[2];
@@ -60,15 +75,35 @@ async fn a_large_batch_of_ephemeral_instances_gets_over_a_slow_link() {
     let (cluster, links) = Cluster::start_linked().await;
     set_all(&links, LinkCondition::NARROW);
     let client = cluster.nodes[0].connect("provider").await;
-    let instance = |port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"key": random_text(900)}});
+    let instance =
+        |port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"key": random_text(900)}});
     let instances: Vec<_> = (1..=INSTANCES).map(instance).collect();
     let batch = json!({"type": "batchRegisterInstance", "namespace": "", "groupName": "DEFAULT_GROUP", "serviceName": "orders", "instances": instances});
-    assert_eq!(client.call("BatchInstanceRequest", batch).await.expect("answered")["resultCode"], 200);
+    assert_eq!(
+        client
+            .call("BatchInstanceRequest", batch)
+            .await
+            .expect("answered")["resultCode"],
+        200
+    );
     client.register("later", 1).await;
     all_show(&cluster.all(), "later", &Ports::from([1]), 2 * DEADLINE).await;
-    all_show(&cluster.all(), "orders", &(1..=INSTANCES).collect(), DEADLINE).await;
-    let sent = metric(&cluster.nodes[0].metrics().await, "roster_peer_bytes_total", "sent");
-    assert!(sent < 3_000.0 * f64::from(INSTANCES), "each of the two members got the batch once: {sent} bytes");
+    all_show(
+        &cluster.all(),
+        "orders",
+        &(1..=INSTANCES).collect(),
+        DEADLINE,
+    )
+    .await;
+    let sent = metric(
+        &cluster.nodes[0].metrics().await,
+        "roster_peer_bytes_total",
+        "sent",
+    );
+    assert!(
+        sent < 3_000.0 * f64::from(INSTANCES),
+        "each of the two members got the batch once: {sent} bytes"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,8 +117,12 @@ async fn a_slow_follower_does_not_keep_the_leader_from_purging_its_log() {
     for version in 0..120 {
         publish_patiently(node, "app", &format!("{version}{text}")).await;
     }
-    eventually("the log is purged", async || group(node).await.is_some_and(|raft| raft["purged"].as_u64() > Some(70)))
-        .await;
+    eventually("the log is purged", async || {
+        group(node)
+            .await
+            .is_some_and(|raft| raft["purged"].as_u64() > Some(70))
+    })
+    .await;
     set_all(&links, LinkCondition::default());
     same_state(&cluster.all(), DEADLINE).await;
 }
@@ -105,8 +144,13 @@ async fn many_versions_of_a_large_config_need_bounded_disk_and_memory() {
     node.start_again();
     node.wait_until_ready().await;
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("reads");
-    let peak =
-        status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    let peak = status.lines().find_map(|line| {
+        line.strip_prefix("VmHWM:")?
+            .trim()
+            .strip_suffix(" kB")?
+            .parse::<u64>()
+            .ok()
+    });
     let (disk, memory) = (disk >> 20, peak.expect("is reported") >> 10);
     println!("at most {disk} MiB on disk, and {memory} MiB of memory for a restart");
     assert!(disk <= 400 && memory <= 170);

@@ -4,7 +4,9 @@ use roster_net::nacos::NacosClientError;
 use rustix::process::Signal;
 use tonic::Code;
 
-use crate::support::{Cluster, DEADLINE, Ports, RawClient, all_show, connect_to_all, register, until};
+use crate::support::{
+    Cluster, DEADLINE, Ports, RawClient, all_show, connect_to_all, register, until,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_node_refuses_clients_and_queries() {
@@ -16,11 +18,19 @@ async fn a_loading_node_refuses_clients_and_queries() {
     all_show(&cluster.all(), "orders", &both, DEADLINE).await;
     cluster.nodes[2].stop().await;
     // The others accept connections but do not answer, so the starting node waits for them.
-    cluster.nodes[..2].iter().for_each(|node| node.signal(Signal::STOP));
+    cluster.nodes[..2]
+        .iter()
+        .for_each(|node| node.signal(Signal::STOP));
     cluster.nodes[2].start_again();
     let loading = &cluster.nodes[2];
-    until("the node listens", DEADLINE, async || loading.cluster().await).await;
-    assert_eq!(loading.cluster().await.expect("an answer")["node"]["phase"], "loading");
+    until("the node listens", DEADLINE, async || {
+        loading.cluster().await
+    })
+    .await;
+    assert_eq!(
+        loading.cluster().await.expect("an answer")["node"]["phase"],
+        "loading"
+    );
     assert!(!loading.is_ready().await);
     for target in [
         "/roster/v1/instances?service=orders",
@@ -31,10 +41,21 @@ async fn a_loading_node_refuses_clients_and_queries() {
         let (status, body) = loading.call("GET", target, "").await;
         assert_eq!(status, 503, "{target}: {body}");
     }
-    let refused = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3").await.err().expect("refused");
-    assert!(matches!(&refused, NacosClientError::Transport(status) if status.code() == Code::Unavailable), "{refused}");
-    cluster.nodes[..2].iter().for_each(|node| node.signal(Signal::CONT));
-    let first = until("the node returns a list", DEADLINE, async || loading.ports("orders").await).await;
+    let refused = RawClient::connect(loading.launch.port, "Nacos-Rust-Client:0.8.3")
+        .await
+        .err()
+        .expect("refused");
+    assert!(
+        matches!(&refused, NacosClientError::Transport(status) if status.code() == Code::Unavailable),
+        "{refused}"
+    );
+    cluster.nodes[..2]
+        .iter()
+        .for_each(|node| node.signal(Signal::CONT));
+    let first = until("the node returns a list", DEADLINE, async || {
+        loading.ports("orders").await
+    })
+    .await;
     assert_eq!(first, both, "the first list is complete");
     loading.wait_until_ready().await;
     cluster.wait_until_whole().await;

@@ -1,12 +1,16 @@
-//! Real processes: clusters with the official Rust client while nodes are killed, paused and restarted, single nodes, the cluster
-//! port, and power cuts.
+//! Real processes: clusters with the official Rust client while nodes are killed, paused and
+//! restarted, single nodes, the cluster port, and power cuts.
 //!
 //! `make verify-all` also runs the slow tests:
 //!
 //!     cargo build --release --features load
 //!     ROSTER_TEST_BINARY=target/release/roster cargo test --test cluster -- --ignored --nocapture
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "it prints reports for developers")]
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it prints reports for developers"
+)]
 
 mod any_node;
 mod backup;

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, all_show, call_within, eventually, group, leader, put_done, same_state, until,
-    voters,
+    Cluster, DEADLINE, Node, Ports, all_show, call_within, eventually, group, leader, put_done,
+    same_state, until, voters,
 };
 
 async fn wait_for_voters(nodes: &[&Node], count: usize) {
@@ -23,13 +23,18 @@ async fn wait_for_voters(nodes: &[&Node], count: usize) {
     }
 }
 
-/// Registers one instance after the other until `stop` is set, and returns their number. Panics if one fails.
+/// Registers one instance after the other until `stop` is set, and returns their number. Panics if
+/// one fails.
 async fn write(address: String, stop: Arc<AtomicBool>) -> u16 {
     let mut port = 0;
     while !stop.load(Relaxed) {
         port += 1;
-        let target = format!("/nacos/v2/ns/instance?serviceName=ledger&ip=10.0.0.9&port={port}&ephemeral=false");
-        let (status, body) = call_within(DEADLINE, &address, "POST", &target, "").await.expect("answered");
+        let target = format!(
+            "/nacos/v2/ns/instance?serviceName=ledger&ip=10.0.0.9&port={port}&ephemeral=false"
+        );
+        let (status, body) = call_within(DEADLINE, &address, "POST", &target, "")
+            .await
+            .expect("answered");
         assert_eq!(status, 200, "{port}: {body}");
     }
     port
@@ -62,9 +67,15 @@ async fn no_write_fails_while_a_node_joins_and_the_leader_leaves() {
     let gone = &cluster.nodes[led];
     let target = format!("/roster/v1/cluster/members?address={}", gone.address);
     gone.ok("DELETE", &target, "").await;
-    let stay: Vec<&Node> = all.into_iter().filter(|node| node.address != gone.address).collect();
+    let stay: Vec<&Node> = all
+        .into_iter()
+        .filter(|node| node.address != gone.address)
+        .collect();
     wait_for_voters(&stay, 3).await;
-    eventually("the removed node stops", async || gone.cluster().await.is_none()).await;
+    eventually("the removed node stops", async || {
+        gone.cluster().await.is_none()
+    })
+    .await;
     stop.store(true, Relaxed);
     let written = writing.await.expect("no write failed");
     all_show(&stay, "ledger", &(1..=written).collect(), DEADLINE).await;
@@ -88,10 +99,14 @@ async fn two_nodes_join_a_single_one_and_the_leader_is_changed_on_request() {
     let body = json!({"address": second.address}).to_string();
     let answer = third.ok("POST", "/roster/v1/cluster/leader", &body).await;
     let id = serde_json::from_str::<Value>(&answer).expect("JSON")["id"].as_u64();
-    until("the chosen node is the leader", Duration::from_secs(5), async || {
-        let raft = group(&second).await?;
-        (raft["role"] == "leader" && raft["id"].as_u64() == id).then_some(())
-    })
+    until(
+        "the chosen node is the leader",
+        Duration::from_secs(5),
+        async || {
+            let raft = group(&second).await?;
+            (raft["role"] == "leader" && raft["id"].as_u64() == id).then_some(())
+        },
+    )
     .await;
     put_done(&third, "ledger", 2, 1).await;
     all_show(&all, "ledger", &Ports::from([1, 2]), DEADLINE).await;
@@ -117,8 +132,11 @@ async fn a_joined_node_that_is_left_alone_leads_after_each_restart() {
     for port in 2..6 {
         node.stop().await;
         if port == 4 {
-            // Until now it was started as a node that joins. It is a member, so that makes no difference.
-            node.launch.more.retain(|flag| flag != "--join" && !flag.contains("127.0.0.1"));
+            // Until now it was started as a node that joins. It is a member, so that makes no
+            // difference.
+            node.launch
+                .more
+                .retain(|flag| flag != "--join" && !flag.contains("127.0.0.1"));
             node.launch.more.retain(|flag| flag != "--advertise");
         }
         node.start_again();

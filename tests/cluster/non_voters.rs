@@ -6,19 +6,29 @@ use roster_process::free_ports;
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, PATIENT, Ports, WriteOutcome, all_show, eventually, group, leader, put, put_done,
-    read, roster, run_command, same_state, voters,
+    Cluster, DEADLINE, Launch, Node, PATIENT, Ports, WriteOutcome, all_show, eventually, group,
+    leader, put, put_done, read, roster, run_command, same_state, voters,
 };
 
 fn start_non_voter(cluster: &Cluster, data: &Path) -> Node {
     let port = free_ports(1).expect("a free port")[0];
     let (members, address) = (cluster.addresses(), format!("127.0.0.1:{port}"));
     let more = ["--join", &members, "--non-voter", "--advertise", &address];
-    let more = more.iter().chain(PATIENT).map(|argument| (*argument).to_owned()).collect();
-    Node::start(Launch { port, data: data.join(port.to_string()), more, ..Launch::default() })
+    let more = more
+        .iter()
+        .chain(PATIENT)
+        .map(|argument| (*argument).to_owned())
+        .collect();
+    Node::start(Launch {
+        port,
+        data: data.join(port.to_string()),
+        more,
+        ..Launch::default()
+    })
 }
 
-/// Three voters, and `count` non-voters that all nodes see as up. The directory has the data of the non-voters.
+/// Three voters, and `count` non-voters that all nodes see as up. The directory has the data of the
+/// non-voters.
 async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
     let cluster = Cluster::start_with(PATIENT).await;
     let data = tempfile::tempdir().expect("a directory");
@@ -29,7 +39,10 @@ async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
         non_voters.push(node);
     }
     for node in cluster.nodes.iter().chain(&non_voters) {
-        eventually("all members are up", async || members_in(node, "up").await == Some(2 + count)).await;
+        eventually("all members are up", async || {
+            members_in(node, "up").await == Some(2 + count)
+        })
+        .await;
     }
     (cluster, non_voters, data)
 }
@@ -38,20 +51,32 @@ async fn start(count: usize) -> (Cluster, Vec<Node>, TempDir) {
 async fn members_in(node: &Node, state: &str) -> Option<usize> {
     let cluster = node.cluster().await?;
     let members = cluster["members"].as_array()?.iter();
-    Some(members.filter(|member| member["state"] == state && member["phase"] == "serving").count())
+    Some(
+        members
+            .filter(|member| member["state"] == state && member["phase"] == "serving")
+            .count(),
+    )
 }
 
 async fn wait_for_role(node: &Node, role: &str) {
     let what = format!("{} is a {role}", node.address);
-    eventually(&what, async || group(node).await.is_some_and(|raft| raft["role"] == role)).await;
+    eventually(&what, async || {
+        group(node).await.is_some_and(|raft| raft["role"] == role)
+    })
+    .await;
     node.wait_until_ready().await;
 }
 
 /// Runs `roster cluster` with these arguments against a node.
 async fn cluster_command(at: &Node, arguments: &[&str]) -> Result<String, String> {
     let mut command = roster();
-    command.arg("cluster").args(arguments).args(["--server", &at.address]);
-    tokio::task::spawn_blocking(move || run_command(&mut command)).await.expect("runs")
+    command
+        .arg("cluster")
+        .args(arguments)
+        .args(["--server", &at.address]);
+    tokio::task::spawn_blocking(move || run_command(&mut command))
+        .await
+        .expect("runs")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,11 +87,27 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
     put_done(voter, "ledger", 2, 8).await;
     assert_eq!(read(&voter.address, "ledger", 1).await, Ok(Some(7)));
     assert_eq!(read(&node.address, "ledger", 2).await, Ok(Some(8)));
-    node.ok("POST", "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80", "").await;
+    node.ok(
+        "POST",
+        "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80",
+        "",
+    )
+    .await;
     all_show(&[voter, &node], "web", &Ports::from([80]), DEADLINE).await;
-    assert!(voter.ok("GET", "/serverlist", "").await.lines().any(|line| line == node.address));
+    assert!(
+        voter
+            .ok("GET", "/serverlist", "")
+            .await
+            .lines()
+            .any(|line| line == node.address)
+    );
     let status = cluster_command(voter, &["status"]).await.expect("answers");
-    assert!(status.lines().any(|line| line.contains(&node.address) && line.contains("non-voter")), "{status}");
+    assert!(
+        status
+            .lines()
+            .any(|line| line.contains(&node.address) && line.contains("non-voter")),
+        "{status}"
+    );
 
     // The cluster remembers the suffrage of the address, so the setting is no longer needed.
     node.launch.more.retain(|flag| flag != "--non-voter");
@@ -76,11 +117,16 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
         if is_emptied {
             fs::remove_dir_all(&node.launch.data).expect("is removed");
         }
-        cluster_command(voter, &["transfer-leader"]).await.expect("another voter leads");
+        cluster_command(voter, &["transfer-leader"])
+            .await
+            .expect("another voter leads");
         node.start_again();
         wait_for_role(&node, "non-voter").await;
         put_done(&node, "ledger", 3, 1).await;
-        assert_eq!(group(&node).await.expect("answers")["id"] != before, is_emptied);
+        assert_eq!(
+            group(&node).await.expect("answers")["id"] != before,
+            is_emptied
+        );
         assert_eq!(voters(&node).await, Some(3));
     }
     same_state(&[voter, &node], DEADLINE).await;
@@ -94,25 +140,39 @@ async fn two_voters_go_on_without_the_third_and_without_all_non_voters() {
         node.kill();
     }
     let survivor = &cluster.nodes[(led + 1) % 3];
-    eventually("a write succeeds", async || put(&survivor.address, "ledger", 1, 1).await == WriteOutcome::Done).await;
+    eventually("a write succeeds", async || {
+        put(&survivor.address, "ledger", 1, 1).await == WriteOutcome::Done
+    })
+    .await;
     // Without a majority this would take three minutes.
-    eventually("the dead nodes are down", async || members_in(survivor, "down").await == Some(3)).await;
+    eventually("the dead nodes are down", async || {
+        members_in(survivor, "down").await == Some(3)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_non_voter_is_promoted_and_the_leader_is_demoted() {
     let (cluster, non_voters, _data) = start(1).await;
     let node = &non_voters[0];
-    let refused = cluster_command(node, &["transfer-leader", &node.address]).await.expect_err("it cannot lead");
+    let refused = cluster_command(node, &["transfer-leader", &node.address])
+        .await
+        .expect_err("it cannot lead");
     assert!(refused.contains("promote it first"), "{refused}");
 
-    cluster_command(node, &["promote", &node.address]).await.expect("is promoted");
+    cluster_command(node, &["promote", &node.address])
+        .await
+        .expect("is promoted");
     eventually("four nodes vote", async || voters(node).await == Some(4)).await;
     let demoted = &cluster.nodes[leader(&cluster.nodes).await];
-    cluster_command(node, &["demote", &demoted.address]).await.expect("is demoted");
+    cluster_command(node, &["demote", &demoted.address])
+        .await
+        .expect("is demoted");
     wait_for_role(demoted, "non-voter").await;
     put_done(demoted, "ledger", 1, 1).await;
     assert_eq!(voters(demoted).await, Some(3));
-    cluster_command(node, &["transfer-leader", &node.address]).await.expect("it may lead now");
+    cluster_command(node, &["transfer-leader", &node.address])
+        .await
+        .expect("it may lead now");
     wait_for_role(node, "leader").await;
 }

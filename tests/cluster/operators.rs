@@ -12,8 +12,12 @@ async fn ask(node: &Node, method: &str, target: &str) -> Value {
 
 /// The sorted texts of the member `name` of all subscribers.
 fn apps(list: &Value, name: &str) -> Vec<String> {
-    let mut all: Vec<String> =
-        list.as_array().expect("a list").iter().map(|one| one[name].as_str().expect("a name").to_owned()).collect();
+    let mut all: Vec<String> = list
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|one| one[name].as_str().expect("a name").to_owned())
+        .collect();
     all.sort();
     all
 }
@@ -31,31 +35,83 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
         }
     }
     for node in &cluster.nodes {
-        let v1 = ask(node, "GET", "/nacos/v1/ns/service/subscribers?serviceName=orders").await;
+        let v1 = ask(
+            node,
+            "GET",
+            "/nacos/v1/ns/service/subscribers?serviceName=orders",
+        )
+        .await;
         assert_eq!(
             (&v1["count"], apps(&v1["subscribers"], "agent")),
-            (&json!(6), ["v1", "v1", "v2", "v2", "v3", "v3"].map(String::from).to_vec())
+            (
+                &json!(6),
+                ["v1", "v1", "v2", "v2", "v3", "v3"]
+                    .map(String::from)
+                    .to_vec()
+            )
         );
         for path in ["/nacos/v3/admin/ns", "/v3/console/ns"] {
             let list = format!("{path}/service/subscribers?serviceName=orders");
             let all = &ask(node, "GET", &list).await["data"];
-            assert_eq!((&all["totalCount"], apps(&all["pageItems"], "agent").len()), (&json!(6), 6), "{all}");
+            assert_eq!(
+                (&all["totalCount"], apps(&all["pageItems"], "agent").len()),
+                (&json!(6), 6),
+                "{all}"
+            );
             let own = &ask(node, "GET", &format!("{list}&aggregation=false")).await["data"];
             assert_eq!(own["totalCount"], 2, "{own}");
         }
-        let readers = ask(node, "GET", "/roster/v1/services/subscribers?service=orders").await;
-        assert_eq!((&readers["count"], &readers["silentNodes"]), (&json!(6), &json!([])));
-        assert_eq!(apps(&readers["subscribers"], "agent"), ["v1", "v1", "v2", "v2", "v3", "v3"]);
+        let readers = ask(
+            node,
+            "GET",
+            "/roster/v1/services/subscribers?service=orders",
+        )
+        .await;
+        assert_eq!(
+            (&readers["count"], &readers["silentNodes"]),
+            (&json!(6), &json!([]))
+        );
+        assert_eq!(
+            apps(&readers["subscribers"], "agent"),
+            ["v1", "v1", "v2", "v2", "v3", "v3"]
+        );
         let connections = ask(node, "GET", "/nacos/v2/core/loader/cluster").await;
-        assert_eq!((&connections["total"], &connections["completed"]), (&json!(6), &json!(true)), "{connections}");
-        assert_eq!((&connections["max"], &connections["min"]), (&json!(2), &json!(2)), "{connections}");
+        assert_eq!(
+            (&connections["total"], &connections["completed"]),
+            (&json!(6), &json!(true)),
+            "{connections}"
+        );
+        assert_eq!(
+            (&connections["max"], &connections["min"]),
+            (&json!(2), &json!(2)),
+            "{connections}"
+        );
     }
     cluster.nodes[2].signal(Signal::STOP);
-    let left = ask(&cluster.nodes[0], "GET", "/nacos/v1/ns/service/subscribers?serviceName=orders").await;
-    assert_eq!(left["count"], 4, "a node that does not answer is left out: {left}");
-    assert!(cluster.nodes[0].log().contains("does not respond"), "the log says so");
-    let readers = ask(&cluster.nodes[0], "GET", "/roster/v1/services/subscribers?service=orders").await;
-    assert_eq!((&readers["count"], &readers["silentNodes"]), (&json!(4), &json!([cluster.nodes[2].address])));
+    let left = ask(
+        &cluster.nodes[0],
+        "GET",
+        "/nacos/v1/ns/service/subscribers?serviceName=orders",
+    )
+    .await;
+    assert_eq!(
+        left["count"], 4,
+        "a node that does not answer is left out: {left}"
+    );
+    assert!(
+        cluster.nodes[0].log().contains("does not respond"),
+        "the log says so"
+    );
+    let readers = ask(
+        &cluster.nodes[0],
+        "GET",
+        "/roster/v1/services/subscribers?service=orders",
+    )
+    .await;
+    assert_eq!(
+        (&readers["count"], &readers["silentNodes"]),
+        (&json!(4), &json!([cluster.nodes[2].address]))
+    );
     cluster.nodes[2].signal(Signal::CONT);
     for node in &mut cluster.nodes {
         node.kill();
@@ -69,11 +125,17 @@ async fn every_node_names_the_raft_leader_and_takes_commands_for_the_raft_group(
     let next = &cluster.nodes[(led + 1) % 3].address;
     let named = async |leader: &str| {
         for node in &cluster.nodes {
-            for path in ["/v1/core/cluster/nodes", "/v2/core/cluster/node/list", "/v3/admin/core/cluster/node/list"] {
+            for path in [
+                "/v1/core/cluster/nodes",
+                "/v2/core/cluster/node/list",
+                "/v3/admin/core/cluster/node/list",
+            ] {
                 let nodes = ask(node, "GET", &format!("/nacos{path}")).await;
                 for one in nodes["data"].as_array().filter(|all| all.len() == 3)? {
                     let group = &one["extendInfo"]["raftMetaData"]["metaDataMap"]["naming_persistent_service_v2"];
-                    if group["leader"] != leader || group["raftGroupMember"].as_array().map(Vec::len) != Some(3) {
+                    if group["leader"] != leader
+                        || group["raftGroupMember"].as_array().map(Vec::len) != Some(3)
+                    {
                         return None;
                     }
                 }
@@ -81,14 +143,31 @@ async fn every_node_names_the_raft_leader_and_takes_commands_for_the_raft_group(
         }
         Some(())
     };
-    until("all nodes name the leader", DEADLINE, async || named(&cluster.nodes[led].address).await).await;
+    until("all nodes name the leader", DEADLINE, async || {
+        named(&cluster.nodes[led].address).await
+    })
+    .await;
     let command = |command: &str, value: &str| {
-        format!("/nacos/v3/admin/core/ops/raft?groupId=naming_persistent_service_v2&command={command}&value={value}")
+        format!(
+            "/nacos/v3/admin/core/ops/raft?groupId=naming_persistent_service_v2&command={command}&\
+             value={value}"
+        )
     };
     ask(&cluster.nodes[led], "POST", &command("doSnapshot", "")).await;
-    ask(&cluster.nodes[led], "POST", &command("transferLeader", next)).await;
-    until("all nodes name the new leader", DEADLINE, async || named(next).await).await;
-    for refused in [command("resetRaftCluster", ""), command("transferLeader", "nobody")] {
+    ask(
+        &cluster.nodes[led],
+        "POST",
+        &command("transferLeader", next),
+    )
+    .await;
+    until("all nodes name the new leader", DEADLINE, async || {
+        named(next).await
+    })
+    .await;
+    for refused in [
+        command("resetRaftCluster", ""),
+        command("transferLeader", "nobody"),
+    ] {
         let (status, body) = call(next, "POST", &refused, "").await.expect("answered");
         assert_eq!(status, 400, "{refused}: {body}");
     }
@@ -102,9 +181,23 @@ async fn smart_reload_moves_clients_away_from_the_node_with_most_connections() {
         clients.push(cluster.nodes[0].connect("Nacos-Java-Client:v2.5.1").await);
     }
     // Asks another node than the one with too many connections.
-    ask(&cluster.nodes[1], "POST", "/nacos/v3/admin/core/loader/smartReloadCluster?loaderFactor=0").await;
-    let redirected = || clients.iter().filter(|client| client.is_redirected()).count();
-    eventually("four of six clients are told to connect elsewhere", async || redirected() == 4).await;
+    ask(
+        &cluster.nodes[1],
+        "POST",
+        "/nacos/v3/admin/core/loader/smartReloadCluster?loaderFactor=0",
+    )
+    .await;
+    let redirected = || {
+        clients
+            .iter()
+            .filter(|client| client.is_redirected())
+            .count()
+    };
+    eventually(
+        "four of six clients are told to connect elsewhere",
+        async || redirected() == 4,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,7 +206,12 @@ async fn each_node_counts_all_clients_by_kind_and_marks_its_own() {
     let client = cluster.nodes[0].connect("Nacos-Java-Client:v2.5.1").await;
     client.register("orders", 1).await;
     let counts = async |node: &Node| {
-        let all = ask(node, "GET", "/nacos/v1/ns/operator/metrics?onlyStatus=false").await;
+        let all = ask(
+            node,
+            "GET",
+            "/nacos/v1/ns/operator/metrics?onlyStatus=false",
+        )
+        .await;
         let count = |name: &str| all[name].as_u64();
         Some((
             count("connectionBasedClientCount")?,
@@ -122,7 +220,10 @@ async fn each_node_counts_all_clients_by_kind_and_marks_its_own() {
         ))
     };
     for (node, own) in cluster.nodes.iter().zip([Some(1), None, None]) {
-        until("the client is counted", DEADLINE, async || (counts(node).await? == (1, 0, own)).then_some(())).await;
+        until("the client is counted", DEADLINE, async || {
+            (counts(node).await? == (1, 0, own)).then_some(())
+        })
+        .await;
     }
 }
 
@@ -135,8 +236,13 @@ async fn a_refused_change_of_leader_says_why() {
     cluster.nodes[next].kill();
     let body = json!({ "address": dead }).to_string();
     let leader = &cluster.nodes[led].address;
-    let (status, answer) = call(leader, "POST", "/roster/v1/cluster/leader", &body).await.expect("answered");
-    assert!(status == 503 && answer.contains(&format!("{dead} cannot lead")), "{status}: {answer}");
+    let (status, answer) = call(leader, "POST", "/roster/v1/cluster/leader", &body)
+        .await
+        .expect("answered");
+    assert!(
+        status == 503 && answer.contains(&format!("{dead} cannot lead")),
+        "{status}: {answer}"
+    );
     let group = ask(&cluster.nodes[led], "GET", "/roster/v1/cluster").await;
     assert_eq!(group["raft"]["leader"], **leader, "nothing was changed");
 
@@ -144,5 +250,8 @@ async fn a_refused_change_of_leader_says_why() {
     let leader = &cluster.nodes[led];
     let remove = format!("/roster/v1/cluster/members?address={dead}");
     let (status, answer) = leader.call("DELETE", &remove, "").await;
-    assert!(status == 503 && answer.contains("no living quorum"), "{status}: {answer}");
+    assert!(
+        status == 503 && answer.contains("no living quorum"),
+        "{status}: {answer}"
+    );
 }

@@ -1,4 +1,5 @@
-//! A node hangs for a while, for example because its machine was paused. No instance of a living client is lost.
+//! A node hangs for a while, for example because its machine was paused. No instance of a living
+//! client is lost.
 
 use std::time::Duration;
 
@@ -8,17 +9,20 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, POLL_PAUSE, Poller, Ports, all_show, connect_to_all, register_all, same_hosts,
-    subscribe_to_all,
+    Cluster, DEADLINE, MACHINE, Node, POLL_PAUSE, Poller, Ports, all_show, connect_to_all,
+    register_all, same_hosts, subscribe_to_all,
 };
 
 /// How long the instances of the Rust SDK stay after their node is down.
 const NODE_LEASE: Duration = Duration::from_millis(LeaseSettings::DEFAULT.node.of(Sdk::Rust));
-/// Longer than the lease of these clients, the failure detection, and the keep-alive of connections between nodes.
+/// Longer than the lease of these clients, the failure detection, and the keep-alive of connections
+/// between nodes.
 const PAUSE: Duration = NODE_LEASE.saturating_add(Duration::from_secs(20));
-/// For how long the test checks that the resumed node does not take the others for dead. Longer than the failure detection.
+/// For how long the test checks that the resumed node does not take the others for dead. Longer
+/// than the failure detection.
 const WATCHED: Duration = Duration::from_secs(8);
-/// For how long the instances must stay after that. Longer than a lease that the resumed node may have started by mistake.
+/// For how long the instances must stay after that. Longer than a lease that the resumed node may
+/// have started by mistake.
 const AFTERWARDS: Duration = NODE_LEASE.saturating_add(Duration::from_secs(5));
 
 /// The instance of the client that stays connected to the paused node.
@@ -29,7 +33,11 @@ async fn check_no_member_is_down(node: &Node, resumed: Instant) {
     while resumed.elapsed() < WATCHED {
         if let Some(seen) = node.cluster().await {
             let members = seen["members"].as_array().expect("members");
-            assert!(members.iter().all(|member| member["state"] != "down"), "{:?}: {seen}", resumed.elapsed());
+            assert!(
+                members.iter().all(|member| member["state"] != "down"),
+                "{:?}: {seen}",
+                resumed.elapsed()
+            );
         }
         sleep(POLL_PAUSE).await;
     }
@@ -60,7 +68,10 @@ async fn a_node_that_hangs_loses_no_instance_of_a_living_client() {
     let resumed = Instant::now();
     let whole = async {
         all_show(&cluster.all(), "orders", &all, DEADLINE).await;
-        eprintln!("all instances were on all nodes {:.2?} after the node resumed", resumed.elapsed());
+        eprintln!(
+            "all instances were on all nodes {:.2?} after the node resumed",
+            resumed.elapsed()
+        );
     };
     tokio::join!(check_no_member_is_down(&cluster.nodes[2], resumed), whole);
     let afterwards = Poller::start(&cluster, "orders", &all);
@@ -87,7 +98,13 @@ async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
         client
     };
     let (moving, staying) = (connect(MOVING_PORT).await, connect(STAYING_PORT).await);
-    all_show(&cluster.all(), "orders", &[MOVING_PORT, STAYING_PORT].into(), DEADLINE).await;
+    all_show(
+        &cluster.all(),
+        "orders",
+        &[MOVING_PORT, STAYING_PORT].into(),
+        DEADLINE,
+    )
+    .await;
 
     node.signal(Signal::STOP);
     sleep(Duration::from_millis(CLIENT_TIMEOUT_MILLIS)).await;
@@ -100,7 +117,14 @@ async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
     // The write is only done when the client has answered the probe.
     drop(staying);
     all_show(&cluster.all(), "orders", &[MOVING_PORT].into(), DEADLINE).await;
-    // For the client that moved, a paused node is like a lost node. So its instance gets the lease for the loss of a node.
+    // For the client that moved, a paused node is like a lost node. So its instance gets the lease
+    // for the loss of a node.
     let lease = Duration::from_millis(LeaseSettings::DEFAULT.node.of(Sdk::Python));
-    all_show(&cluster.all(), "orders", &Ports::new(), lease + Duration::from_secs(15)).await;
+    all_show(
+        &cluster.all(),
+        "orders",
+        &Ports::new(),
+        lease + Duration::from_secs(15),
+    )
+    .await;
 }

@@ -1,4 +1,5 @@
-//! The `roster` program as a process: its output, its exit codes, and its commands against a running node.
+//! The `roster` program as a process: its output, its exit codes, and its commands against a
+//! running node.
 
 use std::{
     fs::File,
@@ -21,12 +22,20 @@ fn start(data: &Path) -> RunningNode {
 
 impl RunningNode {
     fn cli(&self, args: &[&str]) -> Output {
-        roster().args(args).args(["--server", &self.address]).output().expect("runs")
+        roster()
+            .args(args)
+            .args(["--server", &self.address])
+            .output()
+            .expect("runs")
     }
 
     fn cli_text(&self, args: &[&str]) -> String {
         let output = self.cli(args);
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{args:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
@@ -68,9 +77,14 @@ fn a_taken_port_is_reported_in_one_line() {
     let node = start(&data.path().join("a"));
     let port = node.address.rsplit_once(':').expect("a port").1;
     let mut second = roster();
-    second.args(["server", "--port", port, "--data"]).arg(data.path().join("b"));
+    second
+        .args(["server", "--port", port, "--data"])
+        .arg(data.path().join("b"));
     let line = error_of(&mut second);
-    assert!(line.starts_with(&format!("cannot listen on {}: ", node.address)), "{line}");
+    assert!(
+        line.starts_with(&format!("cannot listen on {}: ", node.address)),
+        "{line}"
+    );
 }
 
 #[test]
@@ -78,16 +92,31 @@ fn an_unusable_data_directory_is_reported_in_one_line() {
     let data = data();
     let file = data.path().join("file");
     std::fs::write(&file, "").expect("writes");
-    let line = error_of(roster().args(["server", "--port", "0", "--data"]).arg(&file));
-    assert!(line.starts_with("cannot write the data directory"), "{line}");
+    let line = error_of(
+        roster()
+            .args(["server", "--port", "0", "--data"])
+            .arg(&file),
+    );
+    assert!(
+        line.starts_with("cannot write the data directory"),
+        "{line}"
+    );
 
     let node = start(&data.path().join("taken"));
-    let line = error_of(roster().args(["server", "--port", "0", "--data"]).arg(data.path().join("taken")));
+    let line = error_of(
+        roster()
+            .args(["server", "--port", "0", "--data"])
+            .arg(data.path().join("taken")),
+    );
     assert!(line.contains("in use by another process"), "{line}");
     drop(node);
 
     std::fs::write(data.path().join("taken/clock"), "garbage").expect("writes");
-    let line = error_of(roster().args(["server", "--port", "0", "--data"]).arg(data.path().join("taken")));
+    let line = error_of(
+        roster()
+            .args(["server", "--port", "0", "--data"])
+            .arg(data.path().join("taken")),
+    );
     assert!(line.contains("is damaged"), "{line}");
 }
 
@@ -102,22 +131,40 @@ fn errors_name_the_wrong_setting_and_where_it_came_from() {
     let here = data.path().join("roster.toml").display().to_string();
     let unknown = from_file("push_windw = \"1s\"");
     assert!(
-        unknown.starts_with("setting `push_windw` from the file") && unknown.contains("no such setting"),
+        unknown.starts_with("setting `push_windw` from the file")
+            && unknown.contains("no such setting"),
         "{unknown}"
     );
     let bad = from_file("push_window = 5");
-    assert!(bad.starts_with("setting `push_window` from the file") && bad.contains(&here), "{bad}");
+    assert!(
+        bad.starts_with("setting `push_window` from the file") && bad.contains(&here),
+        "{bad}"
+    );
     let related = from_file("push_window = \"2s\"\npush_window_max = \"1s\"");
-    assert!(related.starts_with("setting `push_window_max` from the file"), "{related}");
+    assert!(
+        related.starts_with("setting `push_window_max` from the file"),
+        "{related}"
+    );
     let syntax = from_file("push_window = ");
     assert!(syntax.contains(&here), "{syntax}");
 
     let unknown = error_of(roster().arg("server").env("ROSTER_PROT", "1"));
-    assert!(unknown.starts_with("setting `prot` from the environment variable ROSTER_PROT"), "{unknown}");
+    assert!(
+        unknown.starts_with("setting `prot` from the environment variable ROSTER_PROT"),
+        "{unknown}"
+    );
     let bad = error_of(roster().arg("server").env("ROSTER_CONNECTION_IDLE", "soon"));
-    assert!(bad.starts_with("setting `connection_idle` from the environment variable ROSTER_CONNECTION_IDLE"), "{bad}");
+    assert!(
+        bad.starts_with(
+            "setting `connection_idle` from the environment variable ROSTER_CONNECTION_IDLE"
+        ),
+        "{bad}"
+    );
     let port = error_of(roster().args(["server", "--port", "65000"]));
-    assert!(port.starts_with("setting `port` from the flag --port"), "{port}");
+    assert!(
+        port.starts_with("setting `port` from the flag --port"),
+        "{port}"
+    );
     let missing = error_of(roster().args(["server", "--config", "/nowhere.toml"]));
     assert!(missing.contains("/nowhere.toml"), "{missing}");
     let log = error_of(roster().args(["server", "--log", "roster=loud=x"]));
@@ -127,18 +174,29 @@ fn errors_name_the_wrong_setting_and_where_it_came_from() {
 #[test]
 fn errors_name_the_wrong_cluster_setting_and_where_it_came_from() {
     let peers = error_of(roster().args(["server", "--peers", "a:1,a:1"]));
-    assert!(peers.starts_with("setting `peers` from the flag --peers: a:1 is listed twice"), "{peers}");
+    assert!(
+        peers.starts_with("setting `peers` from the flag --peers: a:1 is listed twice"),
+        "{peers}"
+    );
     let peers = error_of(roster().arg("server").env("ROSTER_PEERS", "a:1,b"));
     assert!(
-        peers.starts_with("setting `peers` from the environment variable ROSTER_PEERS: `b` is no host:port"),
+        peers.starts_with(
+            "setting `peers` from the environment variable ROSTER_PEERS: `b` is no host:port"
+        ),
         "{peers}"
     );
     let secret = error_of(roster().arg("server").env("ROSTER_PEER_SECRET", ""));
-    assert!(secret.starts_with("setting `peer_secret` from the environment variable ROSTER_PEER_SECRET"), "{secret}");
+    assert!(
+        secret
+            .starts_with("setting `peer_secret` from the environment variable ROSTER_PEER_SECRET"),
+        "{secret}"
+    );
 
     let port = error_of(roster().args(["server", "--port", "0", "--peers", "a:1"]));
     assert!(
-        port.starts_with("setting `port` from the flag --port: must be the port of this node's entry in peers"),
+        port.starts_with(
+            "setting `port` from the flag --port: must be the port of this node's entry in peers"
+        ),
         "{port}"
     );
 }
@@ -151,12 +209,23 @@ fn free_port() -> u16 {
 fn a_node_that_is_not_among_its_peers_says_what_to_do() {
     let data = data();
     let port = free_port().to_string();
-    let start =
-        |peers: &str| error_of(roster().args(["server", "--port", &port, "--peers", peers, "--data"]).arg(data.path()));
+    let start = |peers: &str| {
+        error_of(
+            roster()
+                .args(["server", "--port", &port, "--peers", peers, "--data"])
+                .arg(data.path()),
+        )
+    };
     let remote = start(&format!("127.0.0.1:{port},10.0.0.1:{port}"));
-    assert!(remote.contains("10.0.0.1") && remote.contains("--host 0.0.0.0"), "{remote}");
+    assert!(
+        remote.contains("10.0.0.1") && remote.contains("--host 0.0.0.0"),
+        "{remote}"
+    );
     let absent = start("127.0.0.1:1,127.0.0.1:2");
-    assert!(absent.contains("none of --peers is this node") && absent.contains("--advertise"), "{absent}");
+    assert!(
+        absent.contains("none of --peers is this node") && absent.contains("--advertise"),
+        "{absent}"
+    );
 }
 
 #[test]
@@ -173,32 +242,83 @@ fn flags_override_the_environment_and_the_environment_overrides_the_file() {
         error_of(&mut command)
     };
     assert!(with(None, &[]).starts_with("setting `port` from the file"));
-    assert!(with(Some("65002"), &[]).starts_with("setting `port` from the environment variable ROSTER_PORT"));
-    assert!(with(Some("65002"), &["--port", "65003"]).starts_with("setting `port` from the flag --port"));
+    assert!(
+        with(Some("65002"), &[])
+            .starts_with("setting `port` from the environment variable ROSTER_PORT")
+    );
+    assert!(
+        with(Some("65002"), &["--port", "65003"])
+            .starts_with("setting `port` from the flag --port")
+    );
 }
 
 #[test]
 fn commands_register_list_and_deregister_instances() {
     let data = data();
     let node = start(data.path());
-    let orders = ["instance", "register", "orders", "--ip", "10.0.0.1", "--port", "8080", "--metadata", "zone=a"];
-    assert_eq!(node.cli_text(&orders), "registered 10.0.0.1:8080 for orders\n");
-    node.cli_text(&["instance", "register", "orders", "--ip", "10.0.0.2", "--port", "8080", "--cluster", "c2"]);
+    let orders = [
+        "instance",
+        "register",
+        "orders",
+        "--ip",
+        "10.0.0.1",
+        "--port",
+        "8080",
+        "--metadata",
+        "zone=a",
+    ];
+    assert_eq!(
+        node.cli_text(&orders),
+        "registered 10.0.0.1:8080 for orders\n"
+    );
+    node.cli_text(&[
+        "instance",
+        "register",
+        "orders",
+        "--ip",
+        "10.0.0.2",
+        "--port",
+        "8080",
+        "--cluster",
+        "c2",
+    ]);
 
     let table = node.cli_text(&["instance", "list", "orders"]);
-    let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0], ["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"]);
-    assert_eq!(rows[1], ["10.0.0.1", "8080", "DEFAULT", "1.0", "true", "zone=a"]);
+    let rows: Vec<Vec<&str>> = table
+        .lines()
+        .map(|line| line.split_whitespace().collect())
+        .collect();
+    assert_eq!(
+        rows[0],
+        ["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"]
+    );
+    assert_eq!(
+        rows[1],
+        ["10.0.0.1", "8080", "DEFAULT", "1.0", "true", "zone=a"]
+    );
     let filtered = node.cli_json(&["instance", "list", "orders", "--clusters", "c2"]);
     assert_eq!(filtered["hosts"].as_array().map(Vec::len), Some(1));
     let services = node.cli_json(&["service", "list"]);
     assert_eq!(services[0]["name"], "orders");
     assert_eq!(services[0]["instances"], 2);
 
-    let gone = ["instance", "deregister", "orders", "--ip", "10.0.0.1", "--port", "8080"];
+    let gone = [
+        "instance",
+        "deregister",
+        "orders",
+        "--ip",
+        "10.0.0.1",
+        "--port",
+        "8080",
+    ];
     assert_eq!(node.cli_json(&gone)["deregistered"], true);
     assert_eq!(node.cli_json(&gone)["deregistered"], false);
-    assert_eq!(node.cli_json(&["instance", "list", "orders"])["hosts"].as_array().map(Vec::len), Some(1));
+    assert_eq!(
+        node.cli_json(&["instance", "list", "orders"])["hosts"]
+            .as_array()
+            .map(Vec::len),
+        Some(1)
+    );
 }
 
 /// A pipe without a reader, as when `head` has ended.
@@ -225,15 +345,28 @@ fn commands_succeed_without_a_reader_of_their_output() {
         &["health"],
     ] {
         let mut command = roster();
-        command.args(args).args(["--server", &node.address]).stdout(pipe_without_reader());
+        command
+            .args(args)
+            .args(["--server", &node.address])
+            .stdout(pipe_without_reader());
         let output = command.output().expect("runs");
         assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{args:?}");
         assert!(output.status.success(), "{args:?}: {}", output.status);
     }
     // Other errors when writing the output are reported.
-    let full = File::options().write(true).open("/dev/full").expect("opens");
-    let line = error_of(roster().args(["service", "list", "--server", &node.address]).stdout(full));
-    assert!(line.starts_with("cannot write to standard output: "), "{line}");
+    let full = File::options()
+        .write(true)
+        .open("/dev/full")
+        .expect("opens");
+    let line = error_of(
+        roster()
+            .args(["service", "list", "--server", &node.address])
+            .stdout(full),
+    );
+    assert!(
+        line.starts_with("cannot write to standard output: "),
+        "{line}"
+    );
 }
 
 #[test]
@@ -241,14 +374,24 @@ fn a_node_keeps_running_without_a_reader_of_its_log() {
     let data = data();
     let port = free_port().to_string();
     let mut command = roster();
-    command.args(["server", "--port", &port, "--data"]).arg(data.path()).stderr(pipe_without_reader());
+    command
+        .args(["server", "--port", &port, "--data"])
+        .arg(data.path())
+        .stderr(pipe_without_reader());
     let child = ChildProcess(command.spawn().expect("starts"));
-    let mut node = RunningNode { child, log: sync_channel(0).1, address: format!("127.0.0.1:{port}") };
+    let mut node = RunningNode {
+        child,
+        log: sync_channel(0).1,
+        address: format!("127.0.0.1:{port}"),
+    };
     node.cli_text(&["health", "--ready", "--wait", "30s"]);
     node.child.signal(Signal::TERM).expect("a process");
     assert_eq!(node.child.0.wait().expect("ends").code(), Some(0));
 
-    let failed = roster().args(["server", "--config", "/nowhere.toml"]).stderr(pipe_without_reader()).status();
+    let failed = roster()
+        .args(["server", "--config", "/nowhere.toml"])
+        .stderr(pipe_without_reader())
+        .status();
     assert_eq!(failed.expect("runs").code(), Some(1));
 }
 
@@ -260,7 +403,10 @@ fn cluster_status_shows_the_node() {
     assert_eq!(cluster["node"]["address"], node.address.as_str());
     assert_eq!(cluster["members"], Value::Array(Vec::new()));
     let table = node.cli_text(&["cluster", "status"]);
-    assert!(table.starts_with(" ADDRESS") && table.contains(&format!("{}  this node  serving", node.address)));
+    assert!(
+        table.starts_with(" ADDRESS")
+            && table.contains(&format!("{}  this node  serving", node.address))
+    );
 }
 
 #[test]
@@ -268,27 +414,69 @@ fn commands_print_the_errors_of_the_node() {
     let data = data();
     let node = start(data.path());
     for (args, words) in [
-        (&["instance", "register", "a b", "--ip", "10.0.0.1", "--port", "1"][..], "Param 'serviceName' is illegal"),
-        (&["instance", "register", "s", "--ip", "a b", "--port", "1"][..], "Param 'ip' is illegal"),
-        (&["instance", "register", "s", "--ip", "i", "--port", "1", "--cluster", "c_1"][..], "clusterName"),
-        (&["service", "protect", "s", "--threshold", "2"][..], "between 0 and 1"),
+        (
+            &[
+                "instance", "register", "a b", "--ip", "10.0.0.1", "--port", "1",
+            ][..],
+            "Param 'serviceName' is illegal",
+        ),
+        (
+            &["instance", "register", "s", "--ip", "a b", "--port", "1"][..],
+            "Param 'ip' is illegal",
+        ),
+        (
+            &[
+                "instance",
+                "register",
+                "s",
+                "--ip",
+                "i",
+                "--port",
+                "1",
+                "--cluster",
+                "c_1",
+            ][..],
+            "clusterName",
+        ),
+        (
+            &["service", "protect", "s", "--threshold", "2"][..],
+            "between 0 and 1",
+        ),
     ] {
         let output = node.cli(args);
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && text.starts_with("roster: refused: ") && text.contains(words), "{text}");
+        assert!(
+            !output.status.success()
+                && text.starts_with("roster: refused: ")
+                && text.contains(words),
+            "{text}"
+        );
     }
-    assert_eq!(node.cli_json(&["service", "list"]).as_array().map(Vec::len), Some(0), "nothing changed");
-    let nobody = roster().args(["service", "list", "--server", "127.0.0.1:1"]).output().expect("runs");
-    assert!(String::from_utf8_lossy(&nobody.stderr).starts_with("roster: cannot reach a node at 127.0.0.1:1"));
+    assert_eq!(
+        node.cli_json(&["service", "list"]).as_array().map(Vec::len),
+        Some(0),
+        "nothing changed"
+    );
+    let nobody = roster()
+        .args(["service", "list", "--server", "127.0.0.1:1"])
+        .output()
+        .expect("runs");
+    assert!(
+        String::from_utf8_lossy(&nobody.stderr)
+            .starts_with("roster: cannot reach a node at 127.0.0.1:1")
+    );
 }
 
 #[test]
 fn a_protected_service_reports_when_its_threshold_is_reached() {
     let data = data();
     let node = start(data.path());
-    node.cli_text(&["instance", "register", "orders", "--ip", "10.0.0.1", "--port", "1"]);
-    let reached =
-        |node: &RunningNode| node.cli_json(&["instance", "list", "orders"])["reachProtectionThreshold"] == true;
+    node.cli_text(&[
+        "instance", "register", "orders", "--ip", "10.0.0.1", "--port", "1",
+    ]);
+    let reached = |node: &RunningNode| {
+        node.cli_json(&["instance", "list", "orders"])["reachProtectionThreshold"] == true
+    };
     assert!(!reached(&node));
     node.cli_text(&["service", "protect", "orders", "--threshold", "1"]);
     assert!(reached(&node));
@@ -299,8 +487,11 @@ fn a_protected_service_reports_when_its_threshold_is_reached() {
 #[test]
 fn list_timestamps_grow_after_a_kill() {
     let data = data();
-    let stamp =
-        |node: &RunningNode| node.cli_json(&["instance", "list", "orders"])["lastRefTime"].as_u64().expect("a stamp");
+    let stamp = |node: &RunningNode| {
+        node.cli_json(&["instance", "list", "orders"])["lastRefTime"]
+            .as_u64()
+            .expect("a stamp")
+    };
     let mut before = 0;
     for _ in 0..3 {
         let node = start(data.path());
@@ -335,21 +526,48 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     let create = |name: &str| {
         // Other tests open data directories, which changes the umask of this process.
         let mut command = Command::new("sh");
-        command.args(["-c", r#"umask 022 && exec "$0" "$@""#]).arg(roster().get_program());
+        command
+            .args(["-c", r#"umask 022 && exec "$0" "$@""#])
+            .arg(roster().get_program());
         command.args(["cert", name, "--dir"]).arg(&certs);
         command
     };
-    assert!(create("10.0.0.1,n1.example").status().expect("runs").success());
-    assert!(create("n2.example").status().expect("runs").success(), "the same CA");
+    assert!(
+        create("10.0.0.1,n1.example")
+            .status()
+            .expect("runs")
+            .success()
+    );
+    assert!(
+        create("n2.example").status().expect("runs").success(),
+        "the same CA"
+    );
     assert!(error_of(&mut create("n2.example")).contains("n2.example.key exists already"));
     let refused = create("n3:8848").output().expect("runs").stderr;
     assert!(String::from_utf8_lossy(&refused).contains("without a port"));
-    let mode = |name: &str| std::fs::metadata(file(name)).expect("there").permissions().mode() & 0o777;
-    assert_eq!([mode("ca.key"), mode("10.0.0.1.key"), mode("ca.pem")], [0o600, 0o600, 0o644]);
+    let mode = |name: &str| {
+        std::fs::metadata(file(name))
+            .expect("there")
+            .permissions()
+            .mode()
+            & 0o777
+    };
+    assert_eq!(
+        [mode("ca.key"), mode("10.0.0.1.key"), mode("ca.pem")],
+        [0o600, 0o600, 0o644]
+    );
 
     let (certificate, key) = (file("10.0.0.1.pem"), file("10.0.0.1.key"));
-    let settings =
-        ["--tls", "only", "--tls-certificate", &certificate, "--tls-key", &key, "--advertise", "n1.example:8848"];
+    let settings = [
+        "--tls",
+        "only",
+        "--tls-certificate",
+        &certificate,
+        "--tls-key",
+        &key,
+        "--advertise",
+        "n1.example:8848",
+    ];
     let node = RunningNode::start(&data.path().join("node"), &settings);
     let url = format!("https://{}", node.address);
     let health = |flags: &[&str]| {
@@ -357,10 +575,24 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
         command.args(["health", "--server"]).args(flags);
         command
     };
-    assert!(health(&[&url, "--ca", &file("ca.pem")]).status().expect("runs").success());
+    assert!(
+        health(&[&url, "--ca", &file("ca.pem")])
+            .status()
+            .expect("runs")
+            .success()
+    );
     let variables = [("ROSTER_SERVER", &url), ("ROSTER_CA", &file("ca.pem"))];
-    assert!(roster().arg("health").envs(variables).status().expect("runs").success());
-    assert!(error_of(&mut health(&[&url, "--ca", &file("n2.example.pem")])).contains("certificate"));
+    assert!(
+        roster()
+            .arg("health")
+            .envs(variables)
+            .status()
+            .expect("runs")
+            .success()
+    );
+    assert!(
+        error_of(&mut health(&[&url, "--ca", &file("n2.example.pem")])).contains("certificate")
+    );
     node.wait_for_log("does not accept the certificate of this node");
     assert!(error_of(&mut health(&[&node.address])).contains("only accepts TLS"));
     node.wait_for_log("Write https:// in front");
@@ -387,42 +619,89 @@ fn what_happened_is_known_after_a_kill() {
     let again = start(data.path());
     let told = again.cli_text(&["explain", "10.0.0.5"]);
     let answer = told.lines().next().expect("an answer");
-    assert!(answer.starts_with("10.0.0.5:8080 of orders is missing since ") && answer.ends_with(why), "{told}");
+    assert!(
+        answer.starts_with("10.0.0.5:8080 of orders is missing since ") && answer.ends_with(why),
+        "{told}"
+    );
 }
 
 #[test]
 fn an_override_that_ended_is_not_back_after_a_kill() {
-    let (data, instance) = (data(), "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80");
+    let (data, instance) = (
+        data(),
+        "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.5&port=80",
+    );
     let node = start(data.path());
     for (method, more) in [("POST", ""), ("PUT", "&enabled=false"), ("DELETE", "")] {
         assert_eq!(node.ask(method, &format!("{instance}{more}")).0, 200);
     }
     // These follow the removal in the log.
     for port in ["1", "2"] {
-        node.cli_text(&["instance", "register", "other", "--ip", "10.0.0.6", "--port", port, "--persistent"]);
+        node.cli_text(&[
+            "instance",
+            "register",
+            "other",
+            "--ip",
+            "10.0.0.6",
+            "--port",
+            port,
+            "--persistent",
+        ]);
     }
     drop(node);
     let node = start(data.path());
-    node.cli_text(&["instance", "register", "other", "--ip", "10.0.0.6", "--port", "3", "--persistent"]);
+    node.cli_text(&[
+        "instance",
+        "register",
+        "other",
+        "--ip",
+        "10.0.0.6",
+        "--port",
+        "3",
+        "--persistent",
+    ]);
     assert_eq!(node.ask("POST", instance).0, 200);
-    assert!(node.cli_text(&["instance", "list", "orders"]).contains("10.0.0.5"));
+    assert!(
+        node.cli_text(&["instance", "list", "orders"])
+            .contains("10.0.0.5")
+    );
 }
 
 #[test]
 fn no_other_account_can_read_data_or_backups() {
     let (data, backups) = (data(), data());
     let open = |path: &Path| {
-        let found = Command::new("find").arg(path).args(["-perm", "/077"]).output().expect("runs");
+        let found = Command::new("find")
+            .arg(path)
+            .args(["-perm", "/077"])
+            .output()
+            .expect("runs");
         String::from_utf8(found.stdout).expect("UTF-8")
     };
     for run in ["new", "existing"] {
         let node = start(data.path());
-        node.cli_text(&["instance", "register", run, "--ip", "10.0.0.5", "--port", "80", "--persistent"]);
+        node.cli_text(&[
+            "instance",
+            "register",
+            run,
+            "--ip",
+            "10.0.0.5",
+            "--port",
+            "80",
+            "--persistent",
+        ]);
         let backup = backups.path().join(run);
         node.cli_text(&["cluster", "backup", backup.to_str().expect("UTF-8")]);
         drop(node);
         assert_eq!(open(data.path()) + &open(&backup), "", "{run}");
-        assert!(Command::new("chmod").args(["-R", "go+rX"]).arg(data.path()).status().expect("runs").success());
+        assert!(
+            Command::new("chmod")
+                .args(["-R", "go+rX"])
+                .arg(data.path())
+                .status()
+                .expect("runs")
+                .success()
+        );
     }
 }
 
@@ -431,14 +710,33 @@ fn chaos_refuses_a_requested_fault_that_it_cannot_inject() {
     let data = data();
     // `LD_PRELOAD` cannot name a path with a space.
     let report = data.path().join("a b");
-    let error = error_of(roster().args(["chaos", "--faults", "pause,full-disk", "--report"]).arg(&report));
+    let error = error_of(
+        roster()
+            .args(["chaos", "--faults", "pause,full-disk", "--report"])
+            .arg(&report),
+    );
     assert!(error.starts_with("cannot inject full-disk here"), "{error}");
     assert!(!report.join("nodes").exists());
 }
 
 #[test]
 fn the_short_help_of_the_server_fits_on_a_screen() {
-    let help = String::from_utf8(roster().args(["server", "-h"]).output().expect("runs").stdout).expect("UTF-8");
-    assert!(help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 100), "{help}");
-    assert!(["--port", "--peers", "--help"].iter().all(|flag| help.contains(flag)), "{help}");
+    let help = String::from_utf8(
+        roster()
+            .args(["server", "-h"])
+            .output()
+            .expect("runs")
+            .stdout,
+    )
+    .expect("UTF-8");
+    assert!(
+        help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 100),
+        "{help}"
+    );
+    assert!(
+        ["--port", "--peers", "--help"]
+            .iter()
+            .all(|flag| help.contains(flag)),
+        "{help}"
+    );
 }

@@ -1,4 +1,5 @@
-//! This version reads the data directory and the backup of each release (`tests/releases`), and refuses those of a later one.
+//! This version reads the data directory and the backup of each release (`tests/releases`), and
+//! refuses those of a later one.
 
 use std::{
     collections::BTreeMap,
@@ -25,15 +26,31 @@ const DATA: [[&str; 3]; 7] = [
         "/nacos/v1/ns/service?serviceName=orders",
         "0.25",
     ],
-    ["PUT /nacos/v1/ns/operator/switches?entry=pushCacheMillis&value=12345", "/nacos/v1/ns/operator/switches", "12345"],
-    ["POST /nacos/v1/auth/users?username=ann&password=not-a-secret", "/nacos/v1/auth/users?pageNo=1&pageSize=9", "ann"],
-    ["POST /nacos/v1/auth/roles?username=ann&role=shop", "/nacos/v1/auth/roles?pageNo=1&pageSize=9", "shop"],
+    [
+        "PUT /nacos/v1/ns/operator/switches?entry=pushCacheMillis&value=12345",
+        "/nacos/v1/ns/operator/switches",
+        "12345",
+    ],
+    [
+        "POST /nacos/v1/auth/users?username=ann&password=not-a-secret",
+        "/nacos/v1/auth/users?pageNo=1&pageSize=9",
+        "ann",
+    ],
+    [
+        "POST /nacos/v1/auth/roles?username=ann&role=shop",
+        "/nacos/v1/auth/roles?pageNo=1&pageSize=9",
+        "shop",
+    ],
     [
         "POST /nacos/v1/cs/configs?dataId=a&group=G&content=first&appName=former",
         "/nacos/v1/cs/history?search=accurate&dataId=a&group=G",
         "former",
     ],
-    ["POST /nacos/v1/cs/configs?dataId=a&group=G&content=second", "/nacos/v1/cs/configs?dataId=a&group=G", "second"],
+    [
+        "POST /nacos/v1/cs/configs?dataId=a&group=G&content=second",
+        "/nacos/v1/cs/configs?dataId=a&group=G",
+        "second",
+    ],
 ];
 
 async fn start(data: &Path) -> Node {
@@ -44,27 +61,56 @@ async fn start(data: &Path) -> Node {
 }
 
 fn cluster_command(command: &str, file: &Path, more: &[&str]) {
-    let output = roster().args(["cluster", command]).arg(file).args(more).output().expect("runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = roster()
+        .args(["cluster", command])
+        .arg(file)
+        .args(more)
+        .output()
+        .expect("runs");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// The content of all files below a directory. None for a directory.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
-    let paths = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.expect("an entry").path());
-    paths.flat_map(|path| content(&path).into_iter().chain([(path.clone(), fs::read(&path).ok())])).collect()
+    let paths = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.expect("an entry").path());
+    paths
+        .flat_map(|path| {
+            content(&path)
+                .into_iter()
+                .chain([(path.clone(), fs::read(&path).ok())])
+        })
+        .collect()
 }
 
-/// Writes the files of this release. Half of the data is in a snapshot, and the rest only in the log.
+/// Writes the files of this release. Half of the data is in a snapshot, and the rest only in the
+/// log.
 async fn write_release(to: &Path, data: &Path) {
     let mut node = start(data).await;
     put_done(&node, "ledger", 1, 7).await;
-    node.ok("POST", "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80", "").await;
+    node.ok(
+        "POST",
+        "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.9&port=80",
+        "",
+    )
+    .await;
     for (number, [request, ..]) in DATA.into_iter().enumerate() {
         let (method, target) = request.split_once(' ').expect("two words");
         node.ok(method, target, "").await;
         if number == DATA.len() / 2 {
             node.ok("POST", "/roster/v1/cluster/snapshot", "{}").await;
-            eventually("a snapshot", async || group(&node).await.is_some_and(|raft| raft["snapshot"].is_u64())).await;
+            eventually("a snapshot", async || {
+                group(&node)
+                    .await
+                    .is_some_and(|raft| raft["snapshot"].is_u64())
+            })
+            .await;
         }
     }
     fs::create_dir_all(to).expect("is made");
@@ -72,9 +118,14 @@ async fn write_release(to: &Path, data: &Path) {
     node.stop().await;
     let mut zip = ZipWriter::new(File::create(to.join("data.zip")).expect("a file"));
     for (path, bytes) in content(data) {
-        let (name, options) = (path.strip_prefix(data).expect("below"), SimpleFileOptions::default());
+        let (name, options) = (
+            path.strip_prefix(data).expect("below"),
+            SimpleFileOptions::default(),
+        );
         match bytes {
-            Some(bytes) => zip.start_file_from_path(name, options).and_then(|()| Ok(zip.write_all(&bytes)?)),
+            Some(bytes) => zip
+                .start_file_from_path(name, options)
+                .and_then(|()| Ok(zip.write_all(&bytes)?)),
             None => zip.add_directory_from_path(name, options),
         }
         .expect("is written");
@@ -83,7 +134,8 @@ async fn write_release(to: &Path, data: &Path) {
 }
 
 fn unpack(release: &Path, to: &Path) {
-    let mut zip = ZipArchive::new(File::open(release.join("data.zip")).expect("a file")).expect("a zip");
+    let mut zip =
+        ZipArchive::new(File::open(release.join("data.zip")).expect("a file")).expect("a zip");
     zip.extract(to).expect("is unpacked");
 }
 
@@ -95,8 +147,15 @@ async fn assert_has_all(data: &Path) {
         assert!(shown.contains(text), "{target}: {shown}");
     }
     put_done(&node, "ledger", 2, 1).await;
-    assert_eq!(node.cluster().await.expect("answers")["members"], json!([]), "its former address is no member");
-    assert!(!node.log().contains("starting without"), "the journal is readable");
+    assert_eq!(
+        node.cluster().await.expect("answers")["members"],
+        json!([]),
+        "its former address is no member"
+    );
+    assert!(
+        !node.log().contains("starting without"),
+        "the journal is readable"
+    );
 }
 
 fn releases() -> PathBuf {
@@ -107,16 +166,33 @@ fn releases() -> PathBuf {
 async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
     let own = releases().join(env!("CARGO_PKG_VERSION"));
     if !own.join("data.zip").exists() {
-        write_release(&own, &tempfile::tempdir().expect("a directory").path().join("data")).await;
-        panic!("the data in {} was missing. It is written now; commit it with the release", own.display());
+        write_release(
+            &own,
+            &tempfile::tempdir()
+                .expect("a directory")
+                .path()
+                .join("data"),
+        )
+        .await;
+        panic!(
+            "the data in {} was missing. It is written now; commit it with the release",
+            own.display()
+        );
     }
-    let all = fs::read_dir(releases()).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let all = fs::read_dir(releases())
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path());
     for release in all.filter(|path| path.is_dir()) {
         let dir = tempfile::tempdir().expect("a directory");
         let (kept, restored) = (dir.path().join("kept"), dir.path().join("restored"));
         unpack(&release, &kept);
         assert_has_all(&kept).await;
-        let place = ["--data", restored.to_str().expect("a text"), "--advertise", "127.0.0.1:8848"];
+        let place = [
+            "--data",
+            restored.to_str().expect("a text"),
+            "--advertise",
+            "127.0.0.1:8848",
+        ];
         cluster_command("restore", &release.join("backup"), &place);
         assert_has_all(&restored).await;
     }
@@ -130,10 +206,24 @@ fn a_data_directory_with_a_newer_cluster_version_is_refused_and_not_changed() {
     let sealed = format!("{line} {:08x}\n", crc32fast::hash(line.as_bytes()));
     fs::write(dir.path().join("raft/version"), sealed).expect("is written");
     let before = content(dir.path());
-    for command in [&["server", "--port", "0"][..], &["cluster", "recover", "--advertise", "127.0.0.1:8848"]] {
-        let output = roster().args(command).arg("--data").arg(dir.path()).output().expect("runs");
+    for command in [
+        &["server", "--port", "0"][..],
+        &["cluster", "recover", "--advertise", "127.0.0.1:8848"],
+    ] {
+        let output = roster()
+            .args(command)
+            .arg("--data")
+            .arg(dir.path())
+            .output()
+            .expect("runs");
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains("Use a newer release of Roster"), "{command:?}: {said}");
-        assert!(content(dir.path()) == before, "{command:?} changed the directory");
+        assert!(
+            !output.status.success() && said.contains("Use a newer release of Roster"),
+            "{command:?}: {said}"
+        );
+        assert!(
+            content(dir.path()) == before,
+            "{command:?} changed the directory"
+        );
     }
 }

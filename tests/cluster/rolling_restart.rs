@@ -16,8 +16,8 @@ use tokio::{
 };
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Poller, Ports, all_show, client, connect_to_all, instance, register_all, same_hosts,
-    subscribe_to_all,
+    Cluster, DEADLINE, MACHINE, Poller, Ports, all_show, client, connect_to_all, instance,
+    register_all, same_hosts, subscribe_to_all,
 };
 
 const CHURNERS: usize = 5;
@@ -27,14 +27,20 @@ const CHURN_PAUSE: Duration = Duration::from_millis(100);
 const SERVICES: usize = 10;
 /// Calls of this SDK hang forever if there is no answer.
 const CALL: Duration = Duration::from_secs(5);
-/// How long a client of this SDK needs to register again: up to 5 s until it notices, 2 s pause, attempts, and a check every 3 s.
+/// How long a client of this SDK needs to register again: up to 5 s until it notices, 2 s pause,
+/// attempts, and a check every 3 s.
 const RECONNECT: Duration = Duration::from_secs(15);
 
 /// The registered port of each service, if any.
 type Published = BTreeMap<String, Option<u16>>;
 
 /// Registers and deregisters until `stop` is set. Repeats each change until it is acknowledged.
-async fn churn(client: NamingService, number: usize, stop: Arc<AtomicBool>, done: Arc<AtomicUsize>) -> Published {
+async fn churn(
+    client: NamingService,
+    number: usize,
+    stop: Arc<AtomicBool>,
+    done: Arc<AtomicUsize>,
+) -> Published {
     let mut published = Published::new();
     let mut pace = interval(CHURN_PAUSE);
     let mut step = 0;
@@ -46,8 +52,16 @@ async fn churn(client: NamingService, number: usize, stop: Arc<AtomicBool>, done
         loop {
             let change = async {
                 match published_now {
-                    Some(port) => client.deregister_instance(service.clone(), None, instance(port)).await,
-                    None => client.register_instance(service.clone(), None, instance(port)).await,
+                    Some(port) => {
+                        client
+                            .deregister_instance(service.clone(), None, instance(port))
+                            .await
+                    }
+                    None => {
+                        client
+                            .register_instance(service.clone(), None, instance(port))
+                            .await
+                    }
                 }
             };
             if matches!(timeout(CALL, change).await, Ok(Ok(()))) {
@@ -59,7 +73,8 @@ async fn churn(client: NamingService, number: usize, stop: Arc<AtomicBool>, done
         done.fetch_add(1, Relaxed);
         step += 1;
     }
-    // The client must stay alive, because the SDK registers the instances again after it reconnects.
+    // The client must stay alive, because the SDK registers the instances again after it
+    // reconnects.
     std::mem::forget(client);
     published
 }
@@ -75,7 +90,10 @@ async fn restart_each(cluster: &mut Cluster, pause: Duration) {
         let ready = began.elapsed();
         cluster.wait_until_whole().await;
         let whole = began.elapsed();
-        eprintln!("node {index} had stopped after {stopped:.2?}, was ready after {ready:.2?}, all linked {whole:.2?}");
+        eprintln!(
+            "node {index} had stopped after {stopped:.2?}, was ready after {ready:.2?}, all \
+             linked {whole:.2?}"
+        );
         sleep(pause).await;
     }
 }
@@ -86,18 +104,31 @@ async fn a_rolling_restart_loses_no_instance() {
     let _shared = MACHINE.read().await;
     let mut cluster = Cluster::start().await;
     let clients = connect_to_all(&cluster, 2).await;
-    let steady: Ports = register_all(&clients, "steady").await.into_iter().flatten().collect();
+    let steady: Ports = register_all(&clients, "steady")
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
     all_show(&cluster.all(), "steady", &steady, DEADLINE).await;
     let watchers = subscribe_to_all(&clients, "steady", &steady).await;
 
-    let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (stop, done) = (
+        Arc::new(AtomicBool::new(false)),
+        Arc::new(AtomicUsize::new(0)),
+    );
     let mut churners = JoinSet::new();
     for number in 0..CHURNERS {
-        churners.spawn(churn(client(&cluster.addresses()).await, number, stop.clone(), done.clone()));
+        churners.spawn(churn(
+            client(&cluster.addresses()).await,
+            number,
+            stop.clone(),
+            done.clone(),
+        ));
     }
     let poller = Poller::start(&cluster, "steady", &steady);
     let began = Instant::now();
-    // Without a pause, so that some clients are still reconnecting at the next restart. Then with a pause in which all reconnect.
+    // Without a pause, so that some clients are still reconnecting at the next restart. Then with a
+    // pause in which all reconnect.
     restart_each(&mut cluster, Duration::ZERO).await;
     restart_each(&mut cluster, RECONNECT).await;
     stop.store(true, Relaxed);
@@ -114,9 +145,19 @@ async fn a_rolling_restart_loses_no_instance() {
     }
     let gaps = poller.gaps();
     gaps.iter().for_each(|gap| eprintln!("{gap}"));
-    assert!(gaps.iter().all(|gap| gap.lasted <= RECONNECT && gap.missing.len() < steady.len()), "see above");
+    assert!(
+        gaps.iter()
+            .all(|gap| gap.lasted <= RECONNECT && gap.missing.len() < steady.len()),
+        "see above"
+    );
     for watcher in &watchers {
-        assert!(watcher.lists().iter().skip_while(|list| list.is_empty()).all(|list| !list.is_empty()));
+        assert!(
+            watcher
+                .lists()
+                .iter()
+                .skip_while(|list| list.is_empty())
+                .all(|list| !list.is_empty())
+        );
     }
     all_show(&cluster.all(), "steady", &steady, DEADLINE).await;
     for (service, port) in published.iter().flatten() {

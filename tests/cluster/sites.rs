@@ -31,8 +31,8 @@ use tokio_util::io::InspectReader;
 use tonic::Streaming;
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, MACHINE, Node, PATIENT, Ports, RawClient, all_show, client, eventually, metric, roster,
-    same_state, subscribe, until,
+    Cluster, DEADLINE, Launch, MACHINE, Node, PATIENT, Ports, RawClient, all_show, client,
+    eventually, metric, roster, same_state, subscribe, until,
 };
 
 const AGENT: &str = "Nacos-Java-Client:v3.1.1";
@@ -40,8 +40,18 @@ const AGENT: &str = "Nacos-Java-Client:v3.1.1";
 /// A site of one node.
 async fn start(data: &TempDir, settings: &str) -> Node {
     let port = free_ports(1).expect("a free port")[0];
-    let more = PATIENT.iter().copied().chain(settings.split_whitespace()).map(str::to_owned).collect();
-    let node = Node::start(Launch { port, data: data.path().join(port.to_string()), more, ..Launch::default() });
+    let more = PATIENT
+        .iter()
+        .copied()
+        .chain(settings.split_whitespace())
+        .map(str::to_owned)
+        .collect();
+    let node = Node::start(Launch {
+        port,
+        data: data.path().join(port.to_string()),
+        more,
+        ..Launch::default()
+    });
     node.wait_until_ready().await;
     node
 }
@@ -49,10 +59,17 @@ async fn start(data: &TempDir, settings: &str) -> Node {
 /// What a command prints, or its error.
 async fn run(node: &Node, words: &str, env: &[(&str, &str)]) -> Result<String, String> {
     let mut command = Command::from(roster());
-    command.args(words.split_whitespace()).env("ROSTER_SERVER", &node.address).envs(env.iter().copied());
+    command
+        .args(words.split_whitespace())
+        .env("ROSTER_SERVER", &node.address)
+        .envs(env.iter().copied());
     let output = command.output().await.expect("runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(text) } else { Err(text) }
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
 }
 
 async fn site(node: &Node, words: &str) -> String {
@@ -62,7 +79,10 @@ async fn site(node: &Node, words: &str) -> String {
 /// Waits until the status of the only link has a value, and returns it all.
 async fn status(node: &Node, field: &str, value: impl Into<Value>) -> Value {
     let value = value.into();
-    let look = async || Some(node.get("/roster/v1/origins").await?[0].clone()).filter(|status| status[field] == value);
+    let look = async || {
+        Some(node.get("/roster/v1/origins").await?[0].clone())
+            .filter(|status| status[field] == value)
+    };
     until(&format!("{field} is {value}"), DEADLINE, look).await
 }
 
@@ -79,7 +99,10 @@ async fn publish(client: &RawClient, service: &str, ports: impl IntoIterator<Ite
     };
     let body = json!({"type": "batchRegisterInstance", "namespace": "", "groupName": "DEFAULT_GROUP", "serviceName": service,
         "instances": Vec::from_iter(ports.into_iter().map(instance))});
-    let answer = client.call("BatchInstanceRequest", body).await.expect("answered");
+    let answer = client
+        .call("BatchInstanceRequest", body)
+        .await
+        .expect("answered");
     assert_eq!(answer["resultCode"], 200, "{answer}");
 }
 
@@ -111,15 +134,28 @@ impl Line {
     async fn to(node: &Node) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
-        let line = Self { address, is_cut: watch::Sender::new(false), received: Arc::default() };
-        let shared = (node.address.clone(), line.is_cut.subscribe(), line.received.clone());
+        let line = Self {
+            address,
+            is_cut: watch::Sender::new(false),
+            received: Arc::default(),
+        };
+        let shared = (
+            node.address.clone(),
+            line.is_cut.subscribe(),
+            line.received.clone(),
+        );
         tokio::spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
                 let (target, mut is_cut, received) = shared.clone();
                 tokio::spawn(async move {
-                    let Ok(mut far) = TcpStream::connect(target).await else { return };
-                    let ((mut near_in, mut near_out), (far_in, mut far_out)) = (near.split(), far.split());
-                    let mut far_in = InspectReader::new(far_in, |bytes| _ = received.fetch_add(bytes.len(), Relaxed));
+                    let Ok(mut far) = TcpStream::connect(target).await else {
+                        return;
+                    };
+                    let ((mut near_in, mut near_out), (far_in, mut far_out)) =
+                        (near.split(), far.split());
+                    let mut far_in = InspectReader::new(far_in, |bytes| {
+                        _ = received.fetch_add(bytes.len(), Relaxed)
+                    });
                     tokio::select! {
                         biased;
                         _ = is_cut.wait_for(|is_cut| *is_cut) => {}
@@ -134,14 +170,23 @@ impl Line {
 }
 
 /// An xDS stream for the endpoints of `orders`.
-struct Endpoints(mpsc::Sender<DiscoveryRequest>, Streaming<DiscoveryResponse>, String);
+struct Endpoints(
+    mpsc::Sender<DiscoveryRequest>,
+    Streaming<DiscoveryResponse>,
+    String,
+);
 
 impl Endpoints {
     async fn of(node: &Node) -> Self {
         let (requests, receiver) = mpsc::channel(16);
         let mut client =
-            AggregatedDiscoveryServiceClient::connect(format!("http://{}", node.address)).await.expect("connects");
-        let responses = client.stream_aggregated_resources(ReceiverStream::new(receiver)).await.expect("opens");
+            AggregatedDiscoveryServiceClient::connect(format!("http://{}", node.address))
+                .await
+                .expect("connects");
+        let responses = client
+            .stream_aggregated_resources(ReceiverStream::new(receiver))
+            .await
+            .expect("opens");
         let this = Self(requests, responses.into_inner(), String::new());
         this.ask();
         this
@@ -157,53 +202,118 @@ impl Endpoints {
         self.0.try_send(request).expect("open");
     }
 
-    /// The number of endpoints in the next update. Whatever their site is, they are in the same locality, which has a weight.
+    /// The number of endpoints in the next update. Whatever their site is, they are in the same
+    /// locality, which has a weight.
     async fn next(&mut self) -> usize {
-        let response = timeout(DEADLINE, self.1.message()).await.expect("in time").expect("no error").expect("open");
+        let response = timeout(DEADLINE, self.1.message())
+            .await
+            .expect("in time")
+            .expect("no error")
+            .expect("open");
         self.2 = response.nonce;
         self.ask();
-        let assignment = ClusterLoadAssignment::decode(&*response.resources[0].value).expect("valid");
-        let [only] = &*assignment.endpoints else { panic!("not one locality: {assignment:?}") };
-        assert_eq!(only.locality.as_ref().expect("a name").sub_zone, "weight-100");
-        assert!(only.load_balancing_weight.as_ref().is_some_and(|weight| weight.value > 0));
+        let assignment =
+            ClusterLoadAssignment::decode(&*response.resources[0].value).expect("valid");
+        let [only] = &*assignment.endpoints else {
+            panic!("not one locality: {assignment:?}")
+        };
+        assert_eq!(
+            only.locality.as_ref().expect("a name").sub_zone,
+            "weight-100"
+        );
+        assert!(
+            only.load_balancing_weight
+                .as_ref()
+                .is_some_and(|weight| weight.value > 0)
+        );
         only.lb_endpoints.len()
     }
 }
 
-/// The ports of `orders` in DNS. A and SRV records must agree, and the latter have one priority and real weights.
+/// The ports of `orders` in DNS. A and SRV records must agree, and the latter have one priority and
+/// real weights.
 async fn resolve(port: u16) -> Ports {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     let ask = async |rtype: Rtype| {
-        let (mut question, mut answer) = (MessageBuilder::new_vec().question(), Vec::with_capacity(4_096));
-        question.push((Name::vec_from_str("orders.service.nacos").expect("a name"), rtype)).expect("short");
-        socket.send_to(&question.finish(), ("127.0.0.1", port)).await.expect("sent");
-        timeout(DEADLINE, socket.recv_buf(&mut answer)).await.expect("in time").expect("answered");
+        let (mut question, mut answer) = (
+            MessageBuilder::new_vec().question(),
+            Vec::with_capacity(4_096),
+        );
+        question
+            .push((
+                Name::vec_from_str("orders.service.nacos").expect("a name"),
+                rtype,
+            ))
+            .expect("short");
+        socket
+            .send_to(&question.finish(), ("127.0.0.1", port))
+            .await
+            .expect("sent");
+        timeout(DEADLINE, socket.recv_buf(&mut answer))
+            .await
+            .expect("in time")
+            .expect("answered");
         Message::from_octets(answer).expect("a header")
     };
     let (addresses, services) = (ask(Rtype::A).await, ask(Rtype::SRV).await);
-    let addresses = addresses.answer().expect("records").limit_to::<A>().flatten();
-    let ports: Ports = addresses.map(|record| record.data().addr().octets()[3].into()).collect();
-    let services = services.answer().expect("records").limit_to::<Srv<_>>().flatten();
+    let addresses = addresses
+        .answer()
+        .expect("records")
+        .limit_to::<A>()
+        .flatten();
+    let ports: Ports = addresses
+        .map(|record| record.data().addr().octets()[3].into())
+        .collect();
+    let services = services
+        .answer()
+        .expect("records")
+        .limit_to::<Srv<_>>()
+        .flatten();
     let services: Vec<_> = services.map(|record| record.into_data()).collect();
-    assert!(services.iter().all(|one| one.weight() > 0 && one.priority() == services[0].priority()));
+    assert!(
+        services
+            .iter()
+            .all(|one| one.weight() > 0 && one.priority() == services[0].priority())
+    );
     assert_eq!(services.iter().map(Srv::port).collect::<Ports>(), ports);
     ports
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_protocols_get_the_reserve_in_one_step_and_return() {
-    let (data, dns) = (tempdir().expect("a directory"), free_ports(1).expect("a free port")[0]);
-    let (east, west) = (start(&data, &format!("--dns {dns}")).await, start(&data, "").await);
+    let (data, dns) = (
+        tempdir().expect("a directory"),
+        free_ports(1).expect("a free port")[0],
+    );
+    let (east, west) = (
+        start(&data, &format!("--dns {dns}")).await,
+        start(&data, "").await,
+    );
     let (local, remote) = (provider(&east, [1]).await, provider(&west, [11]).await);
-    let (sdk, raw, mut xds) = (client(&east.address).await, east.connect(AGENT).await, Endpoints::of(&east).await);
-    let (listener, _) = (subscribe(&sdk, "orders").await, raw.subscribe("orders").await);
+    let (sdk, raw, mut xds) = (
+        client(&east.address).await,
+        east.connect(AGENT).await,
+        Endpoints::of(&east).await,
+    );
+    let (listener, _) = (
+        subscribe(&sdk, "orders").await,
+        raw.subscribe("orders").await,
+    );
     let mut stamp = 0;
     let mut all_get = async |ports: Ports| {
         assert_eq!(xds.next().await, ports.len());
-        eventually("the SDK has them", async || listener.lists().last() == Some(&ports)).await;
+        eventually("the SDK has them", async || {
+            listener.lists().last() == Some(&ports)
+        })
+        .await;
         assert_eq!(resolve(dns).await, ports);
-        let list = east.get("/nacos/v1/ns/instance/list?serviceName=orders").await.expect("a list");
-        assert!(std::mem::replace(&mut stamp, list["lastRefTime"].as_u64().expect("a time")) < stamp);
+        let list = east
+            .get("/nacos/v1/ns/instance/list?serviceName=orders")
+            .await
+            .expect("a list");
+        assert!(
+            std::mem::replace(&mut stamp, list["lastRefTime"].as_u64().expect("a time")) < stamp
+        );
         assert_eq!(list["hosts"][0]["clusterName"], "blue");
         list["hosts"][0]["metadata"].clone()
     };
@@ -214,33 +324,69 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
         status(&east, "imported", last - 10).await;
     }
     eventually("all is written", async || writes(&east).await == 10.0).await;
-    assert_eq!(east.get("/roster/v1/services").await.expect("services")[0]["instances"], 1);
+    assert_eq!(
+        east.get("/roster/v1/services").await.expect("services")[0]["instances"],
+        1
+    );
 
     drop(local);
-    assert_eq!(all_get([11, 12].into()).await, json!({"zone": "a", "roster.site": "west"}));
-    assert!(raw.lists().iter().filter(|list| list.contains(&1)).count() <= 1, "an unused reserve causes no push");
-    let refusal = run(&east, "site unlink west", &[]).await.expect_err("callers depend on it");
-    assert!(refusal.contains(AGENT) && refusal.contains("(xDS) reads"), "{refusal}");
-    run(&east, &format!("site link west {} --services other:*:*", west.address), &[]).await.expect_err("the same");
+    assert_eq!(
+        all_get([11, 12].into()).await,
+        json!({"zone": "a", "roster.site": "west"})
+    );
+    assert!(
+        raw.lists().iter().filter(|list| list.contains(&1)).count() <= 1,
+        "an unused reserve causes no push"
+    );
+    let refusal = run(&east, "site unlink west", &[])
+        .await
+        .expect_err("callers depend on it");
+    assert!(
+        refusal.contains(AGENT) && refusal.contains("(xDS) reads"),
+        "{refusal}"
+    );
+    run(
+        &east,
+        &format!("site link west {} --services other:*:*", west.address),
+        &[],
+    )
+    .await
+    .expect_err("the same");
     let same = format!("site link west {}", west.address);
     for (words, env) in [
         (format!("{same} --budget 1"), &[][..]),
         (same, &[("ROSTER_SOURCE_LOGIN", "other:password")][..]),
         ("site link west 127.0.0.1:1".to_owned(), &[][..]),
     ] {
-        let refusal = run(&east, &words, env).await.expect_err("it may import less");
+        let refusal = run(&east, &words, env)
+            .await
+            .expect_err("it may import less");
         assert!(refusal.contains("is not safe now"), "{words}: {refusal}");
     }
     for command in ["site status", "doctor", "service losses"] {
-        eventually(command, async || run(&east, command, &[]).await.unwrap_or_else(|said| said).contains("failover"))
-            .await;
-    }
-    eventually("a metric says so", async || metric(&east.metrics().await, "roster_failover_services", "west") == 1.0)
+        eventually(command, async || {
+            run(&east, command, &[])
+                .await
+                .unwrap_or_else(|said| said)
+                .contains("failover")
+        })
         .await;
+    }
+    eventually("a metric says so", async || {
+        metric(&east.metrics().await, "roster_failover_services", "west") == 1.0
+    })
+    .await;
     let _local = provider(&east, [2]).await;
-    assert_eq!(east.ports("orders").await, Some([11, 12].into()), "callers stay for the hold time");
+    assert_eq!(
+        east.ports("orders").await,
+        Some([11, 12].into()),
+        "callers stay for the hold time"
+    );
     let explained = run(&east, "explain orders", &[]).await.expect("explains");
-    assert!(explained.contains("Its origin is west") && explained.contains("the site west instead"), "{explained}");
+    assert!(
+        explained.contains("Its origin is west") && explained.contains("the site west instead"),
+        "{explained}"
+    );
     link(&east, &west.address, "--hold 1s").await;
     assert_eq!(all_get([2].into()).await, json!({"zone": "a"}));
 
@@ -254,15 +400,34 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     all_get([2].into()).await;
     let mut all: Vec<_> = listener.lists().into_iter().map(Vec::from_iter).collect();
     all.dedup();
-    assert_eq!(all, [&[1][..], &[11, 12], &[2], &[2, 11, 12], &[2], &[11, 12], &[2]]);
-    eventually("its instances are removed", async || metric(&east.metrics().await, "roster_instances", "") == 1.0)
-        .await;
+    assert_eq!(
+        all,
+        [
+            &[1][..],
+            &[11, 12],
+            &[2],
+            &[2, 11, 12],
+            &[2],
+            &[11, 12],
+            &[2]
+        ]
+    );
+    eventually("its instances are removed", async || {
+        metric(&east.metrics().await, "roster_instances", "") == 1.0
+    })
+    .await;
     assert!(site(&east, "status").await.contains("no site is linked"));
     link(&east, &west.address, "--services other:*:*").await;
-    eventually("a link without services warns", async || site(&east, "status").await.contains("shows no instance"))
-        .await;
+    eventually("a link without services warns", async || {
+        site(&east, "status").await.contains("shows no instance")
+    })
+    .await;
     site(&east, "unlink west").await;
-    for wrong in ["site unlink west", "site policy orders reserve:0", &format!("site link west {}", east.address)] {
+    for wrong in [
+        "site unlink west",
+        "site policy orders reserve:0",
+        &format!("site link west {}", east.address),
+    ] {
         run(&east, wrong, &[]).await.expect_err(wrong);
     }
 }
@@ -271,62 +436,125 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
 async fn a_link_uses_tls_and_gets_what_its_login_may_read() {
     let data = tempdir().expect("a directory");
     let (east, certs) = (start(&data, "").await, data.path().display());
-    run(&east, &format!("cert 127.0.0.1 --dir {certs}"), &[]).await.expect("certificates");
+    run(&east, &format!("cert 127.0.0.1 --dir {certs}"), &[])
+        .await
+        .expect("certificates");
     let tls = format!("--tls-certificate {certs}/127.0.0.1.pem --tls-key {certs}/127.0.0.1.key");
-    let west = start(&data, &format!("{tls} --auth on --admin-password of-the-admin")).await;
+    let west = start(
+        &data,
+        &format!("{tls} --auth on --admin-password of-the-admin"),
+    )
+    .await;
     let token = until("the admin logs in", DEADLINE, async || {
-        let (_, body) = west.call("POST", "/nacos/v3/auth/user/login", "username=nacos&password=of-the-admin").await;
-        Some(serde_json::from_str::<Value>(&body).ok()?["accessToken"].as_str()?.to_owned())
+        let (_, body) = west
+            .call(
+                "POST",
+                "/nacos/v3/auth/user/login",
+                "username=nacos&password=of-the-admin",
+            )
+            .await;
+        Some(
+            serde_json::from_str::<Value>(&body).ok()?["accessToken"]
+                .as_str()?
+                .to_owned(),
+        )
     });
     let (token, port) = (token.await, west.launch.port);
-    west.ok("POST", &format!("/nacos/v3/auth/user?accessToken={token}"), "username=reader&password=of-the-reader")
-        .await;
-    for words in ["role add readers reader", "role allow readers public:DEFAULT_GROUP:* r"] {
-        run(&west, words, &[("ROSTER_LOGIN", "nacos:of-the-admin")]).await.expect(words);
+    west.ok(
+        "POST",
+        &format!("/nacos/v3/auth/user?accessToken={token}"),
+        "username=reader&password=of-the-reader",
+    )
+    .await;
+    for words in [
+        "role add readers reader",
+        "role allow readers public:DEFAULT_GROUP:* r",
+    ] {
+        run(&west, words, &[("ROSTER_LOGIN", "nacos:of-the-admin")])
+            .await
+            .expect(words);
     }
     for service in ["orders", "bills", "orders&groupName=secret"] {
         let instance = format!("serviceName={service}&ip=127.0.0.1&port={port}&ephemeral=false");
-        west.ok("POST", &format!("/nacos/v1/ns/instance?accessToken={token}"), &instance).await;
+        west.ok(
+            "POST",
+            &format!("/nacos/v1/ns/instance?accessToken={token}"),
+            &instance,
+        )
+        .await;
     }
     let link = async |options: &str, login| {
-        let words = format!("site link west https://{} --services public:*:ord* {options}", west.address);
+        let words = format!(
+            "site link west https://{} --services public:*:ord* {options}",
+            west.address
+        );
         run(&east, &words, &[("ROSTER_SOURCE_LOGIN", login)]).await
     };
-    let (ca, login) = (format!("--source-ca {certs}/ca.pem"), "reader:of-the-reader");
-    for (options, login, why) in
-        [("", login, "certificate"), (&ca, "reader:wrong", "password"), (&ca, "", "ROSTER_SOURCE_LOGIN")]
-    {
+    let (ca, login) = (
+        format!("--source-ca {certs}/ca.pem"),
+        "reader:of-the-reader",
+    );
+    for (options, login, why) in [
+        ("", login, "certificate"),
+        (&ca, "reader:wrong", "password"),
+        (&ca, "", "ROSTER_SOURCE_LOGIN"),
+    ] {
         let error = link(options, login).await.expect_err(why);
         assert!(error.contains(why), "{error}");
     }
     link(&ca, login).await.expect("links");
     assert_eq!(status(&east, "state", "following").await["imported"], 1);
     lists(&east, "orders", [port]).await;
-    let (audit, page) =
-        (run(&east, "audit --json", &[]).await.expect("entries"), east.ok("GET", "/console/origins", "").await);
+    let (audit, page) = (
+        run(&east, "audit --json", &[]).await.expect("entries"),
+        east.ok("GET", "/console/origins", "").await,
+    );
     assert!(page.contains(&west.address));
     assert!(
-        ![audit, page, site(&east, "status --json").await, east.log(), west.log()].concat().contains("of-the-reader")
+        ![
+            audit,
+            page,
+            site(&east, "status --json").await,
+            east.log(),
+            west.log()
+        ]
+        .concat()
+        .contains("of-the-reader")
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
     let data = tempdir().expect("a directory");
-    let (ring, mut providers) = ([start(&data, "").await, start(&data, "").await, start(&data, "").await], Vec::new());
+    let (ring, mut providers) = (
+        [
+            start(&data, "").await,
+            start(&data, "").await,
+            start(&data, "").await,
+        ],
+        Vec::new(),
+    );
     for (node, port) in ring.iter().zip(1..) {
         providers.push(provider(node, [port]).await);
         site(node, "policy orders merge").await;
         link(node, &ring[usize::from(port) % 3].address, "").await;
     }
-    for expected in [[&[1, 2][..], &[2, 3], &[3, 1]], [&[1, 2], &[2], &[1]], [&[1], &[], &[1]], [&[], &[], &[]]] {
+    for expected in [
+        [&[1, 2][..], &[2, 3], &[3, 1]],
+        [&[1, 2], &[2], &[1]],
+        [&[1], &[], &[1]],
+        [&[], &[], &[]],
+    ] {
         for (node, ports) in ring.iter().zip(expected) {
             lists(node, "orders", ports.iter().copied()).await;
         }
         providers.pop();
     }
     for node in &ring {
-        eventually("one instance came and went", async || writes(node).await == 2.0).await;
+        eventually("one instance came and went", async || {
+            writes(node).await == 2.0
+        })
+        .await;
     }
 }
 
@@ -334,24 +562,48 @@ async fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
 async fn a_cut_link_changes_no_list_and_resumes_with_the_changes() {
     let data = tempdir().expect("a directory");
     let (east, west) = (start(&data, "").await, start(&data, "").await);
-    let (_local, remote, line) =
-        (provider(&east, [1]).await, provider(&west, 1_000..2_000).await, Line::to(&west).await);
+    let (_local, remote, line) = (
+        provider(&east, [1]).await,
+        provider(&west, 1_000..2_000).await,
+        Line::to(&west).await,
+    );
     publish(&remote, "bills", [11, 12]).await;
     link(&east, &line.address, "--hold 1h").await;
     line.is_cut.send_replace(true);
-    let (age, copy) = (status(&east, "state", "stale").await["age"].as_u64(), line.received.swap(0, Relaxed));
+    let (age, copy) = (
+        status(&east, "state", "stale").await["age"].as_u64(),
+        line.received.swap(0, Relaxed),
+    );
     publish(&remote, "bills", [12, 13]).await;
-    eventually("the age grows", async || status(&east, "state", "stale").await["age"].as_u64() > age).await;
-    eventually("a metric says so", async || metric(&east.metrics().await, "roster_origin_stale", "west") == 1.0).await;
-    let (said, findings) = (site(&east, "status").await, east.ok("GET", "/roster/v1/doctor", "").await);
+    eventually("the age grows", async || {
+        status(&east, "state", "stale").await["age"].as_u64() > age
+    })
+    .await;
+    eventually("a metric says so", async || {
+        metric(&east.metrics().await, "roster_origin_stale", "west") == 1.0
+    })
+    .await;
+    let (said, findings) = (
+        site(&east, "status").await,
+        east.ok("GET", "/roster/v1/doctor", "").await,
+    );
     assert!(
-        said.contains("west: stale") && said.contains("age of the data") && findings.contains("west"),
+        said.contains("west: stale")
+            && said.contains("age of the data")
+            && findings.contains("west"),
         "{said}{findings}"
     );
-    assert_eq!([east.ports("orders").await, east.ports("bills").await], [Some([1].into()), Some([11, 12].into())]);
+    assert_eq!(
+        [east.ports("orders").await, east.ports("bills").await],
+        [Some([1].into()), Some([11, 12].into())]
+    );
     line.is_cut.send_replace(false);
     lists(&east, "bills", [12, 13]).await;
-    assert!(line.received.load(Relaxed) < copy / 10, "{:?} of {copy} bytes", line.received);
+    assert!(
+        line.received.load(Relaxed) < copy / 10,
+        "{:?} of {copy} bytes",
+        line.received
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -361,17 +613,31 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
     let (remote, subscriber) = (provider(&west, 1..=100).await, east.connect(AGENT).await);
     link(&east, &west.address, "").await;
     assert_eq!(subscriber.subscribe("orders").await.len(), 100);
-    // An event has 100 addresses. The removed ones come first here. The last change is so large that the whole service is sent.
+    // An event has 100 addresses. The removed ones come first here. The last change is so large
+    // that the whole service is sent.
     for ports in [256..356, 512..762, 768..968, 1_024..2_024] {
         publish(&remote, "orders", ports.clone()).await;
-        eventually("it is pushed", async || subscriber.lists().pop() == Some(ports.clone().collect())).await;
+        eventually("it is pushed", async || {
+            subscriber.lists().pop() == Some(ports.clone().collect())
+        })
+        .await;
     }
     let sizes: BTreeSet<_> = subscriber.lists().iter().map(Ports::len).collect();
     assert_eq!(sizes.first(), Some(&100));
 
-    link(&east, &west.address, "--budget 150 --hold 0s --waive subscribers").await;
+    link(
+        &east,
+        &west.address,
+        "--budget 150 --hold 0s --waive subscribers",
+    )
+    .await;
     status(&east, "imported", 150).await;
-    eventually("the rest goes", async || east.ports("orders").await.is_some_and(|ports| ports.len() == 150)).await;
+    eventually("the rest goes", async || {
+        east.ports("orders")
+            .await
+            .is_some_and(|ports| ports.len() == 150)
+    })
+    .await;
     assert!(site(&east, "status").await.contains("budget: is used up"));
 }
 
@@ -383,8 +649,12 @@ async fn another_node_takes_over_a_link_without_a_gap() {
     same_state(&east.all(), DEADLINE).await;
     let follower = link(&east.nodes[0], &west.address, "--hold 0s").await["node"].clone();
     all_show(&east.all(), "orders", &[11, 12].into(), DEADLINE).await;
-    let mut follower =
-        east.nodes.remove(east.nodes.iter().position(|node| follower == node.address).expect("a member"));
+    let mut follower = east.nodes.remove(
+        east.nodes
+            .iter()
+            .position(|node| follower == node.address)
+            .expect("a member"),
+    );
     let subscriber = east.nodes[0].connect(AGENT).await;
     subscriber.subscribe("orders").await;
     follower.kill();
@@ -393,8 +663,15 @@ async fn another_node_takes_over_a_link_without_a_gap() {
     follower.start_again();
     status(&east.nodes[0], "node", follower.address.clone()).await;
     publish(&remote, "orders", [12, 13, 14]).await;
-    eventually("the first node follows again", async || subscriber.lists().pop() == Some([12, 13, 14].into())).await;
-    assert!(subscriber.lists().iter().all(|list| list.contains(&12)), "{:?}", subscriber.lists());
+    eventually("the first node follows again", async || {
+        subscriber.lists().pop() == Some([12, 13, 14].into())
+    })
+    .await;
+    assert!(
+        subscriber.lists().iter().all(|list| list.contains(&12)),
+        "{:?}",
+        subscriber.lists()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -402,7 +679,12 @@ async fn each_site_restarts_without_the_other() {
     let data = tempdir().expect("a directory");
     let (mut east, mut west) = (start(&data, "").await, start(&data, "").await);
     let _remote = provider(&west, [11]).await;
-    link(&east, &west.address, "--hold 1h --services public:DEFAULT_GROUP:orders").await;
+    link(
+        &east,
+        &west.address,
+        "--hold 1h --services public:DEFAULT_GROUP:orders",
+    )
+    .await;
     west.kill();
     status(&east, "state", "stale").await;
     west.launch.data = data.path().join("empty");
@@ -439,7 +721,9 @@ async fn a_quiet_site_is_heard_and_a_hanging_one_is_left() {
             port += 1;
             publish(&local, "busy", [port]).await;
         }
-        let age = status(&east, "state", "following").await["age"].as_u64().expect("an age");
+        let age = status(&east, "state", "following").await["age"]
+            .as_u64()
+            .expect("an age");
         oldest = age.max(oldest);
         age + 5_000 < oldest
     })

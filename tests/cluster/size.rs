@@ -1,5 +1,5 @@
-//! Measures a cluster with 100,000 instances: its cost while nothing changes, the start of a node, and the time until subscribers
-//! on other nodes get a change.
+//! Measures a cluster with 100,000 instances: its cost while nothing changes, the start of a node,
+//! and the time until subscribers on other nodes get a change.
 
 use std::{process::Stdio, time::Duration};
 
@@ -7,7 +7,9 @@ use roster_process::{ChildProcess, ProcessStats};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Cluster, DEADLINE, MACHINE, Node, PATIENCE, call, eventually, metric, roster, until};
+use crate::support::{
+    Cluster, DEADLINE, MACHINE, Node, PATIENCE, call, eventually, metric, roster, until,
+};
 
 const CONNECTIONS: usize = 100;
 const INSTANCES_EACH: usize = 1_000;
@@ -26,9 +28,17 @@ const CONVERGENCE: u64 = 15_000;
 /// Starts clients that register all instances through these nodes, and keep them.
 fn hold(nodes: &[Node]) -> ChildProcess {
     let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
-    let [connections, each, services] = [CONNECTIONS, INSTANCES_EACH, SERVICES].map(|count| count.to_string());
+    let [connections, each, services] =
+        [CONNECTIONS, INSTANCES_EACH, SERVICES].map(|count| count.to_string());
     let mut command = roster();
-    command.args(["bench", "hold", "--servers", &addresses.join(","), "--connections", &connections]);
+    command.args([
+        "bench",
+        "hold",
+        "--servers",
+        &addresses.join(","),
+        "--connections",
+        &connections,
+    ]);
     command.args(["--instances-per-connection", &each, "--services", &services]);
     command.args(["--duration", "1h", "--json"]);
     ChildProcess(command.stdout(Stdio::null()).spawn().expect("starts"))
@@ -42,14 +52,24 @@ async fn holds_all(node: &Node) -> bool {
 
 /// Whether this node and all others have the same data, and have compared it since.
 async fn agrees(node: &Node) -> bool {
-    let Some(cluster) = node.cluster().await else { return false };
+    let Some(cluster) = node.cluster().await else {
+        return false;
+    };
     let is_recent = |millis: &Value| millis.as_u64().is_some_and(|millis| millis < 6_000);
     let members = cluster["members"].as_array().expect("members");
-    members.iter().all(|member| member["behind"] == 0 && is_recent(&member["verified"]) && is_recent(&member["hasAll"]))
+    members.iter().all(|member| {
+        member["behind"] == 0 && is_recent(&member["verified"]) && is_recent(&member["hasAll"])
+    })
 }
 
 async fn measure_idle(cluster: &Cluster) {
-    let sent = async |node: &Node| metric(&node.metrics().await, "roster_peer_bytes_total", "direction=\"sent\"");
+    let sent = async |node: &Node| {
+        metric(
+            &node.metrics().await,
+            "roster_peer_bytes_total",
+            "direction=\"sent\"",
+        )
+    };
     let stats = |node: &Node| ProcessStats::take(node.pid()).expect("a process");
     let mut before = Vec::new();
     for node in &cluster.nodes {
@@ -61,24 +81,35 @@ async fn measure_idle(cluster: &Cluster) {
         let to_each = (sent(node).await - bytes) / seconds / 2.0;
         let busy = stats(node).cpu_since(&busy).as_secs_f64() / seconds * 1_000.0;
         eprintln!(
-            "idle, {} sends {to_each:.0} bytes a second to each other and uses {busy:.1} ms CPU a second",
+            "idle, {} sends {to_each:.0} bytes a second to each other and uses {busy:.1} ms CPU a \
+             second",
             node.address
         );
         assert!(to_each < IDLE_BYTES, "{to_each} bytes a second");
     }
 }
 
-/// Restarts a node, and checks that it refuses queries until it is ready. Returns how long that took.
+/// Restarts a node, and checks that it refuses queries until it is ready. Returns how long that
+/// took.
 async fn measure_start(node: &mut Node) -> Duration {
     node.stop().await;
     let began = Instant::now();
     node.start_again();
     let mut refused = 0;
     while !node.is_ready().await {
-        let list = call(&node.address, "GET", "/nacos/v1/ns/service/list?pageNo=1&pageSize=1", "").await;
+        let list = call(
+            &node.address,
+            "GET",
+            "/nacos/v1/ns/service/list?pageNo=1&pageSize=1",
+            "",
+        )
+        .await;
         match list {
             Ok((503, _)) => refused += 1,
-            Ok((200, _)) => assert!(node.is_ready().await, "the node returned a list before it was ready"),
+            Ok((200, _)) => assert!(
+                node.is_ready().await,
+                "the node returned a list before it was ready"
+            ),
             Ok((status, body)) => panic!("{status}: {body}"),
             Err(_) => {}
         }
@@ -86,28 +117,41 @@ async fn measure_start(node: &mut Node) -> Duration {
     }
     let took = began.elapsed();
     eprintln!(
-        "a node with {INSTANCES} instances on the others was ready after {took:.2?} ({refused} queries were refused)"
+        "a node with {INSTANCES} instances on the others was ready after {took:.2?} ({refused} \
+         queries were refused)"
     );
     took
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a minute, and alone; run by make verify-all"]
-async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_node_loads_them_quickly() {
+async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_node_loads_them_quickly()
+ {
     let _alone = MACHINE.write().await;
     let mut cluster = Cluster::start().await;
     let began = Instant::now();
     let _bench = hold(&cluster.nodes[..2]);
     for node in &cluster.nodes {
-        until("the node has all instances", DEADLINE * PATIENCE, async || holds_all(node).await.then_some(())).await;
+        until(
+            "the node has all instances",
+            DEADLINE * PATIENCE,
+            async || holds_all(node).await.then_some(()),
+        )
+        .await;
     }
-    eprintln!("{INSTANCES} instances were on all nodes after {:.1?}", began.elapsed());
+    eprintln!(
+        "{INSTANCES} instances were on all nodes after {:.1?}",
+        began.elapsed()
+    );
     for node in &cluster.nodes {
         eventually("the nodes have the same data", async || agrees(node).await).await;
     }
     measure_idle(&cluster).await;
     let took = measure_start(&mut cluster.nodes[2]).await;
-    assert!(holds_all(&cluster.nodes[2]).await, "a ready node has all instances");
+    assert!(
+        holds_all(&cluster.nodes[2]).await,
+        "a ready node has all instances"
+    );
     // A ready node accepts clients.
     cluster.nodes[2].connect("Nacos-Rust-Client:0.8.3").await;
     assert!(took < READY * PATIENCE, "ready after {took:?}");
@@ -119,11 +163,23 @@ async fn a_change_reaches_subscribers_of_other_nodes_quickly() {
     let _alone = MACHINE.write().await;
     let cluster = Cluster::start().await;
     let mut command = roster();
-    command.args(["bench", "convergence", "--json", "--servers", &cluster.addresses()]);
-    let output = tokio::task::spawn_blocking(move || command.output()).await.expect("runs").expect("runs");
+    command.args([
+        "bench",
+        "convergence",
+        "--json",
+        "--servers",
+        &cluster.addresses(),
+    ]);
+    let output = tokio::task::spawn_blocking(move || command.output())
+        .await
+        .expect("runs")
+        .expect("runs");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let run = &report["runs"][0];
-    eprintln!("convergence in microseconds: {}, of {} pushes", run["latency_us"], run["ops"]);
+    eprintln!(
+        "convergence in microseconds: {}, of {} pushes",
+        run["latency_us"], run["ops"]
+    );
     assert!(output.status.success(), "{run}");
     let p99 = run["latency_us"]["p99"].as_u64().expect("a number");
     assert!(p99 < CONVERGENCE * u64::from(PATIENCE), "{p99} µs");

@@ -35,17 +35,27 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
     let mut cluster = Cluster::start().await;
     publish_patiently(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
-    let [first, second, dead] = &mut cluster.nodes[..] else { unreachable!() };
+    let [first, second, dead] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
     dead.kill();
     publish_patiently(first, "app", "second").await;
     for command in [&["leave"][..], &["remove", &second.address]] {
-        let refused = run(&[command, &["--server", &first.address]].concat()).expect_err("is refused");
-        assert!(refused.contains("no living quorum") && refused.contains(&dead.address), "{refused}");
+        let refused =
+            run(&[command, &["--server", &first.address]].concat()).expect_err("is refused");
+        assert!(
+            refused.contains("no living quorum") && refused.contains(&dead.address),
+            "{refused}"
+        );
     }
     publish_patiently(first, "app", "third").await;
 
     empty(second);
-    assert!(first_finding(first, "no_quorum").await.contains(&dead.address));
+    assert!(
+        first_finding(first, "no_quorum")
+            .await
+            .contains(&dead.address)
+    );
     let file = first.launch.data.with_extension("backup");
     assert!(
         run(&["backup", path(&file), "--server", &first.address])
@@ -53,8 +63,16 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
             .contains("may lack acknowledged changes")
     );
     second.start_again();
-    assert!(first_finding(first, "lost_disks").await.contains(&second.address));
-    assert_ne!(config(second, "app").await.0, 404, "an empty node does not speak for the cluster");
+    assert!(
+        first_finding(first, "lost_disks")
+            .await
+            .contains(&second.address)
+    );
+    assert_ne!(
+        config(second, "app").await.0,
+        404,
+        "an empty node does not speak for the cluster"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,8 +84,15 @@ async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_clus
     run(&["backup", path(&file), "--server", &cluster.nodes[0].address]).expect("copies");
     let restore = |node: &mut Node| {
         empty(node);
-        run(&["restore", path(&file), "--data", path(&node.launch.data), "--advertise", &node.address])
-            .expect("restores");
+        run(&[
+            "restore",
+            path(&file),
+            "--data",
+            path(&node.launch.data),
+            "--advertise",
+            &node.address,
+        ])
+        .expect("restores");
         node.start_again();
     };
     restore(&mut cluster.nodes[2]);
@@ -88,7 +113,9 @@ async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_clus
     for node in &cluster.nodes {
         check_is_stray(node).await;
     }
-    let [_, second, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let [_, second, third] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
     empty(second);
     second.start_again();
     eventually("an empty node does not choose a cluster", async || {
@@ -105,27 +132,45 @@ async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_clus
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     let dir = tempfile::tempdir().expect("a directory");
-    let [mut first, mut second] = ["first", "second"].map(|name| Node::start_in(dir.path().join(name), None));
+    let [mut first, mut second] =
+        ["first", "second"].map(|name| Node::start_in(dir.path().join(name), None));
     for node in [&first, &second] {
         publish_patiently(node, "app", "own").await;
     }
     let address = second.address.clone();
-    restart_with(&mut second, &["--join", &first.address, "--advertise", &address]);
+    restart_with(
+        &mut second,
+        &["--join", &first.address, "--advertise", &address],
+    );
     check_is_stray(&second).await;
     assert!(first.is_ready().await);
 
-    let (stored, current) = (first.address.clone(), format!("localhost:{}", first.launch.port));
+    let (stored, current) = (
+        first.address.clone(),
+        format!("localhost:{}", first.launch.port),
+    );
     empty(&mut second);
     restart_with(&mut first, &["--advertise", &current]);
     second.start_again();
     let advice = format!("roster cluster recover --data DIR --advertise {current}");
-    let names_all = |why: String| why.contains(&format!("stored the address {stored}")) && why.contains(&advice);
+    let names_all = |why: String| {
+        why.contains(&format!("stored the address {stored}")) && why.contains(&advice)
+    };
     eventually("the joining node names the cause", async || {
-        group(&second).await.is_some_and(|raft| names_all(raft["why"].to_string()))
+        group(&second)
+            .await
+            .is_some_and(|raft| names_all(raft["why"].to_string()))
     })
     .await;
     first.kill();
-    run(&["recover", "--data", path(&first.launch.data), "--advertise", &current]).expect("recovers");
+    run(&[
+        "recover",
+        "--data",
+        path(&first.launch.data),
+        "--advertise",
+        &current,
+    ])
+    .expect("recovers");
     first.start_again();
     eventually("it has joined", async || voters(&second).await == Some(2)).await;
 
@@ -134,15 +179,22 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     second.kill();
     let moved = Node::start_in(second.launch.data.clone(), None);
     let finding = first_finding(&moved, "address_changed").await;
-    assert!(finding.contains(&second.address) && finding.contains(&moved.address), "{finding}");
+    assert!(
+        finding.contains(&second.address) && finding.contains(&moved.address),
+        "{finding}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_has_the_data_directory_resets_the_admin_password() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, port) = (dir.path().join("data"), roster_process::free_ports(1).expect("a free port")[0]);
-    let mut launcher =
-        roster_process::NodeLauncher::new(roster(), port, &data).log_to(&dir.path().join("log")).expect("a file");
+    let (data, port) = (
+        dir.path().join("data"),
+        roster_process::free_ports(1).expect("a free port")[0],
+    );
+    let mut launcher = roster_process::NodeLauncher::new(roster(), port, &data)
+        .log_to(&dir.path().join("log"))
+        .expect("a file");
     launcher.command.envs([
         ("ROSTER_AUTH", "on"),
         ("ROSTER_ADMIN_PASSWORD", "12345678"),
@@ -150,15 +202,36 @@ async fn whoever_has_the_data_directory_resets_the_admin_password() {
     ]);
     let _node = launcher.start().expect("starts");
     let list_users = |password: Option<&str>| {
-        let login = password.map(|password| ("ROSTER_LOGIN", format!("{}:{password}", roster_model::FIRST_ADMIN)));
-        run_command(roster().args(["user", "list", "--server", &format!("127.0.0.1:{port}")]).envs(login))
+        let login = password.map(|password| {
+            (
+                "ROSTER_LOGIN",
+                format!("{}:{password}", roster_model::FIRST_ADMIN),
+            )
+        });
+        run_command(
+            roster()
+                .args(["user", "list", "--server", &format!("127.0.0.1:{port}")])
+                .envs(login),
+        )
     };
-    eventually("the first password works", async || list_users(Some("12345678")).is_ok()).await;
-    assert!(list_users(None).expect_err("needs a login").contains("ROSTER_LOGIN"));
+    eventually("the first password works", async || {
+        list_users(Some("12345678")).is_ok()
+    })
+    .await;
+    assert!(
+        list_users(None)
+            .expect_err("needs a login")
+            .contains("ROSTER_LOGIN")
+    );
 
-    let printed = run_command(roster().args(["user", "reset-admin", "--data", path(&data)])).expect("resets");
+    let printed =
+        run_command(roster().args(["user", "reset-admin", "--data", path(&data)])).expect("resets");
     list_users(printed.split_whitespace().last()).expect("the new password works");
-    assert!(list_users(Some("12345678")).expect_err("the old one does not").contains("ROSTER_LOGIN"));
+    assert!(
+        list_users(Some("12345678"))
+            .expect_err("the old one does not")
+            .contains("ROSTER_LOGIN")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -169,20 +242,42 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
         files_of("localhost", &dir.path().join(name))
     });
     let flags: &[&str] = &["--certificates", &own];
-    let mut cluster = Cluster::launch(&[flags, flags, &["--certificates", &own, "--auth", "observe"]]);
+    let mut cluster =
+        Cluster::launch(&[flags, flags, &["--certificates", &own, "--auth", "observe"]]);
     cluster.wait_until_whole().await;
-    let [first, _, last] = &mut cluster.nodes[..] else { unreachable!() };
-    assert!(first_finding(first, "auth_differs").await.contains(&format!("observe at {}", last.address)));
+    let [first, _, last] = &mut cluster.nodes[..] else {
+        unreachable!()
+    };
+    assert!(
+        first_finding(first, "auth_differs")
+            .await
+            .contains(&format!("observe at {}", last.address))
+    );
 
-    let (server, ca) = (format!("https://localhost:{}", first.launch.port), format!("{foreign}/ca.pem"));
+    let (server, ca) = (
+        format!("https://localhost:{}", first.launch.port),
+        format!("{foreign}/ca.pem"),
+    );
     let refused = run(&["status", "--server", &server, "--ca", &ca]).expect_err("has another CA");
     assert!(refused.contains("with --ca"), "{refused}");
 
     restart_with(last, &["--certificates", &foreign]);
-    assert!(first_finding(first, "handshake_refused").await.contains("does not come from a CA"));
-    fs::copy(format!("{foreign}/localhost.key"), format!("{own}/localhost.key")).expect("copies");
+    assert!(
+        first_finding(first, "handshake_refused")
+            .await
+            .contains("does not come from a CA")
+    );
+    fs::copy(
+        format!("{foreign}/localhost.key"),
+        format!("{own}/localhost.key"),
+    )
+    .expect("copies");
     eventually("the refused files are named", async || {
-        doctor(first).await.1.to_string().contains("the new certificate for nodes is refused")
+        doctor(first)
+            .await
+            .1
+            .to_string()
+            .contains("the new certificate for nodes is refused")
     })
     .await;
 }

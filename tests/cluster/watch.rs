@@ -9,7 +9,9 @@ async fn a_watcher_of_a_killed_node_gets_only_changes_from_the_next_one() {
     let mut cluster = Cluster::start().await;
     let register = async |node: usize, service: &str, port: u16| {
         let body = json!({"service": service, "ip": "10.0.0.1", "port": port}).to_string();
-        cluster.nodes[node].ok("POST", "/roster/v1/instances", &body).await;
+        cluster.nodes[node]
+            .ok("POST", "/roster/v1/instances", &body)
+            .await;
     };
     for service in ["orders", "bills", "mails"] {
         register(0, service, 80).await;
@@ -31,5 +33,13 @@ async fn a_watcher_of_a_killed_node_gets_only_changes_from_the_next_one() {
     while !second.known.contains_key("bills") {
         second.follow().await;
     }
-    assert_eq!((second.known.len(), second.known["bills"].len(), second.resets.len()), (1, 0, 0), "only the change");
+    assert_eq!(
+        (
+            second.known.len(),
+            second.known["bills"].len(),
+            second.resets.len()
+        ),
+        (1, 0, 0),
+        "only the change"
+    );
 }

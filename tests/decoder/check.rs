@@ -1,17 +1,20 @@
-//! Checks for any bytes that a client may send over gRPC or UDP. The property tests and the fuzz targets share them.
+//! Checks for any bytes that a client may send over gRPC or UDP. The property tests and the fuzz
+//! targets share them.
 //!
-//! No input may cause a panic. Each error response has codes. Accepted requests are within the documented limits, and readers get
-//! accepted instances as valid JSON.
+//! No input may cause a panic. Each error response has codes. Accepted requests are within the
+//! documented limits, and readers get accepted instances as valid JSON.
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use prost::Message;
 use ring::hmac;
 use roster_auth::verify;
-use roster_model::{ConfigKey, ConfigOperation, Instance, ServiceKey, TokenKeys, WatchedName, limits};
+use roster_model::{
+    ConfigKey, ConfigOperation, Instance, ServiceKey, TokenKeys, WatchedName, limits,
+};
 use roster_wire as wire;
 use roster_wire::{
-    ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType, ServiceInfo,
-    proto::Payload,
+    ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError,
+    RequestType, ServiceInfo, proto::Payload,
 };
 use serde_json::Value;
 
@@ -31,28 +34,53 @@ pub fn payload(bytes: &[u8]) -> Outcome {
     let Ok(payload) = Payload::decode(bytes) else {
         return Outcome::Unknown;
     };
-    let kind = payload.metadata.as_ref().map_or("", |metadata| metadata.r#type.as_str());
-    body(kind, payload.body.as_ref().map_or(&[][..], |body| &body.value))
+    let kind = payload
+        .metadata
+        .as_ref()
+        .map_or("", |metadata| metadata.r#type.as_str());
+    body(
+        kind,
+        payload.body.as_ref().map_or(&[][..], |body| &body.value),
+    )
 }
 
 /// Acks over UDP as clients write them.
-pub const UDP_ACKS: [&str; 2] =
-    [r#"{"type": "push-ack", "lastRefTime":"12", "data":""}"#, r#"{"type":"push-ack","lastRefTime":12,"data":""}"#];
+pub const UDP_ACKS: [&str; 2] = [
+    r#"{"type": "push-ack", "lastRefTime":"12", "data":""}"#,
+    r#"{"type":"push-ack","lastRefTime":12,"data":""}"#,
+];
 
 /// What a token says: the user, and its end in seconds since 1970.
 pub const CLAIMS: &str = r#"{"sub":"ann","exp":18446744073709551615}"#;
 
-/// Checks `bytes` as a token, and as the claims of a token with the right signature. Returns the user of the second one.
+/// Checks `bytes` as a token, and as the claims of a token with the right signature. Returns the
+/// user of the second one.
 pub fn token(bytes: &[u8]) -> Option<String> {
     const NOW: u64 = 1_700_000_000_000;
-    let keys = TokenKeys { current: vec![7; 32].into(), ..TokenKeys::default() };
-    assert!(verify(&keys, &String::from_utf8_lossy(bytes), NOW).is_err(), "nobody knows the key");
+    let keys = TokenKeys {
+        current: vec![7; 32].into(),
+        ..TokenKeys::default()
+    };
+    assert!(
+        verify(&keys, &String::from_utf8_lossy(bytes), NOW).is_err(),
+        "nobody knows the key"
+    );
     // {"alg":"HS256"}
-    let signed = format!("eyJhbGciOiJIUzI1NiJ9.{}", BASE64_URL_SAFE_NO_PAD.encode(bytes));
-    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &keys.current), signed.as_bytes());
-    verify(&keys, &format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)), NOW)
-        .ok()
-        .map(|(session, _)| session.user.to_string())
+    let signed = format!(
+        "eyJhbGciOiJIUzI1NiJ9.{}",
+        BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    );
+    let signature = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, &keys.current),
+        signed.as_bytes(),
+    );
+    verify(
+        &keys,
+        &format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)),
+        NOW,
+    )
+    .ok()
+    .map(|(session, _)| session.user.to_string())
 }
 
 /// Decodes `bytes` as a datagram. Returns the number of the acknowledged push, if it is an ack.
@@ -81,14 +109,23 @@ pub fn body(kind: &str, body: &[u8]) -> Outcome {
 }
 
 fn refused(refusal: &RequestError) {
-    assert!(refusal.result != 0 && refusal.result != 200, "an error must not look like a success: {refusal:?}");
-    assert!(refusal.code != 0 && refusal.code != 200, "an error must have a code: {refusal:?}");
+    assert!(
+        refusal.result != 0 && refusal.result != 200,
+        "an error must not look like a success: {refusal:?}"
+    );
+    assert!(
+        refusal.code != 0 && refusal.code != 200,
+        "an error must have a code: {refusal:?}"
+    );
     for body in [refusal.body(), refusal.list_body(), refusal.config_body()] {
         let told: Value = serde_json::from_slice(&body).expect("an error in JSON");
         assert_eq!(told["errorCode"], refusal.code);
         assert_eq!(told["resultCode"], refusal.result);
         assert_eq!(told["success"], false);
-        assert!(told.get("message").is_none_or(Value::is_string), "never null");
+        assert!(
+            told.get("message").is_none_or(Value::is_string),
+            "never null"
+        );
     }
 }
 
@@ -109,7 +146,9 @@ fn accepted(request: &Request) {
                     legal(instance);
                     shown(service, std::slice::from_ref(instance));
                 }
-                PersistentInstanceOperation::Deregister { ip, .. } => assert!(length(ip) <= limits::IP, "{ip}"),
+                PersistentInstanceOperation::Deregister { ip, .. } => {
+                    assert!(length(ip) <= limits::IP, "{ip}")
+                }
             }
         }
         Request::Batch(service, content) => {
@@ -117,44 +156,69 @@ fn accepted(request: &Request) {
             content.instances().iter().for_each(legal);
             shown(service, content.instances());
         }
-        Request::Subscribe { service, clusters, .. } => {
+        Request::Subscribe {
+            service, clusters, ..
+        } => {
             named(service);
             filtered(clusters);
         }
-        Request::Query { service, clusters, .. } => {
+        Request::Query {
+            service, clusters, ..
+        } => {
             bounded(service);
             filtered(clusters);
         }
         Request::List { group, page, size } => {
             bounded(group);
-            assert!(*page >= 1 && i32::try_from(*size).is_ok(), "page {page} of {size}");
+            assert!(
+                *page >= 1 && i32::try_from(*size).is_ok(),
+                "page {page} of {size}"
+            );
         }
         Request::Config(request) => about_configs(request),
         Request::Names(request) => {
             assert!(request.pattern.text.len() <= limits::PATTERN, "{request:?}");
-            request.watch.iter().flat_map(|watch| &watch.known).for_each(|name| match name {
-                WatchedName::Service(service) => bounded(service),
-                WatchedName::Config(key) => config(key),
-            });
+            request
+                .watch
+                .iter()
+                .flat_map(|watch| &watch.known)
+                .for_each(|name| match name {
+                    WatchedName::Service(service) => bounded(service),
+                    WatchedName::Config(key) => config(key),
+                });
         }
     }
 }
 
 fn about_configs(request: &ConfigRequest) {
     match request {
-        ConfigRequest::Query { key, .. } | ConfigRequest::Change(ConfigOperation::Remove { key, .. }) => config(key),
-        ConfigRequest::Change(ConfigOperation::Publish { config: published, .. }) => {
+        ConfigRequest::Query { key, .. }
+        | ConfigRequest::Change(ConfigOperation::Remove { key, .. }) => config(key),
+        ConfigRequest::Change(ConfigOperation::Publish {
+            config: published, ..
+        }) => {
             config(&published.key);
             assert!(!published.content.is_empty());
         }
-        ConfigRequest::Listen(all) | ConfigRequest::Unlisten(all) => all.iter().for_each(|one| config(&one.key)),
+        ConfigRequest::Listen(all) | ConfigRequest::Unlisten(all) => {
+            all.iter().for_each(|one| config(&one.key))
+        }
     }
 }
 
 fn config(key: &ConfigKey) {
-    assert!(length(&key.namespace) <= limits::NAMESPACE && !key.namespace.trim().is_empty(), "{key}");
-    assert!(length(&key.group) <= limits::GROUP && !key.group.trim().is_empty(), "{key}");
-    assert!(length(&key.id) <= limits::CONFIG && !key.id.trim().is_empty(), "{key}");
+    assert!(
+        length(&key.namespace) <= limits::NAMESPACE && !key.namespace.trim().is_empty(),
+        "{key}"
+    );
+    assert!(
+        length(&key.group) <= limits::GROUP && !key.group.trim().is_empty(),
+        "{key}"
+    );
+    assert!(
+        length(&key.id) <= limits::CONFIG && !key.id.trim().is_empty(),
+        "{key}"
+    );
 }
 
 fn length(text: &str) -> usize {
@@ -162,8 +226,14 @@ fn length(text: &str) -> usize {
 }
 
 fn bounded(service: &ServiceKey) {
-    assert!(length(&service.namespace) <= limits::NAMESPACE && !service.namespace.trim().is_empty(), "{service:?}");
-    assert!(length(&service.group) <= limits::GROUP && !service.group.trim().is_empty(), "{service:?}");
+    assert!(
+        length(&service.namespace) <= limits::NAMESPACE && !service.namespace.trim().is_empty(),
+        "{service:?}"
+    );
+    assert!(
+        length(&service.group) <= limits::GROUP && !service.group.trim().is_empty(),
+        "{service:?}"
+    );
     assert!(length(&service.name) <= limits::SERVICE_NAME, "{service:?}");
 }
 
@@ -173,12 +243,20 @@ fn named(service: &ServiceKey) {
 }
 
 fn filtered(clusters: &str) {
-    assert!(clusters.split(',').all(|cluster| length(cluster) <= limits::CLUSTER), "{clusters:?}");
+    assert!(
+        clusters
+            .split(',')
+            .all(|cluster| length(cluster) <= limits::CLUSTER),
+        "{clusters:?}"
+    );
 }
 
 fn legal(instance: &Instance) {
     assert!(length(&instance.ip) <= limits::IP, "{instance:?}");
-    assert!(length(&instance.cluster) <= limits::CLUSTER && !instance.cluster.trim().is_empty(), "{instance:?}");
+    assert!(
+        length(&instance.cluster) <= limits::CLUSTER && !instance.cluster.trim().is_empty(),
+        "{instance:?}"
+    );
     assert!(instance.weight.is_finite(), "{instance:?}");
 }
 
@@ -200,16 +278,25 @@ fn shown(service: &ServiceKey, instances: &[Instance]) {
         protected: false,
         cache: 10_000,
     };
-    let info = ServiceInfo { service, clusters: "", list: &list };
+    let info = ServiceInfo {
+        service,
+        clusters: "",
+        list: &list,
+    };
     let view = wire::service_view(&info, Some("success")).concat();
     let view: Value = serde_json::from_slice(&view).expect("a list in JSON");
-    let hosts = view["serviceInfo"]["hosts"].as_array().expect("hosts are an array");
+    let hosts = view["serviceInfo"]["hosts"]
+        .as_array()
+        .expect("hosts are an array");
     assert_eq!(hosts.len(), instances.len());
     for (host, instance) in hosts.iter().zip(instances) {
         assert_eq!(host["ip"], instance.ip.as_str());
         assert_eq!(host["port"], instance.port);
         assert_eq!(host["clusterName"], instance.cluster.as_str());
         assert_eq!(host["weight"], instance.weight);
-        assert_eq!(host["metadata"].as_object().map(|labels| labels.len()), Some(instance.metadata.iter().count()));
+        assert_eq!(
+            host["metadata"].as_object().map(|labels| labels.len()),
+            Some(instance.metadata.iter().count())
+        );
     }
 }

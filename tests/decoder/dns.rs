@@ -1,7 +1,7 @@
 //! Checks for any bytes as a DNS query. The property tests and the fuzz target share them.
 //!
-//! No question may cause a panic. An answer can be read, has the id and the question of its question, and is not larger than the
-//! client allows.
+//! No question may cause a panic. An answer can be read, has the id and the question of its
+//! question, and is not larger than the client allows.
 
 use std::cell::RefCell;
 
@@ -33,7 +33,9 @@ const TYPES: [Rtype; 5] = [Rtype::A, Rtype::AAAA, Rtype::SRV, Rtype::SOA, Rtype:
 pub fn samples() -> Vec<Vec<u8>> {
     let question = |name: &str, rtype, size| {
         let mut message = MessageBuilder::new_vec().question();
-        message.push((Name::vec_from_str(name).expect("a name"), rtype)).expect("short");
+        message
+            .push((Name::vec_from_str(name).expect("a name"), rtype))
+            .expect("short");
         let mut message = message.additional();
         message
             .opt(|opt| {
@@ -43,8 +45,11 @@ pub fn samples() -> Vec<Vec<u8>> {
             .expect("short");
         message.finish()
     };
-    let typed =
-        |name| TYPES.into_iter().flat_map(move |rtype| [0, 1_232, 65_535].map(|size| question(name, rtype, size)));
+    let typed = |name| {
+        TYPES
+            .into_iter()
+            .flat_map(move |rtype| [0, 1_232, 65_535].map(|size| question(name, rtype, size)))
+    };
     NAMES.into_iter().flat_map(typed).collect()
 }
 
@@ -69,12 +74,28 @@ impl Server {
         let data = tempfile::tempdir().expect("a directory");
         let directory = DataDir::open(&data.path().join("node")).expect("a new directory");
         let membership = Membership::alone(NodeId(1), "127.0.0.1:8848");
-        let runtime = Runtime::start(NodeSettings::DEFAULT, membership, &directory).expect("a node");
-        runtime.handle(Input::Connect("c1".into(), Attributes::default())).expect("never refused");
+        let runtime =
+            Runtime::start(NodeSettings::DEFAULT, membership, &directory).expect("a node");
+        runtime
+            .handle(Input::Connect("c1".into(), Attributes::default()))
+            .expect("never refused");
         for (name, count) in [("orders", 100), ("com.example.Orders", 3), ("empty", 0)] {
-            let ip = |n| if n % 4 == 0 { format!("2001:db8::{n}") } else { format!("10.0.0.{n}") };
-            let all = (0..count).map(|n| Instance { ip: ip(n).into(), port: 8_080, ..Instance::default() });
-            let (service, content) = (ServiceKey::new("", "", name).expect("legal"), Published::Batch(all.collect()));
+            let ip = |n| {
+                if n % 4 == 0 {
+                    format!("2001:db8::{n}")
+                } else {
+                    format!("10.0.0.{n}")
+                }
+            };
+            let all = (0..count).map(|n| Instance {
+                ip: ip(n).into(),
+                port: 8_080,
+                ..Instance::default()
+            });
+            let (service, content) = (
+                ServiceKey::new("", "", name).expect("legal"),
+                Published::Batch(all.collect()),
+            );
             let write = Input::write("c1".into(), service, WriteOperation::Register(content));
             runtime.handle(write).expect("registers");
         }
@@ -85,20 +106,36 @@ impl Server {
             ttl: 1,
             queries_per_ip: None,
         };
-        Self { runtime, answers: Resolver::new(&settings), dice: fastrand::Rng::with_seed(1), _data: data }
+        Self {
+            runtime,
+            answers: Resolver::new(&settings),
+            dice: fastrand::Rng::with_seed(1),
+            _data: data,
+        }
     }
 
-    /// Asks over both transports. Returns the code and the number of records of the answer over TCP, if there is one.
+    /// Asks over both transports. Returns the code and the number of records of the answer over
+    /// TCP, if there is one.
     fn ask(&mut self, question: &[u8]) -> Option<(Rcode, usize)> {
         self.ask_over(DnsTransport::Udp, question, 1_232);
         self.ask_over(DnsTransport::Tcp, question, 65_535)
     }
 
-    fn ask_over(&mut self, transport: DnsTransport, question: &[u8], most: usize) -> Option<(Rcode, usize)> {
+    fn ask_over(
+        &mut self,
+        transport: DnsTransport,
+        question: &[u8],
+        most: usize,
+    ) -> Option<(Rcode, usize)> {
         let runtime = &self.runtime;
-        let moment = ResolveContext { reader: runtime.reader(), phase: Phase::Serving, now: runtime.clock().tick() };
+        let moment = ResolveContext {
+            reader: runtime.reader(),
+            phase: Phase::Serving,
+            now: runtime.clock().tick(),
+        };
         let mut out = Vec::new();
-        self.answers.answer(moment, question, transport, &mut self.dice, &mut out)?;
+        self.answers
+            .answer(moment, question, transport, &mut self.dice, &mut out)?;
         assert!(out.len() <= most, "{} bytes", out.len());
         assert_eq!(out[..2], question[..2], "the same id");
         let message = Message::from_slice(&out).expect("a header");
@@ -106,7 +143,11 @@ impl Server {
         let (questions, answer, authority, additional) = message.sections().expect("all sections");
         for asked in questions {
             assert!(asked.is_ok());
-            assert_eq!(out[12..answer.pos()], question[12..answer.pos()], "the same question");
+            assert_eq!(
+                out[12..answer.pos()],
+                question[12..answer.pos()],
+                "the same question"
+            );
         }
         for record in answer.chain(authority).chain(additional) {
             let record = record.expect("a record");

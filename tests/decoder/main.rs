@@ -1,5 +1,6 @@
-//! Property tests with invalid input. There is no panic, each error has its codes, and only valid requests are accepted. The
-//! input is damaged requests of real clients. The targets in `fuzz/` run the same checks.
+//! Property tests with invalid input. There is no panic, each error has its codes, and only valid
+//! requests are accepted. The input is damaged requests of real clients. The targets in `fuzz/` run
+//! the same checks.
 
 mod check;
 mod dns;
@@ -59,7 +60,10 @@ fn broken(mut bytes: Vec<u8>, damages: &[Damage]) -> Vec<u8> {
                 bytes.splice(at..at, body.bytes().skip(from.index(body.len())));
             }
             Damage::Repeat(from, to) => {
-                let (from, to) = (position(from).min(position(to)), position(from).max(position(to)));
+                let (from, to) = (
+                    position(from).min(position(to)),
+                    position(from).max(position(to)),
+                );
                 bytes.extend_from_within(from..to);
             }
             Damage::Nest(at, depth) => {
@@ -73,9 +77,30 @@ fn broken(mut bytes: Vec<u8>, damages: &[Damage]) -> Vec<u8> {
 
 /// Values of each JSON type, also at and beyond the limits.
 fn unusual_values() -> Vec<Value> {
-    let numbers =
-        [json!(0), json!(-1), json!(65_535), json!(65_536), json!(i64::MIN), json!(u64::MAX), json!(1e308), json!(0.5)];
-    let texts = ["", " ", "NaN", "-Infinity", "1e999", "true", "12", "a b", "a,b", "x@@y", "é\u{1F600}", "\0"];
+    let numbers = [
+        json!(0),
+        json!(-1),
+        json!(65_535),
+        json!(65_536),
+        json!(i64::MIN),
+        json!(u64::MAX),
+        json!(1e308),
+        json!(0.5),
+    ];
+    let texts = [
+        "",
+        " ",
+        "NaN",
+        "-Infinity",
+        "1e999",
+        "true",
+        "12",
+        "a b",
+        "a,b",
+        "x@@y",
+        "é\u{1F600}",
+        "\0",
+    ];
     let long = [64, 65, 128, 129, 512, 513, 1_025].map(|length| json!("x".repeat(length)));
     let nested = [
         json!([]),
@@ -86,7 +111,13 @@ fn unusual_values() -> Vec<Value> {
         json!([{"ip": "1.1.1.1"}, null]),
     ];
     let plain = [Value::Null, json!(true), json!(false)];
-    plain.into_iter().chain(numbers).chain(texts.map(Value::from)).chain(long).chain(nested).collect()
+    plain
+        .into_iter()
+        .chain(numbers)
+        .chain(texts.map(Value::from))
+        .chain(long)
+        .chain(nested)
+        .collect()
 }
 
 /// The number of values inside `value`, including itself.
@@ -120,13 +151,24 @@ fn envelope(kind: &str, body: &[u8]) -> Vec<u8> {
 fn requests_of_real_clients_are_accepted() {
     for (kind, body) in SAMPLES {
         let on_the_stream = matches!(*kind, "ConnectionSetupRequest" | "NotifySubscriberResponse");
-        let expected = if on_the_stream { Outcome::Unknown } else { Outcome::Accepted };
-        assert_eq!(check::payload(&envelope(kind, body.as_bytes())), expected, "{kind} {body}");
+        let expected = if on_the_stream {
+            Outcome::Unknown
+        } else {
+            Outcome::Accepted
+        };
+        assert_eq!(
+            check::payload(&envelope(kind, body.as_bytes())),
+            expected,
+            "{kind} {body}"
+        );
     }
     for ack in check::UDP_ACKS {
         assert_eq!(check::datagram(ack.as_bytes()), Some(12), "{ack}");
     }
-    assert_eq!(check::token(check::CLAIMS.as_bytes()).as_deref(), Some("ann"));
+    assert_eq!(
+        check::token(check::CLAIMS.as_bytes()).as_deref(),
+        Some("ann")
+    );
 }
 
 #[test]
@@ -146,12 +188,21 @@ fn every_unusual_value_at_every_position_of_every_sample() {
             }
         }
     }
-    assert!(outcomes.iter().all(|count| *count > 1_000), "too few of one outcome: {outcomes:?}");
+    assert!(
+        outcomes.iter().all(|count| *count > 1_000),
+        "too few of one outcome: {outcomes:?}"
+    );
 }
 
 #[test]
 fn endless_nesting_is_refused_without_a_stack_overflow() {
-    for open in ["[", "{\"a\":", "{\"instance\":", "{\"headers\":", "{\"instances\":["] {
+    for open in [
+        "[",
+        "{\"a\":",
+        "{\"instance\":",
+        "{\"headers\":",
+        "{\"instances\":[",
+    ] {
         for (kind, _) in SAMPLES {
             let outcome = check::body(kind, open.repeat(100_000).as_bytes());
             assert_ne!(outcome, Outcome::Accepted, "{kind}");
@@ -162,7 +213,11 @@ fn endless_nesting_is_refused_without_a_stack_overflow() {
 #[test]
 fn every_example_of_the_http_api_works_as_query_and_as_form() {
     let server = http::Server::start();
-    assert!(server.operations.len() > 20, "only {} operations", server.operations.len());
+    assert!(
+        server.operations.len() > 20,
+        "only {} operations",
+        server.operations.len()
+    );
     for (number, operation) in server.operations.iter().enumerate() {
         let query = operation.example.as_bytes();
         let asked = server.ask(number, query, 0, Vec::new());
@@ -182,9 +237,12 @@ fn messages_between_nodes_are_decoded() {
 
 #[test]
 fn dns_queries_of_all_forms_are_answered() {
-    let answered =
-        dns::samples().iter().filter(|question| dns::ask(question).is_some_and(|(_, count)| count > 0)).count();
-    // 5 names have records of about 3 types, each with 3 sizes of EDNS. The zone itself has one record.
+    let answered = dns::samples()
+        .iter()
+        .filter(|question| dns::ask(question).is_some_and(|(_, count)| count > 0))
+        .count();
+    // 5 names have records of about 3 types, each with 3 sizes of EDNS. The zone itself has one
+    // record.
     assert!((30..=48).contains(&answered), "{answered}");
 }
 
@@ -192,7 +250,10 @@ fn dns_queries_of_all_forms_are_answered() {
 #[test]
 fn a_dns_question_whose_name_points_into_the_header_is_a_format_error() {
     let question = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xC0, 0, 0, 1, 0, 1];
-    assert_eq!(dns::ask(&question), Some((domain::base::iana::Rcode::FORMERR, 0)));
+    assert_eq!(
+        dns::ask(&question),
+        Some((domain::base::iana::Rcode::FORMERR, 0))
+    );
 }
 
 /// The backup of the first release, without its checksum.
@@ -203,7 +264,10 @@ fn backup() -> Vec<u8> {
 
 #[test]
 fn log_entries_and_backups_are_accepted() {
-    assert_eq!(raft::append(&raft::append_request(raft_data::commands())), raft_data::commands().len());
+    assert_eq!(
+        raft::append(&raft::append_request(raft_data::commands())),
+        raft_data::commands().len()
+    );
     assert!(raft::restore(&backup()));
 }
 

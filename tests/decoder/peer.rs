@@ -1,5 +1,5 @@
-//! Checks for any bytes on the stream from another node. Either they are refused, or they encode to the same bytes again. No
-//! message may bring the state of the node into contradictions.
+//! Checks for any bytes on the stream from another node. Either they are refused, or they encode to
+//! the same bytes again. No message may bring the state of the node into contradictions.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -9,13 +9,14 @@ use roster_engine::{
     registry::Selection,
 };
 use roster_model::{
-    Address, Attributes, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth, NodeId, Now,
-    Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Tick, Version,
+    Address, Attributes, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth,
+    NodeId, Now, Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime,
+    Tick, Version,
 };
 use roster_wire::{
     peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, Phase, decode,
-        encode,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState,
+        Message, Phase, decode, encode,
     },
     proto::{peer as proto, peer::Frame},
 };
@@ -26,7 +27,10 @@ const MESSAGES_PER_NODE: usize = 20_000;
 
 /// The run of a node. The tested node is number 1.
 fn incarnation(node: u128) -> Incarnation {
-    Incarnation { node: NodeId(node), since: 1 }
+    Incarnation {
+        node: NodeId(node),
+        since: 1,
+    }
 }
 
 fn address(node: u128) -> String {
@@ -34,20 +38,40 @@ fn address(node: u128) -> String {
 }
 
 fn id(client: ClientId) -> PublicationId {
-    PublicationId { client, service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")) }
+    PublicationId {
+        client,
+        service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")),
+    }
 }
 
 /// What a check found out about a persistent instance.
 fn status() -> InstanceHealth {
-    let address = Address { ip: "10.0.0.1".into(), port: 80, cluster: "DEFAULT".into() };
+    let address = Address {
+        ip: "10.0.0.1".into(),
+        port: 80,
+        cluster: "DEFAULT".into(),
+    };
     let (reason, since) = ("connect: refused".into(), HybridTime::at(EPOCH));
-    let status = HealthStatus { healthy: false, reason, since, by: NodeId(2) };
-    InstanceHealth { publication: id(ClientId::persistent("10.0.0.1", 80)), address, status }
+    let status = HealthStatus {
+        healthy: false,
+        reason,
+        since,
+        by: NodeId(2),
+    };
+    InstanceHealth {
+        publication: id(ClientId::persistent("10.0.0.1", 80)),
+        address,
+        status,
+    }
 }
 
 /// One message of each type, as nodes write them.
 pub fn samples() -> Vec<Vec<u8>> {
-    let instance = Instance { ip: "10.0.0.1".into(), port: 80, ..Instance::default() };
+    let instance = Instance {
+        ip: "10.0.0.1".into(),
+        port: 80,
+        ..Instance::default()
+    };
     let state = |client: ClientId, owner: Incarnation, publishes: bool| {
         let publication = Publication {
             published: HybridTime::at(EPOCH),
@@ -55,8 +79,11 @@ pub fn samples() -> Vec<Vec<u8>> {
             beating: client.is_address(),
             content: Published::One(instance.clone()),
         };
-        let version =
-            Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: owner.node };
+        let version = Version {
+            time: SteadyTime(HybridTime::at(EPOCH).0),
+            heard: HybridTime::at(EPOCH),
+            node: owner.node,
+        };
         let publication = publishes.then_some(publication);
         let (attributes, lease) = (Attributes::default(), None);
         Arc::new(PublicationState {
@@ -72,8 +99,16 @@ pub fn samples() -> Vec<Vec<u8>> {
     };
     let own = || ClientId::address("10.0.0.1", 80);
     let theirs = || ClientId::from("1700000000000_10.0.0.2_80");
-    let version = Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: NodeId(3) };
-    let known = MemberGossip { address: "n3:1".into(), incarnation: Some(incarnation(3)), is_relayed: true };
+    let version = Version {
+        time: SteadyTime(HybridTime::at(EPOCH).0),
+        heard: HybridTime::at(EPOCH),
+        node: NodeId(3),
+    };
+    let known = MemberGossip {
+        address: "n3:1".into(),
+        incarnation: Some(incarnation(3)),
+        is_relayed: true,
+    };
     let heartbeat = |phase, receiver_state| {
         let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], vec![known.clone()]);
         Message::Heartbeat(Heartbeat {
@@ -100,17 +135,31 @@ pub fn samples() -> Vec<Vec<u8>> {
         heartbeat(Phase::Leaving, MemberState::Suspect),
         Message::Sync { number: 1, states },
         Message::SyncTaken { number: 1 },
-        Message::Digest(Digest { number: 1, buckets: vec![Bucket::default(); DIGEST_BUCKETS].into() }),
-        Message::Compared { number: 1, differ: (0..=255).collect() },
+        Message::Digest(Digest {
+            number: 1,
+            buckets: vec![Bucket::default(); DIGEST_BUCKETS].into(),
+        }),
+        Message::Compared {
+            number: 1,
+            differ: (0..=255).collect(),
+        },
         Message::Contents {
             at: HybridTime(u64::MAX),
-            buckets: vec![BucketContents { bucket: 146, states: vec![(id(theirs()), version, 7)] }],
+            buckets: vec![BucketContents {
+                bucket: 146,
+                states: vec![(id(theirs()), version, 7)],
+            }],
         },
-        Message::Want { wanted: vec![(id(own()), None), (id(theirs()), Some(version))] },
+        Message::Want {
+            wanted: vec![(id(own()), None), (id(theirs()), Some(version))],
+        },
         Message::LeaveTaken,
         Message::HealthStatuses(vec![status()]),
     ];
-    messages.iter().map(|message| encode(message).encode_to_vec()).collect()
+    messages
+        .iter()
+        .map(|message| encode(message).encode_to_vec())
+        .collect()
 }
 
 /// A message with publications that are valid one by one, but may contradict each other.
@@ -119,15 +168,33 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
     let mut choose = |most: u8| choices.next().unwrap_or_default() % (most + 1);
     let mut states = Vec::new();
     for _ in 0..=choose(3) {
-        let client = ["10.0.0.1:80#true", "10.0.0.2:80#true", "1_10.0.0.1_80", "own", "10.0.0.1:80#false", "#"];
+        let client = [
+            "10.0.0.1:80#true",
+            "10.0.0.2:80#true",
+            "1_10.0.0.1_80",
+            "own",
+            "10.0.0.1:80#false",
+            "#",
+        ];
         let service = proto::Service {
             namespace: "".into(),
             group: "".into(),
             name: ["a", "orders"][usize::from(choose(1))].into(),
         };
-        let number =
-            |choice: u8| [0, 1, EPOCH << 20, (EPOCH + 100_000) << 20, u64::MAX >> 1, u64::MAX][usize::from(choice)];
-        let node = |choice: u8| proto::Node { high: 0, low: u64::from(choice) };
+        let number = |choice: u8| {
+            [
+                0,
+                1,
+                EPOCH << 20,
+                (EPOCH + 100_000) << 20,
+                u64::MAX >> 1,
+                u64::MAX,
+            ][usize::from(choice)]
+        };
+        let node = |choice: u8| proto::Node {
+            high: 0,
+            low: u64::from(choice),
+        };
         let instance = |choice: u8| {
             let labels = [
                 ("preserved.heart.beat.timeout", "0"),
@@ -136,7 +203,10 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
             ];
             let metadata = labels
                 .get(usize::from(choice))
-                .map(|(key, value)| proto::Label { key: (*key).into(), value: (*value).into() });
+                .map(|(key, value)| proto::Label {
+                    key: (*key).into(),
+                    value: (*value).into(),
+                });
             proto::Instance {
                 ip: "10.0.0.1".into(),
                 port: 80,
@@ -145,34 +215,50 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
             }
         };
         let instances = (0..choose(2)).map(|_| instance(choose(3))).collect();
-        let content = proto::Content { batch: choose(1) == 1, instances };
+        let content = proto::Content {
+            batch: choose(1) == 1,
+            instances,
+        };
         let publication = proto::Publication {
             published: number(choose(5)),
             rank: number(choose(5)),
             beating: choose(1) == 1,
             content: Some(content),
         };
-        // The owner must have written the version. Other messages are refused, so they are rare here.
+        // The owner must have written the version. Other messages are refused, so they are rare
+        // here.
         let writer = choose(4);
         let owner = if choose(7) == 0 { choose(4) } else { writer };
         states.push(proto::PublicationState {
-            id: Some(proto::PublicationId { client: client[usize::from(choose(5))].into(), service: Some(service) }),
+            id: Some(proto::PublicationId {
+                client: client[usize::from(choose(5))].into(),
+                service: Some(service),
+            }),
             version: Some(proto::Version {
                 time: number(choose(5)),
                 node: Some(node(writer)),
                 heard: number(choose(5)),
             }),
-            owner: Some(proto::Incarnation { node: Some(node(owner)), since: u64::from(choose(2)) }),
+            owner: Some(proto::Incarnation {
+                node: Some(node(owner)),
+                since: u64::from(choose(2)),
+            }),
             lease: [None, Some(0), Some(u64::MAX)][usize::from(choose(2))],
             publication: (choose(3) > 0).then_some(publication),
             ..Default::default()
         });
     }
-    Frame { message: Some(proto::frame::Message::Sync(proto::Sync { number: 1, states })) }.encode_to_vec()
+    Frame {
+        message: Some(proto::frame::Message::Sync(proto::Sync {
+            number: 1,
+            states,
+        })),
+    }
+    .encode_to_vec()
 }
 
-/// Gives `bytes` to a node, and returns whether they are a valid message. All calls of a thread share one node, which also tests
-/// sequences of messages.
+/// Gives `bytes` to a node, and returns whether they are a valid message. All calls of a thread
+/// share one node, which also tests sequences of messages.
 pub fn receive(bytes: &[u8]) -> bool {
     thread_local! {
         static NODE: RefCell<RenewedNode> = RefCell::default();
@@ -189,35 +275,63 @@ struct RenewedNode {
 
 impl Default for RenewedNode {
     fn default() -> Self {
-        let now = Now { tick: Tick(1_000), wall: EPOCH };
+        let now = Now {
+            tick: Tick(1_000),
+            wall: EPOCH,
+        };
         let peers = vec![address(2).into(), address(3).into()];
-        let membership = Membership { this: NodeId(1), address: address(1).into(), peers, joins: false };
-        let mut renewed = Self { node: Node::new(NodeSettings::DEFAULT, membership, now, 0), now, heard: 0 };
+        let membership = Membership {
+            this: NodeId(1),
+            address: address(1).into(),
+            peers,
+            joins: false,
+        };
+        let mut renewed = Self {
+            node: Node::new(NodeSettings::DEFAULT, membership, now, 0),
+            now,
+            heard: 0,
+        };
         renewed.handle(Input::CeilingStored(EPOCH * 2));
         for node in [2, 3] {
-            renewed.handle(Input::Linked { address: address(node).into(), peer: incarnation(node) });
+            renewed.handle(Input::Linked {
+                address: address(node).into(),
+                peer: incarnation(node),
+            });
         }
         renewed.handle(Input::Connect("own".into(), Attributes::default()));
         let service = ServiceKey::new("", "", "orders").expect("legal");
         let content = Published::One(Default::default());
-        renewed.handle(Input::write("own".into(), service, WriteOperation::Register(content)));
+        renewed.handle(Input::write(
+            "own".into(),
+            service,
+            WriteOperation::Register(content),
+        ));
         renewed
     }
 }
 
 impl RenewedNode {
-    /// Receives `bytes`, and returns whether they are a valid message. The first byte chooses the sender and how much time has
-    /// passed. The rest is the frame. Sometimes both other nodes die, and this node keeps what they sent.
+    /// Receives `bytes`, and returns whether they are a valid message. The first byte chooses the
+    /// sender and how much time has passed. The rest is the frame. Sometimes both other nodes die,
+    /// and this node keeps what they sent.
     fn receive(&mut self, bytes: &[u8]) -> bool {
-        let Some((&[said], frame)) = bytes.split_first_chunk() else { return false };
-        let Some(message) = read(frame) else { return false };
+        let Some((&[said], frame)) = bytes.split_first_chunk() else {
+            return false;
+        };
+        let Some(message) = read(frame) else {
+            return false;
+        };
         self.heard += 1;
         if self.heard.is_multiple_of(MESSAGES_PER_NODE) {
             *self = Self::default();
         }
         self.pass(u64::from(said >> 1 & 31) * 10);
         let node = 2 + u128::from(said & 1);
-        self.handle(Input::Peer { address: address(node).into(), from: incarnation(node), message });
+        self.handle(Input::Peer {
+            address: address(node).into(),
+            from: incarnation(node),
+            message,
+        });
         self.poll();
         if said >> 6 == 3 {
             self.lose_other_nodes();
@@ -226,7 +340,10 @@ impl RenewedNode {
     }
 
     fn pass(&mut self, millis: u64) {
-        self.now = Now { tick: self.now.tick + millis, wall: self.now.wall + millis };
+        self.now = Now {
+            tick: self.now.tick + millis,
+            wall: self.now.wall + millis,
+        };
     }
 
     fn poll(&mut self) {
@@ -244,10 +361,14 @@ impl RenewedNode {
         }
     }
 
-    /// The other nodes are down for so long that this node takes over their clients or removes them. Then they return.
+    /// The other nodes are down for so long that this node takes over their clients or removes
+    /// them. Then they return.
     fn lose_other_nodes(&mut self) {
         for node in [2, 3] {
-            self.handle(Input::Unlinked { address: address(node).into(), vacant: true });
+            self.handle(Input::Unlinked {
+                address: address(node).into(),
+                vacant: true,
+            });
         }
         let end = self.now.tick + 300_000;
         while let Some(due) = self.node.next_deadline().filter(|due| *due < end) {
@@ -256,17 +377,29 @@ impl RenewedNode {
         }
         let service = ServiceKey::new("", "", "orders").expect("legal");
         for client in ["10.0.0.1:80#true", "10.0.0.2:80#true"] {
-            self.handle(Input::write(client.into(), service.clone(), WriteOperation::Beat(None)));
+            self.handle(Input::write(
+                client.into(),
+                service.clone(),
+                WriteOperation::Beat(None),
+            ));
         }
-        self.node.reader().query(self.now, &service, Selection::default(), usize::MAX).expect("nothing to refuse");
+        self.node
+            .reader()
+            .query(self.now, &service, Selection::default(), usize::MAX)
+            .expect("nothing to refuse");
         self.handle(Input::ReadJournal { all: false });
         for node in [2, 3] {
-            self.handle(Input::Linked { address: address(node).into(), peer: incarnation(node) });
+            self.handle(Input::Linked {
+                address: address(node).into(),
+                peer: incarnation(node),
+            });
         }
     }
 
     fn handle(&mut self, input: Input) {
-        self.node.handle(self.now, input).expect("nothing to refuse");
+        self.node
+            .handle(self.now, input)
+            .expect("nothing to refuse");
         self.node.assert_invariants();
     }
 }

@@ -1,16 +1,18 @@
-//! What nodes agree on in bytes: samples of each kind. `releases.rs` compares them with those of each release.
+//! What nodes agree on in bytes: samples of each kind. `releases.rs` compares them with those of
+//! each release.
 
 use std::{fmt::Debug, sync::Arc};
 
 use proptest::prelude::*;
 use roster_model::{
-    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause, ChangedBy, ClusterMetadata,
-    ClusterVersion, CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation,
-    Event, EventKind, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance, InstanceDiff, InstanceId,
-    Logouts, Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation,
-    OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId,
-    RegistryError, Remote, Requester, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch, TokenId,
-    TokenKeys, User, ValueCopy, VersionEnd,
+    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause,
+    ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey, CommittedValue, Config,
+    ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, ExpiredValue,
+    FormerConfig, HealthChecker, HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Metadata,
+    MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation,
+    OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace,
+    Proposal, ProposalId, RegistryError, Remote, Requester, RoleMember, Selector, ServiceKey,
+    ServiceMetadata, SiteLink, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -19,7 +21,10 @@ use serde_json::{Value, json};
 use crate::releases::assert_unchanged;
 
 fn requester() -> Requester {
-    Requester { address: [10, 0, 0, 2].into(), user: Some("ann".into()) }
+    Requester {
+        address: [10, 0, 0, 2].into(),
+        user: Some("ann".into()),
+    }
 }
 
 fn service() -> ServiceKey {
@@ -27,7 +32,9 @@ fn service() -> ServiceKey {
 }
 
 fn labels() -> Metadata {
-    [("a".into(), "1".into()), ("b".into(), "".into())].into_iter().collect()
+    [("a".into(), "1".into()), ("b".into(), "".into())]
+        .into_iter()
+        .collect()
 }
 
 fn instance() -> Instance {
@@ -46,12 +53,23 @@ fn instance() -> Instance {
 }
 
 fn address() -> Address {
-    Address { ip: "::1".into(), port: 81, cluster: "c".into() }
+    Address {
+        ip: "::1".into(),
+        port: 81,
+        cluster: "c".into(),
+    }
 }
 
 fn set() -> ServiceMetadata {
-    let selector = Selector::Label { expression: Some("x".into()), labels: vec!["l".into()] };
-    ServiceMetadata { protect_threshold: Some(0.25), selector, metadata: labels() }
+    let selector = Selector::Label {
+        expression: Some("x".into()),
+        labels: vec!["l".into()],
+    };
+    ServiceMetadata {
+        protect_threshold: Some(0.25),
+        selector,
+        metadata: labels(),
+    }
 }
 
 fn cluster(checker: HealthChecker) -> ClusterMetadata {
@@ -65,8 +83,16 @@ fn cluster(checker: HealthChecker) -> ClusterMetadata {
 }
 
 fn checkers() -> [HealthChecker; 4] {
-    let http = HealthChecker::Http { path: "/up".into(), headers: "a:b".into(), expected_response_code: 204 };
-    let mysql = HealthChecker::Mysql { user: Some("u".into()), password: None, command: Some("select 1".into()) };
+    let http = HealthChecker::Http {
+        path: "/up".into(),
+        headers: "a:b".into(),
+        expected_response_code: 204,
+    };
+    let mysql = HealthChecker::Mysql {
+        user: Some("u".into()),
+        password: None,
+        command: Some("select 1".into()),
+    };
     [HealthChecker::Tcp, http, mysql, HealthChecker::None]
 }
 
@@ -78,11 +104,19 @@ fn switches() -> Vec<Switch> {
         ("masters", json!(["m"])),
         ("checkTimes", Value::Null),
     ];
-    all.map(|(name, value)| Switch { name: name.into(), value }).into()
+    all.map(|(name, value)| Switch {
+        name: name.into(),
+        value,
+    })
+    .into()
 }
 
 fn namespace() -> Namespace {
-    Namespace { id: "dev".into(), name: "Development".into(), description: Some("d".into()) }
+    Namespace {
+        id: "dev".into(),
+        name: "Development".into(),
+        description: Some("d".into()),
+    }
 }
 
 fn user() -> User {
@@ -90,19 +124,34 @@ fn user() -> User {
 }
 
 fn member() -> RoleMember {
-    RoleMember { role: "shop".into(), user: "ann".into() }
+    RoleMember {
+        role: "shop".into(),
+        user: "ann".into(),
+    }
 }
 
 fn permission() -> Permission {
-    Permission { role: "shop".into(), resource: "dev:*:*".parse().expect("legal"), action: Action::ReadWrite }
+    Permission {
+        role: "shop".into(),
+        resource: "dev:*:*".parse().expect("legal"),
+        action: Action::ReadWrite,
+    }
 }
 
 fn config() -> Config {
     let key = ConfigKey::new("dev", "g", "orders.yaml").expect("legal");
-    let changed =
-        ChangedBy { at: 7, user: "ann".into(), address: "10.0.0.1".into(), author: "ci".into(), message: "m".into() };
-    let attributes =
-        ConfigAttributes { format: ConfigFormat::Yaml, app: Some("shop".into()), ..ConfigAttributes::default() };
+    let changed = ChangedBy {
+        at: 7,
+        user: "ann".into(),
+        address: "10.0.0.1".into(),
+        author: "ci".into(),
+        message: "m".into(),
+    };
+    let attributes = ConfigAttributes {
+        format: ConfigFormat::Yaml,
+        app: Some("shop".into()),
+        ..ConfigAttributes::default()
+    };
     Config {
         serial: 8,
         revision: 9,
@@ -113,7 +162,10 @@ fn config() -> Config {
 
 fn config_operations() -> [ConfigOperation; 2] {
     let remove = ConfigOperation::remove(config().key, "beta", config().changed);
-    [ConfigOperation::publish(config()).expecting(Precondition::Md5("0".into())), remove]
+    [
+        ConfigOperation::publish(config()).expecting(Precondition::Md5("0".into())),
+        remove,
+    ]
 }
 
 fn access_operations() -> [AccessOperation; 10] {
@@ -127,14 +179,22 @@ fn access_operations() -> [AccessOperation; 10] {
         AccessOperation::AddPermission(permission()),
         AccessOperation::RemovePermission(permission()),
         AccessOperation::FirstKey([7; 32].into()),
-        AccessOperation::NewKey { key: [8; 32].into(), now: 5, until: 9 },
+        AccessOperation::NewKey {
+            key: [8; 32].into(),
+            now: 5,
+            until: 9,
+        },
     ]
 }
 
 fn proposals() -> Vec<Proposal> {
     let ip = || "10.0.0.1".into();
-    let amended =
-        |metadata| Amendment { weight: Amended::Set(2.0), enabled: Amended::Unset, metadata, ..Amendment::default() };
+    let amended = |metadata| Amendment {
+        weight: Amended::Set(2.0),
+        enabled: Amended::Unset,
+        metadata,
+        ..Amendment::default()
+    };
     let all = [
         AmendedMetadata::Keep,
         AmendedMetadata::Replace(labels()),
@@ -142,18 +202,53 @@ fn proposals() -> Vec<Proposal> {
         AmendedMetadata::Remove(labels()),
     ];
     let amendments = all.map(|metadata| (address(), amended(metadata))).into();
-    let forgotten = ExpiredValue { key: CommittedKey::Override(service(), address()), was: 7 };
-    let drain = MetadataOperation::Drain { service: service(), address: address(), at: Some(HybridTime(5)) };
+    let forgotten = ExpiredValue {
+        key: CommittedKey::Override(service(), address()),
+        was: 7,
+    };
+    let drain = MetadataOperation::Drain {
+        service: service(),
+        address: address(),
+        at: Some(HybridTime(5)),
+    };
     let mut proposals = vec![
-        Proposal::Instance(PersistentOperation::Register { service: service(), instance: Box::new(instance()) }),
-        Proposal::Instance(PersistentOperation::Deregister { service: service(), ip: ip(), port: 80 }),
-        Proposal::Instance(PersistentOperation::Health { service: service(), ip: ip(), port: 80, healthy: true }),
-        Proposal::Metadata(MetadataOperation::Create { service: service(), ephemeral: true, metadata: set() }),
-        Proposal::Metadata(MetadataOperation::Update { service: service(), metadata: ServiceMetadata::default() }),
-        Proposal::Metadata(MetadataOperation::Protect { service: service(), threshold: Some(0.5) }),
-        Proposal::Metadata(MetadataOperation::Protect { service: service(), threshold: None }),
+        Proposal::Instance(PersistentOperation::Register {
+            service: service(),
+            instance: Box::new(instance()),
+        }),
+        Proposal::Instance(PersistentOperation::Deregister {
+            service: service(),
+            ip: ip(),
+            port: 80,
+        }),
+        Proposal::Instance(PersistentOperation::Health {
+            service: service(),
+            ip: ip(),
+            port: 80,
+            healthy: true,
+        }),
+        Proposal::Metadata(MetadataOperation::Create {
+            service: service(),
+            ephemeral: true,
+            metadata: set(),
+        }),
+        Proposal::Metadata(MetadataOperation::Update {
+            service: service(),
+            metadata: ServiceMetadata::default(),
+        }),
+        Proposal::Metadata(MetadataOperation::Protect {
+            service: service(),
+            threshold: Some(0.5),
+        }),
+        Proposal::Metadata(MetadataOperation::Protect {
+            service: service(),
+            threshold: None,
+        }),
         Proposal::Metadata(MetadataOperation::Remove { service: service() }),
-        Proposal::Metadata(MetadataOperation::Override { service: service(), amendments }),
+        Proposal::Metadata(MetadataOperation::Override {
+            service: service(),
+            amendments,
+        }),
         Proposal::Namespace(NamespaceOperation::Create(namespace())),
         Proposal::Namespace(NamespaceOperation::Update(namespace())),
         Proposal::Namespace(NamespaceOperation::Delete("dev".into())),
@@ -168,65 +263,131 @@ fn proposals() -> Vec<Proposal> {
     ];
     proposals.extend(checkers().map(|checker| {
         let (service, cluster) = (service(), ("c".into(), cluster(checker)));
-        Proposal::Metadata(MetadataOperation::UpdateCluster { service, cluster: cluster.0, metadata: cluster.1 })
+        Proposal::Metadata(MetadataOperation::UpdateCluster {
+            service,
+            cluster: cluster.0,
+            metadata: cluster.1,
+        })
     }));
     proposals.extend(switches().into_iter().map(Proposal::Switch));
     proposals.extend(access_operations().map(Proposal::Access));
     proposals.extend(config_operations().map(Proposal::Config));
     proposals.extend(origin_operations().map(Proposal::Origin));
     proposals.push(Proposal::ConfirmBackup(5));
-    let logout =
-        AccessOperation::LogOutExternal { name: "https://a#b".into(), token: TokenId { expires: 9, nonce: 1 }, now: 5 };
-    proposals.extend([logout, AccessOperation::AddExternalPermission(permission())].map(Proposal::Access));
+    let logout = AccessOperation::LogOutExternal {
+        name: "https://a#b".into(),
+        token: TokenId {
+            expires: 9,
+            nonce: 1,
+        },
+        now: 5,
+    };
+    proposals.extend(
+        [logout, AccessOperation::AddExternalPermission(permission())].map(Proposal::Access),
+    );
     proposals
 }
 
 fn former() -> Box<FormerConfig> {
     Box::new(FormerConfig {
         config: config(),
-        end: VersionEnd { revision: 10, by: config().changed, is_removal: true },
+        end: VersionEnd {
+            revision: 10,
+            by: config().changed,
+            is_removal: true,
+        },
     })
 }
 
 fn origins() -> [Box<Origin>; 4] {
-    let remote =
-        Remote { urls: vec!["https://a:1".into()], login: Some(("u".into(), "p".into())), ca: Some("pem".into()) };
-    let migration =
-        Migration { remote: remote.clone(), grpc_tls: Some(false), rate: 50, hold: 9, ..Migration::default() };
-    let link = SiteLink { remote, services: ["a", "b", "*"].map(Into::into), priority: 2, hold: 9, budget: 7 };
-    [Some(OriginSettings::Nacos(migration)), Some(OriginSettings::Site(link)), Some(OriginSettings::Kubernetes), None]
-        .map(|settings| {
-            Box::new(Origin {
-                name: "west".into(),
-                settings,
-                mark: "m".into(),
-                stale_since: Some(5),
-                configs_switched: true,
-                incarnation: 0,
-            })
+    let remote = Remote {
+        urls: vec!["https://a:1".into()],
+        login: Some(("u".into(), "p".into())),
+        ca: Some("pem".into()),
+    };
+    let migration = Migration {
+        remote: remote.clone(),
+        grpc_tls: Some(false),
+        rate: 50,
+        hold: 9,
+        ..Migration::default()
+    };
+    let link = SiteLink {
+        remote,
+        services: ["a", "b", "*"].map(Into::into),
+        priority: 2,
+        hold: 9,
+        budget: 7,
+    };
+    [
+        Some(OriginSettings::Nacos(migration)),
+        Some(OriginSettings::Site(link)),
+        Some(OriginSettings::Kubernetes),
+        None,
+    ]
+    .map(|settings| {
+        Box::new(Origin {
+            name: "west".into(),
+            settings,
+            mark: "m".into(),
+            stale_since: Some(5),
+            configs_switched: true,
+            incarnation: 0,
         })
+    })
 }
 
 fn origin_operations() -> impl Iterator<Item = OriginOperation> {
-    let (key, change) = (CommittedKey::User("ann".into()), Some(Proposal::Access(AccessOperation::CreateUser(user()))));
+    let (key, change) = (
+        CommittedKey::User("ann".into()),
+        Some(Proposal::Access(AccessOperation::CreateUser(user()))),
+    );
     origins().map(OriginOperation::Start).into_iter().chain([
         OriginOperation::End("west".into()),
         OriginOperation::Finish,
         OriginOperation::MarkStale("west".into(), Some(5)),
         OriginOperation::SwitchConfigs(true),
-        OriginOperation::Copy(Box::new(ValueCopy { key, expected: Some(1), change, digest: Some(2) })),
+        OriginOperation::Copy(Box::new(ValueCopy {
+            key,
+            expected: Some(1),
+            change,
+            digest: Some(2),
+        })),
         OriginOperation::Archive(former()),
     ])
 }
 
 fn things() -> Vec<CommittedValue> {
-    let value = Override { weight: Some(2.0), enabled: Some(false), metadata: labels(), ..Override::default() };
+    let value = Override {
+        weight: Some(2.0),
+        enabled: Some(false),
+        metadata: labels(),
+        ..Override::default()
+    };
     let mut things = vec![
-        CommittedValue::Service { service: service(), ephemeral: false, metadata: set() },
-        CommittedValue::Override { service: service(), address: address(), value },
-        CommittedValue::Instance { service: service(), instance: Box::new(instance()) },
-        CommittedValue::Instance { service: service(), instance: Box::default() },
-        CommittedValue::Drained { service: service(), address: address(), at: HybridTime(5) },
+        CommittedValue::Service {
+            service: service(),
+            ephemeral: false,
+            metadata: set(),
+        },
+        CommittedValue::Override {
+            service: service(),
+            address: address(),
+            value,
+        },
+        CommittedValue::Instance {
+            service: service(),
+            instance: Box::new(instance()),
+        },
+        CommittedValue::Instance {
+            service: service(),
+            instance: Box::default(),
+        },
+        CommittedValue::Drained {
+            service: service(),
+            address: address(),
+            at: HybridTime(5),
+        },
         CommittedValue::ClusterVersion(ClusterVersion::FIRST),
         CommittedValue::Namespace(namespace()),
         CommittedValue::User(user()),
@@ -240,39 +401,100 @@ fn things() -> Vec<CommittedValue> {
     ];
     things.push(CommittedValue::FormerConfig(former()));
     things.push(CommittedValue::Config(Box::new(config())));
-    let of = |checker| CommittedValue::Cluster { service: service(), cluster: "c".into(), metadata: cluster(checker) };
+    let of = |checker| CommittedValue::Cluster {
+        service: service(),
+        cluster: "c".into(),
+        metadata: cluster(checker),
+    };
     things.extend(checkers().map(of));
     things.extend(switches().into_iter().map(CommittedValue::Switch));
     things.extend(origins().map(CommittedValue::Origin));
-    things.push(CommittedValue::Copied(Box::new(CommittedKey::User("ann".into())), 7));
+    things.push(CommittedValue::Copied(
+        Box::new(CommittedKey::User("ann".into())),
+        7,
+    ));
     things.push(CommittedValue::LastBackup(5));
     let mut logouts = Logouts::default();
-    logouts.insert(TokenId { expires: 9, nonce: 1 });
-    things.push(CommittedValue::ExternalLogouts("https://a#b".into(), logouts));
+    logouts.insert(TokenId {
+        expires: 9,
+        nonce: 1,
+    });
+    things.push(CommittedValue::ExternalLogouts(
+        "https://a#b".into(),
+        logouts,
+    ));
     things
 }
 
 fn events() -> Vec<Event> {
-    let (client, published, cause) = (|| "own".into(), HybridTime(5), || Cause::Request(Box::new(requester())));
-    let changes = || InstanceDiff { weight: Some((1.0, 2.0)), enabled: Some(false), metadata: vec!["a".into()] };
+    let (client, published, cause) = (
+        || "own".into(),
+        HybridTime(5),
+        || Cause::Request(Box::new(requester())),
+    );
+    let changes = || InstanceDiff {
+        weight: Some((1.0, 2.0)),
+        enabled: Some(false),
+        metadata: vec!["a".into()],
+    };
     let kinds = [
-        EventKind::Registered { client: client(), agent: "Java".into(), published, cause: cause() },
-        EventKind::Changed { client: client(), published, changes: changes(), cause: Cause::Client },
-        EventKind::Health { client: client(), healthy: false, cause: Cause::Silence(9) },
-        EventKind::Ended { client: client(), published, cause: cause(), zone: "z".into(), healthy: true },
-        EventKind::Set { value: None, changes: changes(), by: Some(requester()) },
-        EventKind::Acknowledged { revision: published, subscribers: 3, missed: 1 },
+        EventKind::Registered {
+            client: client(),
+            agent: "Java".into(),
+            published,
+            cause: cause(),
+        },
+        EventKind::Changed {
+            client: client(),
+            published,
+            changes: changes(),
+            cause: Cause::Client,
+        },
+        EventKind::Health {
+            client: client(),
+            healthy: false,
+            cause: Cause::Silence(9),
+        },
+        EventKind::Ended {
+            client: client(),
+            published,
+            cause: cause(),
+            zone: "z".into(),
+            healthy: true,
+        },
+        EventKind::Set {
+            value: None,
+            changes: changes(),
+            by: Some(requester()),
+        },
+        EventKind::Acknowledged {
+            revision: published,
+            subscribers: 3,
+            missed: 1,
+        },
         EventKind::Failover(Some("west".into())),
-        EventKind::Health { client: client(), healthy: true, cause: Cause::Origin(Box::new("nacos".into())) },
+        EventKind::Health {
+            client: client(),
+            healthy: true,
+            cause: Cause::Origin(Box::new("nacos".into())),
+        },
     ];
     let (service, address) = (Some(Arc::new(service())), Some(address()));
     kinds
-        .map(|kind| Event { at: HybridTime(6), ahead: 7, service: service.clone(), address: address.clone(), kind })
+        .map(|kind| Event {
+            at: HybridTime(6),
+            ahead: 7,
+            service: service.clone(),
+            address: address.clone(),
+            kind,
+        })
         .into()
 }
 
 /// Encodes values, and checks that they are decoded again.
-fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(values: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
+fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(
+    values: impl IntoIterator<Item = T>,
+) -> Vec<Vec<u8>> {
     let checked = |value: T| {
         let bytes = encode(&value);
         assert_eq!(decode(&bytes), Ok(value));
@@ -284,7 +506,11 @@ fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(values: impl Int
 /// All kinds of proposals, as log entries carry them. New ones belong at the end.
 pub fn commands() -> Vec<Vec<u8>> {
     let checked = |(proposal, number): (Proposal, u64)| {
-        let id = ProposalId { origin: 1 << 64 | 2, number, oldest: 7 };
+        let id = ProposalId {
+            origin: 1 << 64 | 2,
+            number,
+            oldest: 7,
+        };
         let bytes = encode_command(&id, &proposal);
         assert_eq!(decode_command(&bytes), Ok((id, proposal)));
         bytes.to_vec()
@@ -299,20 +525,48 @@ fn proposals_are_those_of_all_releases() {
 
 #[test]
 fn values_are_those_of_all_releases() {
-    let outcomes = [Outcome::Done, Outcome::Deregistered(true), Outcome::Refused(RegistryError::NotEmpty(service()))];
+    let outcomes = [
+        Outcome::Done,
+        Outcome::Deregistered(true),
+        Outcome::Refused(RegistryError::NotEmpty(service())),
+    ];
     let keys = encoded(things().iter().map(CommittedValue::key));
-    assert_unchanged("values", &[keys, encoded(things()), encoded(outcomes), encoded(events())].concat());
+    assert_unchanged(
+        "values",
+        &[
+            keys,
+            encoded(things()),
+            encoded(outcomes),
+            encoded(events()),
+        ]
+        .concat(),
+    );
 }
 
-/// Without names of fields, rmp-serde 1.3.1 refuses the longer struct with `LengthMismatch`, even if the new value is `None`.
+/// Without names of fields, rmp-serde 1.3.1 refuses the longer struct with `LengthMismatch`, even
+/// if the new value is `None`.
 #[test]
 fn a_field_that_a_later_release_adds_is_ignored() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum LaterValue {
-        Drained { service: ServiceKey, reason: Option<String>, address: Address, at: HybridTime },
+        Drained {
+            service: ServiceKey,
+            reason: Option<String>,
+            address: Address,
+            at: HybridTime,
+        },
     }
-    let later = |reason| LaterValue::Drained { service: service(), reason, address: address(), at: HybridTime(5) };
-    let known = CommittedValue::Drained { service: service(), address: address(), at: HybridTime(5) };
+    let later = |reason| LaterValue::Drained {
+        service: service(),
+        reason,
+        address: address(),
+        at: HybridTime(5),
+    };
+    let known = CommittedValue::Drained {
+        service: service(),
+        address: address(),
+        at: HybridTime(5),
+    };
     assert_eq!(decode(&encode(&known)), Ok(later(None)));
     assert_eq!(decode(&encode(&later(Some("update".into())))), Ok(known));
 }
@@ -322,9 +576,15 @@ fn what_is_cut_off_or_goes_on_is_refused() {
     for thing in things() {
         let bytes = encode(&thing);
         for end in 0..bytes.len() {
-            assert!(decode::<CommittedValue>(&bytes[..end]).is_err(), "{thing:?} up to {end}");
+            assert!(
+                decode::<CommittedValue>(&bytes[..end]).is_err(),
+                "{thing:?} up to {end}"
+            );
         }
-        assert!(decode::<CommittedValue>(&[&bytes[..], &[0]].concat()).is_err(), "{thing:?} with a byte too many");
+        assert!(
+            decode::<CommittedValue>(&[&bytes[..], &[0]].concat()).is_err(),
+            "{thing:?} with a byte too many"
+        );
     }
 }
 
@@ -335,7 +595,8 @@ fn a_service_without_a_legal_name_is_refused() {
 }
 
 proptest! {
-    /// Bytes come from other members too. Whatever they are, nothing panics, and what is decoded can be encoded and decoded again.
+    /// Bytes come from other members too. Whatever they are, nothing panics, and what is decoded
+    /// can be encoded and decoded again.
     #[test]
     fn damaged_bytes_are_refused_or_mean_something(which in 0..100_usize, at in any::<usize>(), to in any::<u8>()) {
         let all = things();

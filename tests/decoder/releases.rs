@@ -1,6 +1,8 @@
-//! The bytes of each release, in `tests/releases`. All later versions must decode them, and encode the same values to the same bytes.
+//! The bytes of each release, in `tests/releases`. All later versions must decode them, and encode
+//! the same values to the same bytes.
 //!
-//! A file has one sample on each line, in Base64. A sample may be added to this version, but never changed.
+//! A file has one sample on each line, in Base64. A sample may be added to this version, but never
+//! changed.
 
 use std::{fs, path::Path};
 
@@ -10,29 +12,49 @@ use roster_cluster::raft::{decode_entry, encode_entry};
 use roster_wire::proto::{
     peer::Node,
     raft::{
-        AppendRequest, Ballot, Entry, Identity, LogId, Member, Membership, ProposeRequest, StatusAnswer, VoteRequest,
-        Voters, entry::Payload,
+        AppendRequest, Ballot, Entry, Identity, LogId, Member, Membership, ProposeRequest,
+        StatusAnswer, VoteRequest, Voters, entry::Payload,
     },
 };
 
 use crate::{peer, raft_data};
 
-/// Compares the file `name` of each release with the samples of this version. Writes it for a version that has none yet.
+/// Compares the file `name` of each release with the samples of this version. Writes it for a
+/// version that has none yet.
 pub fn assert_unchanged(name: &str, samples: &[Vec<u8>]) {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
-    let lines: Vec<String> = samples.iter().map(|sample| BASE64_STANDARD.encode(sample)).collect();
+    let lines: Vec<String> = samples
+        .iter()
+        .map(|sample| BASE64_STANDARD.encode(sample))
+        .collect();
     let own = releases.join(env!("CARGO_PKG_VERSION")).join(name);
     if !own.exists() {
         fs::create_dir_all(own.parent().expect("a directory")).expect("is made");
         fs::write(&own, lines.join("\n") + "\n").expect("is written");
-        panic!("{} was missing. It is written now; commit it with the release", own.display());
+        panic!(
+            "{} was missing. It is written now; commit it with the release",
+            own.display()
+        );
     }
-    for release in fs::read_dir(releases).expect("a directory").map(|entry| entry.expect("an entry").path()) {
-        let released =
-            if release.is_dir() { fs::read_to_string(release.join(name)).expect("a file") } else { continue };
-        if let Some(line) = released.lines().find(|line| !lines.iter().any(|own| own == line)) {
+    for release in fs::read_dir(releases)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path())
+    {
+        let released = if release.is_dir() {
+            fs::read_to_string(release.join(name)).expect("a file")
+        } else {
+            continue;
+        };
+        if let Some(line) = released
+            .lines()
+            .find(|line| !lines.iter().any(|own| own == line))
+        {
             let bytes = BASE64_STANDARD.decode(line).expect("Base64");
-            panic!("{} encoded a sample of {name} in another way: {}", release.display(), bytes.escape_ascii());
+            panic!(
+                "{} encoded a sample of {name} in another way: {}",
+                release.display(),
+                bytes.escape_ascii()
+            );
         }
     }
 }
@@ -45,16 +67,38 @@ fn distro_messages_are_those_of_all_releases() {
 #[test]
 fn raft_messages_are_those_of_all_releases() {
     let node = Some(Node { high: 1, low: 2 });
-    let (target, vote) = (Some(Identity { group: node, id: 3 }), Some(Ballot { term: 4, node: 5, committed: true }));
-    let at = |index| Some(LogId { term: 4, node: 5, index });
-    let members = vec![Member { id: 3, address: "n3:8848".into(), node, non_voter: false }];
+    let (target, vote) = (
+        Some(Identity { group: node, id: 3 }),
+        Some(Ballot {
+            term: 4,
+            node: 5,
+            committed: true,
+        }),
+    );
+    let at = |index| {
+        Some(LogId {
+            term: 4,
+            node: 5,
+            index,
+        })
+    };
+    let members = vec![Member {
+        id: 3,
+        address: "n3:8848".into(),
+        node,
+        non_voter: false,
+    }];
     let command = bytes::Bytes::from(raft_data::commands().swap_remove(0));
     let payloads = [
         None,
-        Some(Payload::Membership(Membership { configs: vec![Voters { ids: vec![3] }], members })),
+        Some(Payload::Membership(Membership {
+            configs: vec![Voters { ids: vec![3] }],
+            members,
+        })),
         Some(Payload::Command(command.clone())),
     ];
-    let entries = payloads.map(|payload| encode_entry(&decode_entry(Entry { id: at(8), payload }).expect("valid")));
+    let entries = payloads
+        .map(|payload| encode_entry(&decode_entry(Entry { id: at(8), payload }).expect("valid")));
     let status = StatusAnswer {
         identity: target,
         has_data: true,
@@ -69,10 +113,29 @@ fn raft_messages_are_those_of_all_releases() {
         ..StatusAnswer::default()
     };
     let samples = [
-        AppendRequest { target, vote, previous: at(7), entries: entries.into(), committed: at(6), acknowledged: None }
-            .encode_to_vec(),
-        VoteRequest { target, vote, last: at(7), transfer: true, pre: true }.encode_to_vec(),
-        ProposeRequest { target, commands: vec![command], timeout: 900 }.encode_to_vec(),
+        AppendRequest {
+            target,
+            vote,
+            previous: at(7),
+            entries: entries.into(),
+            committed: at(6),
+            acknowledged: None,
+        }
+        .encode_to_vec(),
+        VoteRequest {
+            target,
+            vote,
+            last: at(7),
+            transfer: true,
+            pre: true,
+        }
+        .encode_to_vec(),
+        ProposeRequest {
+            target,
+            commands: vec![command],
+            timeout: 900,
+        }
+        .encode_to_vec(),
         status.encode_to_vec(),
     ];
     assert_unchanged("raft-messages", &samples);
@@ -81,7 +144,8 @@ fn raft_messages_are_those_of_all_releases() {
 /// This also covers the messages without a sample.
 #[test]
 fn no_field_or_call_between_nodes_is_changed() {
-    // Names are not sent, so a field may be renamed if it keeps its meaning. These are the names that releases recorded.
+    // Names are not sent, so a field may be renamed if it keeps its meaning. These are the names
+    // that releases recorded.
     const FORMER_NAMES: [(&str, &str); 5] = [
         ("Incarnation ", "Life "),
         (" incarnation =", " life ="),
@@ -91,8 +155,11 @@ fn no_field_or_call_between_nodes_is_changed() {
     ];
     let mut all = Vec::new();
     for name in ["peer", "raft", "operator"] {
-        let text = fs::read_to_string(format!("{}/proto/{name}.proto", env!("CARGO_MANIFEST_DIR"))).expect("a file");
-        let text = FORMER_NAMES.iter().fold(text, |text, (current, former)| text.replace(current, former));
+        let text = fs::read_to_string(format!("{}/proto/{name}.proto", env!("CARGO_MANIFEST_DIR")))
+            .expect("a file");
+        let text = FORMER_NAMES.iter().fold(text, |text, (current, former)| {
+            text.replace(current, former)
+        });
         let mut within = "";
         for line in text.lines().filter_map(|line| line.split("//").next()) {
             if line.starts_with(char::is_alphabetic) {

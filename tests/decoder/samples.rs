@@ -2,8 +2,12 @@
 
 /// Each request as type and body.
 pub const SAMPLES: &[(&str, &str)] = &[
-    // Java omits missing values, Go sends zero values, Rust sends null, and Python sends empty strings.
-    ("ServerCheckRequest", r#"{"headers":{},"module":"internal"}"#),
+    // Java omits missing values, Go sends zero values, Rust sends null, and Python sends empty
+    // strings.
+    (
+        "ServerCheckRequest",
+        r#"{"headers":{},"module":"internal"}"#,
+    ),
     ("HealthCheckRequest", r#"{"headers":{},"requestId":null}"#),
     (
         "ConnectionSetupRequest",
@@ -38,8 +42,14 @@ pub const SAMPLES: &[(&str, &str)] = &[
         r#"{"pageNo":1,"pageSize":10,"selector":null,"headers":{},"requestId":null,"namespace":"public","serviceName":null,"groupName":"DEFAULT_GROUP"}"#,
     ),
     ("NotifySubscriberResponse", ACK_JAVA),
-    ("NotifySubscriberResponse", r#"{"__type":"NotifySubscriberResponse","resultCode":200,"message":"success"}"#),
-    ("ConfigQueryRequest", r#"{"headers":{},"dataId":"x","group":"g","tenant":"","module":"config"}"#),
+    (
+        "NotifySubscriberResponse",
+        r#"{"__type":"NotifySubscriberResponse","resultCode":200,"message":"success"}"#,
+    ),
+    (
+        "ConfigQueryRequest",
+        r#"{"headers":{},"dataId":"x","group":"g","tenant":"","module":"config"}"#,
+    ),
 ];
 
 pub const REGISTER_JAVA: &str = r#"{"headers":{},"namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","type":"registerInstance","instance":{"ip":"10.1.2.3","port":8080,"weight":1.0,"healthy":true,"enabled":true,"ephemeral":true,"metadata":{"zone":"a","version":"1.4.2"},"instanceHeartBeatInterval":5000,"instanceHeartBeatTimeOut":15000,"ipDeleteTimeout":30000,"instanceIdGenerator":"simple"},"module":"naming"}"#;

@@ -1,4 +1,5 @@
-//! Memory limits for requests and responses in progress. Requests beyond them fail with an error that SDKs pass to the program.
+//! Memory limits for requests and responses in progress. Requests beyond them fail with an error
+//! that SDKs pass to the program.
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
@@ -30,19 +31,33 @@ fn registration(service: &str, bytes: usize) -> String {
 async fn answered_with(client: &RawClient, kind: &str, body: &str, result: i64) -> Value {
     eventually(async || {
         let answer = client.call(kind, body).await.expect("an answer");
-        assert_ne!(answer.kind, "ErrorResponse", "SDKs repeat a request at once after an ErrorResponse");
+        assert_ne!(
+            answer.kind, "ErrorResponse",
+            "SDKs repeat a request at once after an ErrorResponse"
+        );
         Some(answer.body).filter(|body| body["resultCode"] == result)
     })
     .await
 }
 
-/// Lets `holder` send most of a long request, until `long` of `other` is refused. If `long` takes the memory first, tries again.
-async fn block(holder: &RawClient, other: &RawClient, long: &str) -> (Vec<impl Sized + use<>>, Value) {
+/// Lets `holder` send most of a long request, until `long` of `other` is refused. If `long` takes
+/// the memory first, tries again.
+async fn block(
+    holder: &RawClient,
+    other: &RawClient,
+    long: &str,
+) -> (Vec<impl Sized + use<>>, Value) {
     let mut stuck = Vec::new();
     for _ in 0..100 {
-        stuck.push(holder.start_call(&payload("InstanceRequest", registration("stuck", MIB)), MIB * 5 / 8));
+        stuck.push(holder.start_call(
+            &payload("InstanceRequest", registration("stuck", MIB)),
+            MIB * 5 / 8,
+        ));
         for _ in 0..3 {
-            let answer = other.call("InstanceRequest", long).await.expect("an answer");
+            let answer = other
+                .call("InstanceRequest", long)
+                .await
+                .expect("an answer");
             assert_eq!(answer.kind, "InstanceResponse");
             if answer.body["errorCode"] == 503 {
                 return (stuck, answer.body);
@@ -55,14 +70,26 @@ async fn block(holder: &RawClient, other: &RawClient, long: &str) -> (Vec<impl S
 #[tokio::test]
 async fn a_caller_without_a_login_that_reads_no_responses_is_disconnected() {
     let node = Node::start_with(|raw| raw.auth = "on".parse().ok()).await;
-    let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http_port())).await.expect("accepted");
+    let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http_port()))
+        .await
+        .expect("accepted");
     let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
-    let (mut send, connection) =
-        client.initial_stream_window_size(0).handshake(TokioIo::new(socket)).await.expect("HTTP/2");
+    let (mut send, connection) = client
+        .initial_stream_window_size(0)
+        .handshake(TokioIo::new(socket))
+        .await
+        .expect("HTTP/2");
     tokio::spawn(connection);
-    let request = || hyper::Request::get("http://127.0.0.1/roster/v1/cluster").body(String::new()).expect("a request");
+    let request = || {
+        hyper::Request::get("http://127.0.0.1/roster/v1/cluster")
+            .body(String::new())
+            .expect("a request")
+    };
     let mut unread = Vec::new();
-    while let Ok(response) = timeout(DEADLINE, send.send_request(request())).await.expect("in time") {
+    while let Ok(response) = timeout(DEADLINE, send.send_request(request()))
+        .await
+        .expect("in time")
+    {
         unread.push(response);
         assert!(unread.len() < 1_000, "still connected");
     }
@@ -74,11 +101,19 @@ async fn many_unfinished_short_requests_count_for_the_memory_limit() {
     let node = start(MIB, MIB).await;
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let short = payload("InstanceRequest", registration("stuck", 2_000));
-    let _stuck: Vec<_> = (0..200).map(|_| session.client.start_call(&short, 1_000)).collect();
+    let _stuck: Vec<_> = (0..200)
+        .map(|_| session.client.start_call(&short, 1_000))
+        .collect();
     let is_refused = async || {
-        session.client.call("HealthCheckRequest", "{}").await.map_or(true, |answer| answer.body["errorCode"] == 503)
+        session
+            .client
+            .call("HealthCheckRequest", "{}")
+            .await
+            .map_or(true, |answer| answer.body["errorCode"] == 503)
     };
-    timeout(DEADLINE, async { while !is_refused().await {} }).await.expect("refused");
+    timeout(DEADLINE, async { while !is_refused().await {} })
+        .await
+        .expect("refused");
     answered_with(&other.client, "HealthCheckRequest", "{}", 200).await;
     node.stop().await;
 }
@@ -87,9 +122,16 @@ async fn many_unfinished_short_requests_count_for_the_memory_limit() {
 async fn bytes_that_are_only_announced_cost_nothing() {
     let node = start(MIB, MIB).await;
     let session = Session::connect(&node).await;
-    let _stuck = session.client.start_call(&payload("InstanceRequest", registration("stuck", MIB)), 1_000);
+    let _stuck = session.client.start_call(
+        &payload("InstanceRequest", registration("stuck", MIB)),
+        1_000,
+    );
     for _ in 0..5 {
-        let answer = session.client.call("InstanceRequest", registration("s", MIB / 2)).await.expect("an answer");
+        let answer = session
+            .client
+            .call("InstanceRequest", registration("s", MIB / 2))
+            .await
+            .expect("an answer");
         assert_eq!(answer.body["errorCode"], 0);
     }
     node.stop().await;
@@ -98,17 +140,35 @@ async fn bytes_that_are_only_announced_cost_nothing() {
 #[tokio::test]
 async fn callers_without_a_login_take_no_memory_from_users() {
     let node = Node::start_with(|raw| {
-        (raw.auth, raw.admin_password, raw.request_bytes) = ("on".parse().ok(), "an admin".parse().ok(), Some(MIB));
+        (raw.auth, raw.admin_password, raw.request_bytes) =
+            ("on".parse().ok(), "an admin".parse().ok(), Some(MIB));
     })
     .await;
     let token = auth::log_in(&node, "nacos", "an admin").await;
-    let (stranger, user, long) =
-        (Session::connect(&node).await, Session::connect(&node).await, registration("s", MIB / 2));
+    let (stranger, user, long) = (
+        Session::connect(&node).await,
+        Session::connect(&node).await,
+        registration("s", MIB / 2),
+    );
     let _stuck = block(&stranger.client, &stranger.client, &long).await;
     let request = auth::signed("InstanceRequest", &long, &token);
-    assert_eq!(user.client.unary(request).await.expect("an answer").body["errorCode"], 0);
+    assert_eq!(
+        user.client.unary(request).await.expect("an answer").body["errorCode"],
+        0
+    );
     let config = json!({"dataId": "a", "content": "x".repeat(100_000)});
-    assert_eq!(auth::ask(&node, "POST", "/roster/v1/configs/content", &token, Some(&config)).await.0, 200);
+    assert_eq!(
+        auth::ask(
+            &node,
+            "POST",
+            "/roster/v1/configs/content",
+            &token,
+            Some(&config)
+        )
+        .await
+        .0,
+        200
+    );
     auth::done(&node, "GET", "/roster/v1/configs/content?dataId=a", &token).await;
     node.stop().await;
 }
@@ -120,12 +180,16 @@ async fn requests_of_one_connection_have_a_memory_limit() {
     let long = registration("s", MIB / 2);
     let (stuck, refused) = block(&session.client, &session.client, &long).await;
     assert_eq!(refused["errorCode"], 503);
-    assert!(
-        refused["message"]
-            .as_str()
-            .is_some_and(|message| message.contains("this connection has reached its limit of 1048576 bytes"))
-    );
-    answered_with(&session.client, "InstanceRequest", &registration("short", 10), 200).await;
+    assert!(refused["message"].as_str().is_some_and(|message| {
+        message.contains("this connection has reached its limit of 1048576 bytes")
+    }));
+    answered_with(
+        &session.client,
+        "InstanceRequest",
+        &registration("short", 10),
+        200,
+    )
+    .await;
     answered_with(&other.client, "InstanceRequest", &long, 200).await;
     drop(stuck);
     answered_with(&session.client, "InstanceRequest", &long, 200).await;
@@ -138,8 +202,15 @@ async fn requests_of_all_connections_have_a_memory_limit() {
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let long = registration("s", MIB / 2);
     let (stuck, refused) = block(&session.client, &other.client, &long).await;
-    assert!(refused["message"].as_str().is_some_and(|message| message.contains("share of the node's 1048576 bytes")));
-    let form = format!("serviceName=s&ip=10.0.0.1&port=80&pad={}", "x".repeat(MIB / 2));
+    assert!(
+        refused["message"]
+            .as_str()
+            .is_some_and(|message| message.contains("share of the node's 1048576 bytes"))
+    );
+    let form = format!(
+        "serviceName=s&ip=10.0.0.1&port=80&pad={}",
+        "x".repeat(MIB / 2)
+    );
     let request = HttpRequest::new("POST", "/nacos/v1/ns/instance").form(&form);
     let refused = request.to(&node).await;
     assert_eq!(refused.status, 503);
@@ -162,9 +233,17 @@ async fn unread_responses_count_for_the_memory_limit() {
     let mut batch = name.clone();
     batch["type"] = "batchRegisterInstance".into();
     batch["instances"] = all.into();
-    answered_with(&session.client, "BatchInstanceRequest", &batch.to_string(), 200).await;
+    answered_with(
+        &session.client,
+        "BatchInstanceRequest",
+        &batch.to_string(),
+        200,
+    )
+    .await;
     let query = name.to_string();
-    let stuck = session.client.start_call(&payload("ServiceQueryRequest", query.clone()), usize::MAX);
+    let stuck = session
+        .client
+        .start_call(&payload("ServiceQueryRequest", query.clone()), usize::MAX);
     answered_with(&session.client, "ServiceQueryRequest", &query, 500).await;
     drop(stuck);
     answered_with(&session.client, "ServiceQueryRequest", &query, 200).await;

@@ -1,4 +1,5 @@
-//! What tools do with configs beyond the recorded cases: gray releases over gRPC, bad zips, and permissions of batches.
+//! What tools do with configs beyond the recorded cases: gray releases over gRPC, bad zips, and
+//! permissions of batches.
 
 use std::io::{Cursor, Write};
 
@@ -18,17 +19,27 @@ const ADMIN: &str = "/nacos/v3/admin/cs/config";
 fn zipped(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<u8> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, text) in files {
-        zip.start_file(name.as_ref(), SimpleFileOptions::default()).expect("written");
+        zip.start_file(name.as_ref(), SimpleFileOptions::default())
+            .expect("written");
         zip.write_all(text.as_ref().as_bytes()).expect("written");
     }
     zip.finish().expect("written").into_inner()
 }
 
 /// A request with these files as a zip, and these other fields.
-pub fn upload(target: &str, fields: &[(String, String)], files: &[(impl AsRef<str>, impl AsRef<str>)]) -> HttpRequest {
-    let part = |name: &str| format!("--a-boundary\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n");
-    let head: String =
-        fields.iter().map(|(name, value)| format!("{}{value}\r\n", part(name))).chain([part("file")]).collect();
+pub fn upload(
+    target: &str,
+    fields: &[(String, String)],
+    files: &[(impl AsRef<str>, impl AsRef<str>)],
+) -> HttpRequest {
+    let part = |name: &str| {
+        format!("--a-boundary\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n")
+    };
+    let head: String = fields
+        .iter()
+        .map(|(name, value)| format!("{}{value}\r\n", part(name)))
+        .chain([part("file")])
+        .collect();
     let body = [head.as_bytes(), &zipped(files), b"\r\n--a-boundary--\r\n"].concat();
     HttpRequest::new("POST", target).body("multipart/form-data; boundary=a-boundary", &body)
 }
@@ -38,13 +49,23 @@ pub fn unzipped(bytes: &[u8]) -> Option<Vec<(String, String)>> {
     let mut zip = ZipArchive::new(Cursor::new(bytes)).ok()?;
     let file = |index| {
         let file = zip.by_index(index).ok()?;
-        Some((file.name().ok()?.into_owned(), std::io::read_to_string(file).ok()?))
+        Some((
+            file.name().ok()?.into_owned(),
+            std::io::read_to_string(file).ok()?,
+        ))
     };
-    (0..ZipArchive::new(Cursor::new(bytes)).ok()?.len()).map(file).collect()
+    (0..ZipArchive::new(Cursor::new(bytes)).ok()?.len())
+        .map(file)
+        .collect()
 }
 
 async fn call(session: &Session, kind: &str, members: Value) -> Value {
-    session.client.unary(payload(kind, members.to_string())).await.expect("answered").body
+    session
+        .client
+        .unary(payload(kind, members.to_string()))
+        .await
+        .expect("answered")
+        .body
 }
 
 async fn names(node: &Node, token: &str) -> Vec<String> {
@@ -57,26 +78,53 @@ async fn names(node: &Node, token: &str) -> Vec<String> {
 async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
     let node = Node::start().await;
     let setup = r#"{"abilityTable":{},"labels":{"app_Vipserver-Tag":"blue"}}"#;
-    let (plain, blue) = (Session::connect(&node).await, Session::connect_as(&node, setup).await);
+    let (plain, blue) = (
+        Session::connect(&node).await,
+        Session::connect_as(&node, setup).await,
+    );
     let publish = async |content: &str, more: Value| {
-        let answer =
-            call(&plain, "ConfigPublishRequest", json!({"dataId": "a", "content": content, "additionMap": more})).await;
+        let answer = call(
+            &plain,
+            "ConfigPublishRequest",
+            json!({"dataId": "a", "content": content, "additionMap": more}),
+        )
+        .await;
         assert_eq!(answer["errorCode"], 0, "{answer}");
     };
-    let read = async |session, tag: &str| call(session, "ConfigQueryRequest", json!({"dataId": "a", "tag": tag})).await;
-    let contents = async || [read(&plain, "").await["content"].clone(), read(&blue, "").await["content"].clone()];
+    let read = async |session, tag: &str| {
+        call(
+            session,
+            "ConfigQueryRequest",
+            json!({"dataId": "a", "tag": tag}),
+        )
+        .await
+    };
+    let contents = async || {
+        [
+            read(&plain, "").await["content"].clone(),
+            read(&blue, "").await["content"].clone(),
+        ]
+    };
     publish(
         "all",
         json!({"type": "yaml", "desc": "d", "config_tags": "red", "src_user": "ann", "encryptedDataKey": "a2V5"}),
     )
     .await;
-    let detail = &node.get(&format!("{ADMIN}?dataId=a&groupName=DEFAULT_GROUP")).await["data"];
-    assert_eq!(["desc", "configTags", "createUser"].map(|name| detail[name].clone()), ["d", "red", "ann"]);
+    let detail = &node
+        .get(&format!("{ADMIN}?dataId=a&groupName=DEFAULT_GROUP"))
+        .await["data"];
+    assert_eq!(
+        ["desc", "configTags", "createUser"].map(|name| detail[name].clone()),
+        ["d", "red", "ann"]
+    );
     assert_eq!(read(&plain, "").await["encryptedDataKey"], "a2V5");
     publish("tagged", json!({"tag": "blue"})).await;
     assert_eq!(contents().await, ["all", "tagged"]);
     assert_eq!(
-        (&read(&plain, "blue").await["contentType"], &read(&plain, "red").await["errorCode"]),
+        (
+            &read(&plain, "blue").await["contentType"],
+            &read(&plain, "red").await["errorCode"]
+        ),
         (&json!("yaml"), &json!(300))
     );
     // The address that the clients name when they connect.
@@ -85,11 +133,27 @@ async fn a_connection_gets_the_gray_release_of_its_address_or_tag() {
         (contents().await, read(&blue, "").await["beta"].clone()),
         ([json!("beta"), json!("beta")], json!(true))
     );
-    node.ok("DELETE", &format!("{ADMIN}/beta?dataId=a&groupName=DEFAULT_GROUP")).await;
-    call(&plain, "ConfigRemoveRequest", json!({"dataId": "a", "tag": "blue"})).await;
+    node.ok(
+        "DELETE",
+        &format!("{ADMIN}/beta?dataId=a&groupName=DEFAULT_GROUP"),
+    )
+    .await;
+    call(
+        &plain,
+        "ConfigRemoveRequest",
+        json!({"dataId": "a", "tag": "blue"}),
+    )
+    .await;
     assert_eq!(contents().await, ["all", "all"]);
-    let audit = node.get("/roster/v1/access/audit?operation=removeConfig").await;
-    assert!(audit.to_string().contains(r#""before":{"gray release beta":"#), "{audit}");
+    let audit = node
+        .get("/roster/v1/access/audit?operation=removeConfig")
+        .await;
+    assert!(
+        audit
+            .to_string()
+            .contains(r#""before":{"gray release beta":"#),
+        "{audit}"
+    );
     node.stop().await;
 }
 
@@ -99,11 +163,22 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
     let session = Session::connect(&node).await;
     let current = async || {
         let all = node.get("/roster/v1/configs/listeners?dataId=a").await;
-        all["listeners"].as_array().expect("a list").iter().map(|one| one["current"] == true).collect::<Vec<_>>()
+        all["listeners"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .map(|one| one["current"] == true)
+            .collect::<Vec<_>>()
     };
-    call(&session, "ConfigBatchListenRequest", json!({"configListenContexts": [{"dataId": "a", "md5": ""}]})).await;
+    call(
+        &session,
+        "ConfigBatchListenRequest",
+        json!({"configListenContexts": [{"dataId": "a", "md5": ""}]}),
+    )
+    .await;
     assert_eq!(current().await, [true]);
-    node.ok("POST", "/nacos/v1/cs/configs?dataId=a&content=x").await;
+    node.ok("POST", "/nacos/v1/cs/configs?dataId=a&content=x")
+        .await;
     assert_eq!(current().await, [false]);
     call(&session, "ConfigQueryRequest", json!({"dataId": "a"})).await;
     assert_eq!(current().await, [true]);
@@ -114,19 +189,38 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
-    let node = Node::start_with(|raw| (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(5_000))).await;
-    let (target, long, fits) = (format!("{ADMIN}/import"), "x".repeat(1_001), "x".repeat(1_000));
+    let node = Node::start_with(|raw| {
+        (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(5_000))
+    })
+    .await;
+    let (target, long, fits) = (
+        format!("{ADMIN}/import"),
+        "x".repeat(1_001),
+        "x".repeat(1_000),
+    );
     for (more, why) in [
         (&[("g/../b", "x")][..], "leads out"),
         (&[("g/b", &long)], "1001 bytes"),
-        (&[("g/b", &fits), ("g/c", &fits), ("g/d", &fits)], "all configs together"),
+        (
+            &[("g/b", &fits), ("g/c", &fits), ("g/d", &fits)],
+            "all configs together",
+        ),
     ] {
-        let answer = upload(&target, &[], &[&[("g/a", "x")], more].concat()).to(&node).await;
-        assert!(answer.status == 400 && answer.text().contains(why), "{why}: {}", answer.text());
+        let answer = upload(&target, &[], &[&[("g/a", "x")], more].concat())
+            .to(&node)
+            .await;
+        assert!(
+            answer.status == 400 && answer.text().contains(why),
+            "{why}: {}",
+            answer.text()
+        );
     }
     let mut damaged = upload(&target, &[], &[("g/a", "x")]);
     damaged.body.as_mut().expect("a body").drain(80..110);
-    assert_eq!((damaged.to(&node).await.status, names(&node, "").await.len()), (400, 0));
+    assert_eq!(
+        (damaged.to(&node).await.status, names(&node, "").await.len()),
+        (400, 0)
+    );
     node.stop().await;
 }
 
@@ -135,20 +229,45 @@ async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     let node = Node::start().await;
     let version = async || node.get("/roster/v1/cluster").await["raft"]["version"].clone();
     eventually(async || (version().await == ClusterVersion::NEWEST.0).then_some(())).await;
-    node.ok("POST", "/nacos/v1/cs/configs?group=g&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5").await;
+    node.ok(
+        "POST",
+        "/nacos/v1/cs/configs?group=g&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5",
+    )
+    .await;
     let target = format!("{ADMIN}/import?policy=OVERWRITE");
     let plain = [("g/a", "x"), ("g/cipher-db", "plain")];
     let answer = upload(&target, &[], &plain).to(&node).await;
-    assert!(answer.status == 400 && answer.text().contains("encryptedDataKey"), "{}", answer.text());
+    assert!(
+        answer.status == 400 && answer.text().contains("encryptedDataKey"),
+        "{}",
+        answer.text()
+    );
     assert_eq!(names(&node, "").await, ["g/cipher-db"]);
 
     let request = json!({"content": BASE64_STANDARD.encode(zipped(&plain)), "overwrite": true});
-    let (status, preview) = ask(&node, "POST", "/roster/v1/configs/import/preview", "", Some(&request)).await;
-    assert!(status == 400 && preview.contains("encryptedDataKey"), "{preview}");
+    let (status, preview) = ask(
+        &node,
+        "POST",
+        "/roster/v1/configs/import/preview",
+        "",
+        Some(&request),
+    )
+    .await;
+    assert!(
+        status == 400 && preview.contains("encryptedDataKey"),
+        "{preview}"
+    );
 
     // An export has the ciphertext, but not its key.
-    let answer = upload(&target, &[], &[("g/a", "x"), ("g/cipher-db", "sealed")]).to(&node).await;
-    assert_eq!((answer.status, names(&node, "").await.len()), (200, 2), "{}", answer.text());
+    let answer = upload(&target, &[], &[("g/a", "x"), ("g/cipher-db", "sealed")])
+        .to(&node)
+        .await;
+    assert_eq!(
+        (answer.status, names(&node, "").await.len()),
+        (200, 2),
+        "{}",
+        answer.text()
+    );
     node.stop().await;
 }
 
@@ -161,40 +280,130 @@ async fn batches_show_and_change_only_what_the_caller_may() {
         let config = format!("{ADMIN}?dataId=a&groupName={group}");
         done(&node, "POST", &format!("{config}&content={group}"), &admin).await;
         ids.push(
-            parsed(&ask(&node, "GET", &config, &admin, None).await.1)["data"]["id"].as_str().expect("an id").to_owned(),
+            parsed(&ask(&node, "GET", &config, &admin, None).await.1)["data"]["id"]
+                .as_str()
+                .expect("an id")
+                .to_owned(),
         );
     }
     let bearer = format!("Bearer {ann}");
-    let send = async |request: HttpRequest| request.headers(&[("Authorization", &bearer)]).to(&node).await;
-    let page = parsed(&send(HttpRequest::new("GET", &format!("{ADMIN}/list?configDetail=*"))).await.text());
-    assert_eq!((&page["data"]["totalCount"], names(&node, &ann).await), (&json!(1), vec!["mine/a".to_owned()]));
-    let zip = send(HttpRequest::new("GET", &format!("{ADMIN}/export?ids={}", ids.join(",")))).await.body;
-    assert!(unzipped(&zip).is_some_and(|files| files.len() == 2 && !format!("{files:?}").contains("theirs")));
+    let send = async |request: HttpRequest| {
+        request
+            .headers(&[("Authorization", &bearer)])
+            .to(&node)
+            .await
+    };
+    let page = parsed(
+        &send(HttpRequest::new(
+            "GET",
+            &format!("{ADMIN}/list?configDetail=*"),
+        ))
+        .await
+        .text(),
+    );
+    assert_eq!(
+        (&page["data"]["totalCount"], names(&node, &ann).await),
+        (&json!(1), vec!["mine/a".to_owned()])
+    );
+    let zip = send(HttpRequest::new(
+        "GET",
+        &format!("{ADMIN}/export?ids={}", ids.join(",")),
+    ))
+    .await
+    .body;
+    assert!(
+        unzipped(&zip)
+            .is_some_and(|files| files.len() == 2 && !format!("{files:?}").contains("theirs"))
+    );
     let clone = async |id: &str, group: &str| {
         let body = json!([{"configId": id, "targetDataId": "copy", "targetGroupName": group}]);
-        ask(&node, "POST", &format!("{ADMIN}/clone"), &ann, Some(&body)).await.0
+        ask(&node, "POST", &format!("{ADMIN}/clone"), &ann, Some(&body))
+            .await
+            .0
     };
-    assert_eq!([clone(&ids[1], "mine").await, clone(&ids[0], "theirs").await], [400, 403]);
-    assert_eq!(send(HttpRequest::new("DELETE", &format!("{ADMIN}/batch?ids={}", ids.join(",")))).await.status, 403);
+    assert_eq!(
+        [clone(&ids[1], "mine").await, clone(&ids[0], "theirs").await],
+        [400, 403]
+    );
+    assert_eq!(
+        send(HttpRequest::new(
+            "DELETE",
+            &format!("{ADMIN}/batch?ids={}", ids.join(","))
+        ))
+        .await
+        .status,
+        403
+    );
     let import = format!("{ADMIN}/import");
-    assert_eq!(send(upload(&import, &[], &[("mine/b", "x"), ("theirs/b", "x")])).await.status, 403);
+    assert_eq!(
+        send(upload(&import, &[], &[("mine/b", "x"), ("theirs/b", "x")]))
+            .await
+            .status,
+        403
+    );
     assert_eq!(names(&node, &admin).await, ["mine/a", "theirs/a"]);
 
-    assert_eq!((clone(&ids[0], "mine").await, send(upload(&import, &[], &[("mine/b", "x")])).await.status), (200, 200));
-    done(&node, "DELETE", &format!("{ADMIN}/batch?ids={}", ids[0]), &ann).await;
-    assert_eq!(names(&node, &admin).await, ["mine/b", "mine/copy", "theirs/a"]);
-    let trail = ask(&node, "GET", "/roster/v1/access/audit?user=ann&target=mine", &admin, None).await.1;
-    assert!(["config/b", "config/copy", "removeConfig"].iter().all(|part| trail.contains(part)), "{trail}");
+    assert_eq!(
+        (
+            clone(&ids[0], "mine").await,
+            send(upload(&import, &[], &[("mine/b", "x")])).await.status
+        ),
+        (200, 200)
+    );
+    done(
+        &node,
+        "DELETE",
+        &format!("{ADMIN}/batch?ids={}", ids[0]),
+        &ann,
+    )
+    .await;
+    assert_eq!(
+        names(&node, &admin).await,
+        ["mine/b", "mine/copy", "theirs/a"]
+    );
+    let trail = ask(
+        &node,
+        "GET",
+        "/roster/v1/access/audit?user=ann&target=mine",
+        &admin,
+        None,
+    )
+    .await
+    .1;
+    assert!(
+        ["config/b", "config/copy", "removeConfig"]
+            .iter()
+            .all(|part| trail.contains(part)),
+        "{trail}"
+    );
 
     let session = Session::connect(&node).await;
-    let watch = json!({"watchType": "WATCH", "initializing": true, "groupKeyPattern": "public>>*>>*"});
-    session.client.unary(signed("ConfigFuzzyWatchRequest", &watch, &ann)).await.expect("answered");
+    let watch =
+        json!({"watchType": "WATCH", "initializing": true, "groupKeyPattern": "public>>*>>*"});
+    session
+        .client
+        .unary(signed("ConfigFuzzyWatchRequest", &watch, &ann))
+        .await
+        .expect("answered");
     let told = |messages: &[crate::support::Message]| {
-        let all = format!("{:?}", messages.iter().map(|message| message.body.to_string()).collect::<Vec<_>>());
+        let all = format!(
+            "{:?}",
+            messages
+                .iter()
+                .map(|message| message.body.to_string())
+                .collect::<Vec<_>>()
+        );
         all.contains("FINISH").then_some(all)
     };
-    let told = session.stream.wait(told).await.expect("the watcher hears of all");
-    assert!(told.contains("copy+mine+public") && !told.contains("theirs"), "{told}");
+    let told = session
+        .stream
+        .wait(told)
+        .await
+        .expect("the watcher hears of all");
+    assert!(
+        told.contains("copy+mine+public") && !told.contains("theirs"),
+        "{told}"
+    );
     node.stop().await;
 }
 
@@ -202,12 +411,22 @@ async fn batches_show_and_change_only_what_the_caller_may() {
 async fn a_password_in_the_parameters_works_for_namespaces_and_switches() {
     let (node, _) = start_as_recorded("an admin").await;
     for (method, target) in [
-        ("POST", "/nacos/v1/console/namespaces?customNamespaceId=a&namespaceName=a"),
-        ("PUT", "/nacos/v1/ns/operator/switches?entry=pushEnabled&value=true"),
+        (
+            "POST",
+            "/nacos/v1/console/namespaces?customNamespaceId=a&namespaceName=a",
+        ),
+        (
+            "PUT",
+            "/nacos/v1/ns/operator/switches?entry=pushEnabled&value=true",
+        ),
     ] {
         for (password, status) in [("wrong", 403), ("an admin", 200)] {
             let login = encoded(&[("username", "nacos"), ("password", password)]);
-            assert_eq!(node.http(method, &format!("{target}&{login}")).await.0, status, "{target}");
+            assert_eq!(
+                node.http(method, &format!("{target}&{login}")).await.0,
+                status,
+                "{target}"
+            );
         }
     }
     node.stop().await;
@@ -224,7 +443,13 @@ async fn the_longest_content_passes_as_a_form() {
             .await
             .status
     };
-    assert_eq!((publish(&content).await, publish(&format!("{content}x")).await), (200, 400));
+    assert_eq!(
+        (
+            publish(&content).await,
+            publish(&format!("{content}x")).await
+        ),
+        (200, 400)
+    );
     assert!(node.ok("GET", "/nacos/v1/cs/configs?dataId=a").await == content);
     node.stop().await;
 }

@@ -34,9 +34,18 @@ const PAGES: [&str; 23] = [
 ];
 
 /// A request with these headers. A body is a form.
-async fn ask(node: &Node, method: &str, target: &str, headers: &[(&str, &str)], body: Option<&str>) -> HttpAnswer {
+async fn ask(
+    node: &Node,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: Option<&str>,
+) -> HttpAnswer {
     let request = HttpRequest::new(method, target).headers(headers);
-    body.into_iter().fold(request, HttpRequest::form).to(node).await
+    body.into_iter()
+        .fold(request, HttpRequest::form)
+        .to(node)
+        .await
 }
 
 async fn page(node: &Node, target: &str, headers: &[(&str, &str)]) -> (u16, String) {
@@ -45,18 +54,22 @@ async fn page(node: &Node, target: &str, headers: &[(&str, &str)]) -> (u16, Stri
 }
 
 async fn register(node: &Node, service: &str, more: &str) {
-    let target = format!("/nacos/v3/client/ns/instance?serviceName={service}&ip=10.0.0.1&port=80&{more}");
+    let target =
+        format!("/nacos/v3/client/ns/instance?serviceName={service}&ip=10.0.0.1&port=80&{more}");
     node.ok("POST", &target).await;
 }
 
 async fn publish(node: &Node, text: &str) {
-    let target = format!("/nacos/v1/cs/configs?dataId=a.yaml&group=DEFAULT_GROUP&type=yaml&content={text}");
+    let target =
+        format!("/nacos/v1/cs/configs?dataId=a.yaml&group=DEFAULT_GROUP&type=yaml&content={text}");
     node.ok("POST", &target).await;
 }
 
 /// The paths of the stylesheet, the scripts and the icon of a page.
 fn assets(page: &str) -> std::collections::BTreeSet<&str> {
-    page.split('"').filter(|part| part.starts_with("/console/assets/")).collect()
+    page.split('"')
+        .filter(|part| part.starts_with("/console/assets/"))
+        .collect()
 }
 
 #[tokio::test]
@@ -64,71 +77,148 @@ async fn all_pages_work_in_both_languages_without_inline_code() {
     let node = Node::start().await;
     register(&node, "orders", "metadata=zone%3Da").await;
     publish(&node, "port:+80").await;
-    let revision = node.get("/roster/v1/configs/content?dataId=a.yaml").await["revision"].to_string();
+    let revision =
+        node.get("/roster/v1/configs/content?dataId=a.yaml").await["revision"].to_string();
     for target in PAGES.map(|target| target.replace("=REVISION", &format!("={revision}"))) {
         let target = &target;
         for (language, title) in [("en", "Services"), ("zh-CN,en;q=0.5", "服务")] {
             let answer = ask(&node, "GET", target, &[("Accept-Language", language)], None).await;
-            let policy = answer.header("content-security-policy").expect("a policy").to_owned();
-            assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
+            let policy = answer
+                .header("content-security-policy")
+                .expect("a policy")
+                .to_owned();
+            assert!(
+                policy.starts_with("default-src 'none'") && !policy.contains("unsafe"),
+                "{policy}"
+            );
             let shown = answer.text();
             assert_eq!(answer.status, 200, "{target}: {shown}");
             let is_dialog = target.contains("/review");
-            assert!(is_dialog || shown.contains(&format!(">{title}</a>")), "{target}: {shown}");
+            assert!(
+                is_dialog || shown.contains(&format!(">{title}</a>")),
+                "{target}: {shown}"
+            );
             for inline in [" style=", "<style", "<script>", " onclick=", "javascript:"] {
                 assert!(!shown.contains(inline), "{target} has `{inline}`");
             }
         }
     }
     let (status, shown) = page(&node, "/console/service?service=nothing", &[]).await;
-    assert!(status == 404 && shown.contains("there is no service"), "{status} {shown}");
+    assert!(
+        status == 404 && shown.contains("there is no service"),
+        "{status} {shown}"
+    );
     node.stop().await;
 }
 
 #[tokio::test]
 async fn people_find_the_console_and_its_first_page_is_small() {
     let node = Node::start().await;
-    for entrance in ["/", "/index.html", "/nacos/", "/nacos/index.html", "/console/"] {
+    for entrance in [
+        "/",
+        "/index.html",
+        "/nacos/",
+        "/nacos/index.html",
+        "/console/",
+    ] {
         let (status, shown) = page(&node, entrance, &[]).await;
-        assert!(status == 200 && shown.contains("<h1>Overview</h1>"), "{entrance}: {shown}");
+        assert!(
+            status == 200 && shown.contains("<h1>Overview</h1>"),
+            "{entrance}: {shown}"
+        );
     }
     for entrance in ["/nacos", "/console"] {
         let answer = ask(&node, "GET", entrance, &[], None).await;
-        assert_eq!((answer.status, answer.header("location")), (302, Some(&*format!("{entrance}/"))), "{entrance}");
+        assert_eq!(
+            (answer.status, answer.header("location")),
+            (302, Some(&*format!("{entrance}/"))),
+            "{entrance}"
+        );
     }
     let (_, first) = page(&node, "/console/", &[]).await;
     let mut bytes = first.len();
     assert_eq!(assets(&first).len(), 6, "{first}");
     for asset in assets(&first) {
-        let answer = ask(&node, "GET", asset, &[("Accept-Encoding", "br, gzip")], None).await;
-        assert_eq!((answer.status, answer.header("content-encoding")), (200, Some("gzip")), "{asset}");
-        assert!(answer.header("cache-control").is_some_and(|value| value.contains("immutable")));
+        let answer = ask(
+            &node,
+            "GET",
+            asset,
+            &[("Accept-Encoding", "br, gzip")],
+            None,
+        )
+        .await;
+        assert_eq!(
+            (answer.status, answer.header("content-encoding")),
+            (200, Some("gzip")),
+            "{asset}"
+        );
+        assert!(
+            answer
+                .header("cache-control")
+                .is_some_and(|value| value.contains("immutable"))
+        );
         bytes += answer.body.len();
     }
     assert!(bytes < 100 * 1024, "{bytes} bytes");
-    assert_eq!(page(&node, "/console/assets/0123456789abcdef-console.css", &[]).await.0, 404);
+    assert_eq!(
+        page(&node, "/console/assets/0123456789abcdef-console.css", &[])
+            .await
+            .0,
+        404
+    );
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_page_shows_what_the_api_knows_and_no_markup_of_clients() {
     let node = Node::start().await;
-    register(&node, "orders", "metadata=note%3D%3Cscript%3Ealert(1)%3C/script%3E").await;
+    register(
+        &node,
+        "orders",
+        "metadata=note%3D%3Cscript%3Ealert(1)%3C/script%3E",
+    )
+    .await;
     let session = Session::connect(&node).await;
-    session.client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
+    session
+        .client
+        .call("SubscribeServiceRequest", SUBSCRIBE)
+        .await
+        .expect("subscribed");
     late_subscribers(&node, 0).await;
     let (_, shown) = page(&node, "/console/service?service=orders", &[]).await;
-    assert!(shown.contains("10.0.0.1:80") && shown.contains("Raw-Client:v1") && shown.contains("has it"), "{shown}");
-    assert!(!shown.contains("<script>alert") && shown.contains("alert(1)"), "{shown}");
+    assert!(
+        shown.contains("10.0.0.1:80")
+            && shown.contains("Raw-Client:v1")
+            && shown.contains("has it"),
+        "{shown}"
+    );
+    assert!(
+        !shown.contains("<script>alert") && shown.contains("alert(1)"),
+        "{shown}"
+    );
     let address = format!("127.0.0.1:{}", node.http_port());
-    assert!(shown.contains(&format!(">{address}</td>")), "the owner of the instance: {shown}");
+    assert!(
+        shown.contains(&format!(">{address}</td>")),
+        "the owner of the instance: {shown}"
+    );
     // This client acknowledges no list.
     let quiet = Session::quiet(&node).await;
-    quiet.client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
+    quiet
+        .client
+        .call("SubscribeServiceRequest", SUBSCRIBE)
+        .await
+        .expect("subscribed");
     let late = late_subscribers(&node, 1).await;
-    assert_eq!((&late["subscribers"][0]["agent"], &late["count"]), (&json!("quiet:v1"), &json!(2)), "{late}");
+    assert_eq!(
+        (&late["subscribers"][0]["agent"], &late["count"]),
+        (&json!("quiet:v1"), &json!(2)),
+        "{late}"
+    );
     let (_, shown) = page(&node, "/console/service?service=orders", &[]).await;
-    assert!(shown.contains("waits for") && shown.contains("has it"), "{shown}");
+    assert!(
+        shown.contains("waits for") && shown.contains("has it"),
+        "{shown}"
+    );
     node.stop().await;
 }
 
@@ -146,22 +236,45 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
     let instance = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=80";
     node.ok("POST", instance).await;
     let session = Session::connect(&node).await;
-    session.client.call("SubscribeServiceRequest", SUBSCRIBE).await.expect("subscribed");
+    session
+        .client
+        .call("SubscribeServiceRequest", SUBSCRIBE)
+        .await
+        .expect("subscribed");
     node.ok("DELETE", instance).await;
-    for target in ["service=orders", "service=orders&ip=10.0.0.1&port=80", "ip=10.0.0.1"] {
+    for target in [
+        "service=orders",
+        "service=orders&ip=10.0.0.1&port=80",
+        "ip=10.0.0.1",
+    ] {
         let (_, shown) = page(&node, &format!("/console/history?{target}"), &[]).await;
-        assert!(shown.contains("10.0.0.1:80 of orders is missing since <time datetime="), "{shown}");
-        assert!(shown.contains("It was deregistered over HTTP from 127.0.0.1."), "{shown}");
+        assert!(
+            shown.contains("10.0.0.1:80 of orders is missing since <time datetime="),
+            "{shown}"
+        );
+        assert!(
+            shown.contains("It was deregistered over HTTP from 127.0.0.1."),
+            "{shown}"
+        );
     }
     let chinese = [("Accept-Language", "zh-CN")];
     let (_, shown) = page(&node, "/console/history?ip=10.0.0.1", &chinese).await;
-    assert!(shown.contains("从 127.0.0.1 通过 HTTP 注销了它。"), "{shown}");
+    assert!(
+        shown.contains("从 127.0.0.1 通过 HTTP 注销了它。"),
+        "{shown}"
+    );
     let (_, shown) = page(&node, "/console/", &[]).await;
-    assert!(shown.contains("It was deregistered over HTTP from 127.0.0.1."), "{shown}");
+    assert!(
+        shown.contains("It was deregistered over HTTP from 127.0.0.1."),
+        "{shown}"
+    );
     // Somebody searches for the subscriber.
     for text in ["127.0.0.1", "127.0"] {
         let (_, shown) = page(&node, &format!("/console/services?text={text}"), &[]).await;
-        let clients = shown.split_once("Clients that subscribe").expect("the client").1;
+        let clients = shown
+            .split_once("Clients that subscribe")
+            .expect("the client")
+            .1;
         assert!(clients.contains(">orders</a>"), "{shown}");
     }
     node.stop().await;
@@ -171,7 +284,14 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
 async fn doctor_finds_an_instance_that_flaps() {
     let node = Node::start().await;
     let findings = async |language| {
-        let answer = ask(&node, "GET", "/roster/v1/doctor?here=true", &[("Accept-Language", language)], None).await;
+        let answer = ask(
+            &node,
+            "GET",
+            "/roster/v1/doctor?here=true",
+            &[("Accept-Language", language)],
+            None,
+        )
+        .await;
         serde_json::from_slice::<Value>(&answer.body).expect("JSON")["findings"].take()
     };
     register(&node, "steady", "").await;
@@ -182,17 +302,38 @@ async fn doctor_finds_an_instance_that_flaps() {
         node.ok("DELETE", target).await;
     }
     let found = findings("en").await;
-    let expected = "10.0.0.1:80 of orders in group DEFAULT_GROUP of namespace public comes and goes all the time";
-    assert_eq!((&found[0]["kind"], &found[0]["problem"]), (&json!("flapping"), &json!(expected)), "{found}");
+    let expected = "10.0.0.1:80 of orders in group DEFAULT_GROUP of namespace public comes and \
+                    goes all the time";
+    assert_eq!(
+        (&found[0]["kind"], &found[0]["problem"]),
+        (&json!("flapping"), &json!(expected)),
+        "{found}"
+    );
     assert_eq!(found.as_array().map(Vec::len), Some(1));
     // A Java client cannot keep this list on disk.
     let long = "x".repeat(240);
     register(&node, &long, "").await;
-    let list = format!("/nacos/v1/ns/instance/list?serviceName={long}&clientIP=127.0.0.1&udpPort=9");
-    assert_eq!(ask(&node, "GET", &list, &[("User-Agent", "Nacos-Java-Client:v1.4.8")], None).await.status, 200);
+    let list =
+        format!("/nacos/v1/ns/instance/list?serviceName={long}&clientIP=127.0.0.1&udpPort=9");
+    assert_eq!(
+        ask(
+            &node,
+            "GET",
+            &list,
+            &[("User-Agent", "Nacos-Java-Client:v1.4.8")],
+            None
+        )
+        .await
+        .status,
+        200
+    );
     let found = findings("en").await;
     assert_eq!(found[1]["kind"], "long_name", "{found}");
-    assert!(findings("zh-CN").await[0]["problem"].as_str().is_some_and(|problem| problem.contains("反复出现")));
+    assert!(
+        findings("zh-CN").await[0]["problem"]
+            .as_str()
+            .is_some_and(|problem| problem.contains("反复出现"))
+    );
     node.stop().await;
 }
 
@@ -204,12 +345,29 @@ async fn lists_are_split_into_pages_and_searched() {
     }
     let rows = |shown: &str| shown.matches("<tr data-key=").count();
     let (_, first) = page(&node, "/console/services", &[]).await;
-    assert!(rows(&first) == 50 && !first.contains("rel=\"prev\""), "{first}");
-    let next = first.split("href=\"").find(|link| link.contains("rel=\"next\"")).expect("a link to the next page");
-    let next = next.split('"').next().unwrap_or_default().replace("&#38;", "&");
+    assert!(
+        rows(&first) == 50 && !first.contains("rel=\"prev\""),
+        "{first}"
+    );
+    let next = first
+        .split("href=\"")
+        .find(|link| link.contains("rel=\"next\""))
+        .expect("a link to the next page");
+    let next = next
+        .split('"')
+        .next()
+        .unwrap_or_default()
+        .replace("&#38;", "&");
     let (_, second) = page(&node, &next, &[]).await;
-    assert!(rows(&second) == 1 && !second.contains("rel=\"next\"") && second.contains("rel=\"prev\""), "{second}");
-    for (query, expected) in [("text=s1", 10), ("text=10.0.0.1:&namespace=*", 50), ("text=s1&failing=true", 0)] {
+    assert!(
+        rows(&second) == 1 && !second.contains("rel=\"next\"") && second.contains("rel=\"prev\""),
+        "{second}"
+    );
+    for (query, expected) in [
+        ("text=s1", 10),
+        ("text=10.0.0.1:&namespace=*", 50),
+        ("text=s1&failing=true", 0),
+    ] {
         let (_, found) = page(&node, &format!("/console/services?{query}"), &[]).await;
         assert_eq!(rows(&found), expected, "{query}");
     }
@@ -218,12 +376,29 @@ async fn lists_are_split_into_pages_and_searched() {
 
 /// Logs in over the form. Returns the cookie.
 async fn log_in(node: &Node, name: &str, password: &str) -> String {
-    let form = encoded(&[("username", name), ("password", password), ("to", "/console/services")]);
+    let form = encoded(&[
+        ("username", name),
+        ("password", password),
+        ("to", "/console/services"),
+    ]);
     let own = format!("http://127.0.0.1:{}", node.http_port());
-    let answer = ask(node, "POST", "/console/login", &[("Origin", &own)], Some(&form)).await;
-    assert_eq!((answer.status, answer.header("location")), (303, Some("/console/services")));
+    let answer = ask(
+        node,
+        "POST",
+        "/console/login",
+        &[("Origin", &own)],
+        Some(&form),
+    )
+    .await;
+    assert_eq!(
+        (answer.status, answer.header("location")),
+        (303, Some("/console/services"))
+    );
     let cookie = answer.header("set-cookie").expect("a cookie");
-    assert!(cookie.contains("; HttpOnly") && cookie.contains("; SameSite="), "{cookie}");
+    assert!(
+        cookie.contains("; HttpOnly") && cookie.contains("; SameSite="),
+        "{cookie}"
+    );
     cookie.split(';').next().expect("a value").to_owned()
 }
 
@@ -232,16 +407,45 @@ async fn pages_need_the_permissions_of_the_api() {
     let (node, admin) = start_as_recorded("an admin").await;
     let answer = ask(&node, "GET", "/console/services?namespace=dev", &[], None).await;
     let login = "/console/login?to=%2Fconsole%2Fservices%3Fnamespace%3Ddev";
-    assert_eq!((answer.status, answer.header("location")), (303, Some(login)));
-    assert!(page(&node, login, &[]).await.1.contains("type=\"password\""));
+    assert_eq!(
+        (answer.status, answer.header("location")),
+        (303, Some(login))
+    );
+    assert!(
+        page(&node, login, &[])
+            .await
+            .1
+            .contains("type=\"password\"")
+    );
     user(&node, &admin, "ann", "dev:*:*", "r").await;
     let own = format!("http://127.0.0.1:{}", node.http_port());
-    let wrong = ask(&node, "POST", "/console/login", &[("Origin", &own)], Some("username=ann&password=x")).await;
+    let wrong = ask(
+        &node,
+        "POST",
+        "/console/login",
+        &[("Origin", &own)],
+        Some("username=ann&password=x"),
+    )
+    .await;
     assert_eq!((wrong.status, wrong.header("set-cookie")), (403, None));
     let other = [("Origin", "https://evil.example.com")];
-    let forged = ask(&node, "POST", "/console/login", &other, Some("username=ann&password=pw")).await;
-    assert_eq!((forged.status, forged.header("set-cookie")), (403, None), "a login by another site");
-    let (ann, admin) = (log_in(&node, "ann", "pw").await, log_in(&node, "nacos", "an admin").await);
+    let forged = ask(
+        &node,
+        "POST",
+        "/console/login",
+        &other,
+        Some("username=ann&password=pw"),
+    )
+    .await;
+    assert_eq!(
+        (forged.status, forged.header("set-cookie")),
+        (403, None),
+        "a login by another site"
+    );
+    let (ann, admin) = (
+        log_in(&node, "ann", "pw").await,
+        log_in(&node, "nacos", "an admin").await,
+    );
     for (target, of_ann) in [
         ("/console/services?namespace=dev", 200),
         ("/console/config?namespace=public&dataId=a", 403),
@@ -250,10 +454,23 @@ async fn pages_need_the_permissions_of_the_api() {
         ("/console/origins", 403),
         ("/console/audit", 403),
     ] {
-        assert_eq!(page(&node, target, &[("Cookie", &ann)]).await.0, of_ann, "{target}");
-        assert_eq!(page(&node, target, &[("Cookie", &admin)]).await.0, 200, "{target}");
+        assert_eq!(
+            page(&node, target, &[("Cookie", &ann)]).await.0,
+            of_ann,
+            "{target}"
+        );
+        assert_eq!(
+            page(&node, target, &[("Cookie", &admin)]).await.0,
+            200,
+            "{target}"
+        );
     }
-    assert!(!page(&node, "/console/cluster", &[("Cookie", &ann)]).await.1.contains("/console/users"));
+    assert!(
+        !page(&node, "/console/cluster", &[("Cookie", &ann)])
+            .await
+            .1
+            .contains("/console/users")
+    );
     node.stop().await;
 }
 
@@ -279,14 +496,36 @@ async fn the_api_accepts_the_cookie_only_from_pages_of_the_console() {
             ("POST", "/nacos/v3/admin/ns/service?serviceName=made"),
         ] {
             let answer = ask(&node, method, target, &[("Cookie", &cookie), header], None).await;
-            let expected = if method == "POST" && status == 200 { answer.status } else { status };
+            let expected = if method == "POST" && status == 200 {
+                answer.status
+            } else {
+                status
+            };
             assert_eq!(answer.status, expected, "{method} {target} with {header:?}");
         }
     }
     let (_, services) = page(&node, "/console/services", &[("Cookie", &cookie)]).await;
     assert!(services.contains(">made</a>"), "{services}");
-    let answer = ask(&node, "POST", "/console/logout", &[("Cookie", &cookie), ("Origin", &own)], None).await;
-    assert!(answer.status == 303 && answer.header("set-cookie").is_some_and(|cookie| cookie.contains("Max-Age=0")));
-    assert_eq!(page(&node, "/console/services", &[("Cookie", &cookie)]).await.0, 303, "a copy of the cookie");
+    let answer = ask(
+        &node,
+        "POST",
+        "/console/logout",
+        &[("Cookie", &cookie), ("Origin", &own)],
+        None,
+    )
+    .await;
+    assert!(
+        answer.status == 303
+            && answer
+                .header("set-cookie")
+                .is_some_and(|cookie| cookie.contains("Max-Age=0"))
+    );
+    assert_eq!(
+        page(&node, "/console/services", &[("Cookie", &cookie)])
+            .await
+            .0,
+        303,
+        "a copy of the cookie"
+    );
     node.stop().await;
 }

@@ -28,10 +28,22 @@ async fn start() -> (Node, SocketAddr) {
 fn publish(node: &Node, service: &str, count: u32) {
     let runtime = node.server().connections().runtime();
     let ip = |n| format!("10.0.{}.{}", n / 250, n % 250).into();
-    let all = (0..count).map(|n| Instance { ip: ip(n), port: 8_080, ..Instance::default() }).collect();
+    let all = (0..count)
+        .map(|n| Instance {
+            ip: ip(n),
+            port: 8_080,
+            ..Instance::default()
+        })
+        .collect();
     let service = ServiceKey::new("", "", service).expect("legal");
-    runtime.handle(Input::Connect("c1".into(), Attributes::default())).expect("never refused");
-    let write = Input::write("c1".into(), service, WriteOperation::Register(Published::Batch(all)));
+    runtime
+        .handle(Input::Connect("c1".into(), Attributes::default()))
+        .expect("never refused");
+    let write = Input::write(
+        "c1".into(),
+        service,
+        WriteOperation::Register(Published::Batch(all)),
+    );
     runtime.handle(write).expect("registers");
 }
 
@@ -39,14 +51,20 @@ fn question(id: u16, name: &str, rtype: Rtype) -> Vec<u8> {
     let mut message = MessageBuilder::new_vec();
     message.header_mut().set_id(id);
     let mut message = message.question();
-    message.push((Name::vec_from_str(name).expect("a name"), rtype)).expect("short");
+    message
+        .push((Name::vec_from_str(name).expect("a name"), rtype))
+        .expect("short");
     message.finish()
 }
 
 /// The code, whether records are missing, and the number of records.
 fn summary(answer: &[u8]) -> (Rcode, bool, u16) {
     let message = Message::from_slice(answer).expect("a header");
-    (message.header().rcode(), message.header().tc(), message.header_counts().ancount())
+    (
+        message.header().rcode(),
+        message.header().tc(),
+        message.header_counts().ancount(),
+    )
 }
 
 async fn connect(to: SocketAddr) -> UdpSocket {
@@ -59,7 +77,10 @@ async fn udp(to: SocketAddr, name: &str, rtype: Rtype) -> Vec<u8> {
     let socket = connect(to).await;
     socket.send(&question(7, name, rtype)).await.expect("sent");
     let mut answer = vec![0; 4_096];
-    let length = timeout(DEADLINE, socket.recv(&mut answer)).await.expect("in time").expect("answered");
+    let length = timeout(DEADLINE, socket.recv(&mut answer))
+        .await
+        .expect("in time")
+        .expect("answered");
     answer.truncate(length);
     answer
 }
@@ -84,15 +105,33 @@ async fn a_long_answer_is_cut_over_udp_and_complete_over_tcp() {
     publish(&node, "orders", 1_000);
     let cut = udp(address, "orders.service.nacos", Rtype::SRV).await;
     let (rcode, is_cut, count) = summary(&cut);
-    assert!(rcode == Rcode::NOERROR && is_cut && count == 11 && cut.len() <= 512, "{count} in {}", cut.len());
-    assert_eq!(udp(address, "orders.service.nacos", Rtype::SRV).await, cut, "the same bytes");
+    assert!(
+        rcode == Rcode::NOERROR && is_cut && count == 11 && cut.len() <= 512,
+        "{count} in {}",
+        cut.len()
+    );
+    assert_eq!(
+        udp(address, "orders.service.nacos", Rtype::SRV).await,
+        cut,
+        "the same bytes"
+    );
     let mut stream = TcpStream::connect(address).await.expect("accepted");
     for _ in 0..3 {
-        send_over_tcp(&mut stream, &question(7, "orders.service.nacos", Rtype::SRV)).await;
-        assert_eq!(summary(&read_over_tcp(&mut stream).await), (Rcode::NOERROR, false, 1_000));
+        send_over_tcp(
+            &mut stream,
+            &question(7, "orders.service.nacos", Rtype::SRV),
+        )
+        .await;
+        assert_eq!(
+            summary(&read_over_tcp(&mut stream).await),
+            (Rcode::NOERROR, false, 1_000)
+        );
     }
     let metrics = node.http("GET", "/metrics").await.1;
-    for line in [r#"roster_dns_queries_total{result="answered"}"#, r#"roster_dns_cut_answers_total{transport="udp"}"#] {
+    for line in [
+        r#"roster_dns_queries_total{result="answered"}"#,
+        r#"roster_dns_cut_answers_total{transport="udp"}"#,
+    ] {
         assert!(metrics.contains(line), "{line}");
     }
     node.stop().await;
@@ -108,11 +147,24 @@ async fn questions_on_one_connection_are_answered_in_order() {
     }
     for id in 0..100_u16 {
         let answer = read_over_tcp(&mut stream).await;
-        assert_eq!((&answer[..2], summary(&answer).2), (&id.to_be_bytes()[..], 3));
+        assert_eq!(
+            (&answer[..2], summary(&answer).2),
+            (&id.to_be_bytes()[..], 3)
+        );
     }
     // A message that is no question ends the connection.
-    stream.write_all(&u16::MAX.to_be_bytes()).await.expect("sent");
-    assert_eq!(timeout(DEADLINE, stream.read(&mut [0])).await.expect("in time").unwrap_or(0), 0, "closed");
+    stream
+        .write_all(&u16::MAX.to_be_bytes())
+        .await
+        .expect("sent");
+    assert_eq!(
+        timeout(DEADLINE, stream.read(&mut [0]))
+            .await
+            .expect("in time")
+            .unwrap_or(0),
+        0,
+        "closed"
+    );
     node.stop().await;
 }
 
@@ -124,7 +176,10 @@ async fn the_next_answer_after_a_change_has_it() {
         let answer = udp(address, "orders.service.nacos", Rtype::A).await;
         assert_eq!(summary(&answer), (Rcode::NOERROR, false, count as u16));
     }
-    assert_eq!(summary(&udp(address, "missing.service.nacos", Rtype::A).await).0, Rcode::NXDOMAIN);
+    assert_eq!(
+        summary(&udp(address, "missing.service.nacos", Rtype::A).await).0,
+        Rcode::NXDOMAIN
+    );
     node.stop().await;
 }
 
@@ -139,16 +194,28 @@ async fn two_thousand_questions_at_once_lose_none() {
         while !missing.is_empty() {
             let length = socket.recv(&mut answer).await.expect("answered");
             let message = Message::from_slice(&answer[..length]).expect("a header");
-            let record = message.answer().expect("records").limit_to::<A>().next().expect("one").expect("A");
+            let record = message
+                .answer()
+                .expect("records")
+                .limit_to::<A>()
+                .next()
+                .expect("one")
+                .expect("A");
             let id = message.header().id();
-            assert_eq!(record.data().addr().octets(), [10, 0, (id / 250) as u8, (id % 250) as u8]);
+            assert_eq!(
+                record.data().addr().octets(),
+                [10, 0, (id / 250) as u8, (id % 250) as u8]
+            );
             missing.remove(&id);
         }
     };
     let asking = async {
         for id in 0..QUESTIONS {
             let name = format!("10-0-{}-{}-8080.i.nacos", id / 250, id % 250);
-            socket.send(&question(id, &name, Rtype::A)).await.expect("sent");
+            socket
+                .send(&question(id, &name, Rtype::A))
+                .await
+                .expect("sent");
         }
     };
     let all = async { tokio::join!(reading, asking) };
@@ -156,18 +223,27 @@ async fn two_thousand_questions_at_once_lose_none() {
     node.stop().await;
 }
 
-/// A client whose question is lost waits for seconds. If the port is closed, it asks another node at once.
+/// A client whose question is lost waits for seconds. If the port is closed, it asks another node
+/// at once.
 #[tokio::test]
 async fn no_question_is_lost_while_the_node_stops() {
     let (node, address) = start().await;
     let socket = connect(address).await;
     let question = question(7, "nacos", Rtype::SOA);
     socket.send(&question).await.expect("sent");
-    assert!(socket.recv(&mut [0; 512]).await.is_ok(), "it answers before");
+    assert!(
+        socket.recv(&mut [0; 512]).await.is_ok(),
+        "it answers before"
+    );
     let stopping = tokio::spawn(node.stop());
-    // Each question gets an answer or an error. The last ones arrive while the node closes its sockets.
+    // Each question gets an answer or an error. The last ones arrive while the node closes its
+    // sockets.
     while socket.send(&question).await.is_ok() {
-        if timeout(DEADLINE, socket.recv(&mut [0; 512])).await.expect("an answer or an error").is_err() {
+        if timeout(DEADLINE, socket.recv(&mut [0; 512]))
+            .await
+            .expect("an answer or an error")
+            .is_err()
+        {
             break;
         }
     }
@@ -180,12 +256,19 @@ async fn a_source_above_its_limit_gets_no_answers() {
     let address = node.server().dns_address().expect("DNS is on");
     let socket = connect(address).await;
     for id in 0..100 {
-        socket.send(&question(id, "nacos", Rtype::SOA)).await.expect("sent");
+        socket
+            .send(&question(id, "nacos", Rtype::SOA))
+            .await
+            .expect("sent");
     }
     let limited = r#"roster_dns_queries_total{result="limited"}"#;
-    let count = |page: &str| page.lines().find_map(|line| line.strip_prefix(limited)?.trim().parse::<u32>().ok());
+    let count = |page: &str| {
+        page.lines()
+            .find_map(|line| line.strip_prefix(limited)?.trim().parse::<u32>().ok())
+    };
     // The burst may fall into two seconds.
-    eventually(async || count(&node.ok("GET", "/metrics").await).filter(|count| *count >= 98)).await;
+    eventually(async || count(&node.ok("GET", "/metrics").await).filter(|count| *count >= 98))
+        .await;
     node.stop().await;
 }
 
@@ -199,6 +282,12 @@ async fn idle_connections_keep_nobody_out() {
         read_over_tcp(&mut stream).await;
         idle.push(stream);
     }
-    assert_eq!(timeout(DEADLINE, idle[0].read(&mut [0])).await.expect("in time").expect("closed"), 0);
+    assert_eq!(
+        timeout(DEADLINE, idle[0].read(&mut [0]))
+            .await
+            .expect("in time")
+            .expect("closed"),
+        0
+    );
     node.stop().await;
 }

@@ -13,7 +13,11 @@ const ORDERS: &str = "public~DEFAULT_GROUP~orders";
 async fn register(session: &Session) {
     let instance = json!({"ip": "10.0.0.1", "port": 80});
     let body = json!({"serviceName": "orders", "type": "registerInstance", "instance": instance});
-    session.client.call("InstanceRequest", body.to_string()).await.expect("registers");
+    session
+        .client
+        .call("InstanceRequest", body.to_string())
+        .await
+        .expect("registers");
 }
 
 /// A node with one instance, and its publisher.
@@ -30,8 +34,16 @@ async fn drain(node: &Node, seconds: u64, undo: bool) -> Value {
 }
 
 async fn ask(node: &Node, body: Value) -> Value {
-    let answer = HttpRequest::new("POST", "/roster/v1/instances/drain").json(&body).to(node).await;
-    assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
+    let answer = HttpRequest::new("POST", "/roster/v1/instances/drain")
+        .json(&body)
+        .to(node)
+        .await;
+    assert_eq!(
+        answer.status,
+        200,
+        "{}",
+        String::from_utf8_lossy(&answer.body)
+    );
     serde_json::from_slice(&answer.body).expect("JSON")
 }
 
@@ -43,16 +55,38 @@ async fn count(node: &Node) -> usize {
 #[tokio::test]
 async fn a_drained_instance_returns_when_it_is_registered_again_or_shown_again() {
     let (node, publisher) = start().await;
-    assert_eq!((drain(&node, 5, false).await["drained"].clone(), count(&node).await), (json!(true), 0));
+    assert_eq!(
+        (
+            drain(&node, 5, false).await["drained"].clone(),
+            count(&node).await
+        ),
+        (json!(true), 0)
+    );
     register(&publisher).await;
     assert_eq!(count(&node).await, 1);
     drain(&node, 5, false).await;
-    assert_eq!((drain(&node, 5, true).await["drained"].clone(), count(&node).await), (json!(false), 1));
+    assert_eq!(
+        (
+            drain(&node, 5, true).await["drained"].clone(),
+            count(&node).await
+        ),
+        (json!(false), 1)
+    );
     drop(publisher);
-    node.until(|node| node.server().connections().is_empty()).await;
-    assert_eq!(drain(&node, 5, false).await["instances"], 0, "nothing to wait for");
-    let (_, trail) = node.http("GET", "/roster/v1/access/audit?operation=drainInstance").await;
-    assert!(trail.contains(r#""enabled":false"#), "the audit trail shows what changed: {trail}");
+    node.until(|node| node.server().connections().is_empty())
+        .await;
+    assert_eq!(
+        drain(&node, 5, false).await["instances"],
+        0,
+        "nothing to wait for"
+    );
+    let (_, trail) = node
+        .http("GET", "/roster/v1/access/audit?operation=drainInstance")
+        .await;
+    assert!(
+        trail.contains(r#""enabled":false"#),
+        "the audit trail shows what changed: {trail}"
+    );
     node.stop().await;
 }
 
@@ -72,20 +106,41 @@ async fn a_registration_during_the_grace_period_is_drained_with_a_new_grace_peri
         }
     };
     let (result, registered) = tokio::join!(ask(&node, body), timeout(DEADLINE, again));
-    assert!(registered.expect("in time").elapsed().as_millis() >= 2_000, "{result}");
-    assert_eq!((&result["drained"], count(&node).await), (&json!(true), 0), "{result}");
+    assert!(
+        registered.expect("in time").elapsed().as_millis() >= 2_000,
+        "{result}"
+    );
+    assert_eq!(
+        (&result["drained"], count(&node).await),
+        (&json!(true), 0),
+        "{result}"
+    );
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_subscriber_without_an_ack_is_named() {
     let (node, _publisher) = start().await;
-    let Session { client, stream: _open } = Session::quiet(&node).await;
+    let Session {
+        client,
+        stream: _open,
+    } = Session::quiet(&node).await;
     let subscribe = json!({"serviceName": "orders", "subscribe": true}).to_string();
-    client.call("SubscribeServiceRequest", subscribe).await.expect("subscribes");
+    client
+        .call("SubscribeServiceRequest", subscribe)
+        .await
+        .expect("subscribes");
     let result = drain(&node, 1, false).await;
-    let named = (&result["drained"], &result["waitingCount"], &result["waiting"][0]["agent"]);
-    assert_eq!(named, (&json!(false), &json!(1), &json!("quiet:v1")), "{result}");
+    let named = (
+        &result["drained"],
+        &result["waitingCount"],
+        &result["waiting"][0]["agent"],
+    );
+    assert_eq!(
+        named,
+        (&json!(false), &json!(1), &json!("quiet:v1")),
+        "{result}"
+    );
     assert_eq!(result["waiting"][0]["client"], client.id().await.as_str());
     node.stop().await;
 }
@@ -93,10 +148,14 @@ async fn a_subscriber_without_an_ack_is_named() {
 #[tokio::test]
 async fn who_read_the_list_over_http_may_use_it_for_a_while() {
     let (node, _publisher) = start().await;
-    node.http("GET", "/nacos/v1/ns/instance/list?serviceName=orders").await;
+    node.http("GET", "/nacos/v1/ns/instance/list?serviceName=orders")
+        .await;
     let result = drain(&node, 1, false).await;
     let left = result["readersMillis"].as_u64().expect("a number");
-    assert!(result["drained"] == false && (1..10_000).contains(&left) && result["waitingCount"] == 0, "{result}");
+    assert!(
+        result["drained"] == false && (1..10_000).contains(&left) && result["waitingCount"] == 0,
+        "{result}"
+    );
     node.stop().await;
 }
 
@@ -107,8 +166,16 @@ async fn an_xds_client_is_waited_for_until_it_accepts_the_new_endpoints() {
     assert_eq!(stream.find(ORDERS).await, [80]);
     let result = drain(&node, 1, false).await;
     let named = (&result["drained"], &result["waiting"][0]["agent"]);
-    assert_eq!(named, (&json!(false), &json!("xDS")), "it reads nothing: {result}");
+    assert_eq!(
+        named,
+        (&json!(false), &json!("xDS")),
+        "it reads nothing: {result}"
+    );
     let (result, ports) = tokio::join!(drain(&node, 5, false), stream.ports(&[ORDERS]));
-    assert_eq!((&result["drained"], ports), (&json!(true), Vec::new()), "{result}");
+    assert_eq!(
+        (&result["drained"], ports),
+        (&json!(true), Vec::new()),
+        "{result}"
+    );
     node.stop().await;
 }

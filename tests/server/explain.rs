@@ -22,17 +22,43 @@ async fn users_learn_only_of_services_that_they_may_read() {
     let (_, told) = ask(&node, "GET", HERE, &ann, None).await;
     let told = parsed(&told);
     let answer = told["answer"][0].as_str().expect("a sentence");
-    assert!(answer.contains("It was deregistered over HTTP by nacos from 127.0.0.1."), "{answer}");
+    assert!(
+        answer.contains("It was deregistered over HTTP by nacos from 127.0.0.1."),
+        "{answer}"
+    );
     let (status, told) = ask(&node, "GET", HERE, &bob, None).await;
-    assert_eq!((status, &parsed(&told)["events"]), (200, &Value::Array(Vec::new())), "{told}");
+    assert_eq!(
+        (status, &parsed(&told)["events"]),
+        (200, &Value::Array(Vec::new())),
+        "{told}"
+    );
     assert!(!told.contains("orders"), "{told}");
-    let (status, _) = ask(&node, "GET", "/roster/v1/explain?service=orders", &bob, None).await;
+    let (status, _) = ask(
+        &node,
+        "GET",
+        "/roster/v1/explain?service=orders",
+        &bob,
+        None,
+    )
+    .await;
     assert_eq!(status, 403);
     assert_eq!(node.http("GET", HERE).await.0, 403, "without a login");
-    let lately = async |login| parsed(&ask(&node, "GET", "/roster/v1/explain", login, None).await.1)["events"].take();
-    let words =
-        |events: &Value| events.as_array().expect("a list").iter().map(|it| it["event"].clone()).collect::<Vec<_>>();
-    assert_eq!(words(&lately(&bob).await), ["started"], "only what happened to nodes");
+    let lately = async |login| {
+        parsed(&ask(&node, "GET", "/roster/v1/explain", login, None).await.1)["events"].take()
+    };
+    let words = |events: &Value| {
+        events
+            .as_array()
+            .expect("a list")
+            .iter()
+            .map(|it| it["event"].clone())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        words(&lately(&bob).await),
+        ["started"],
+        "only what happened to nodes"
+    );
     assert!(words(&lately(&ann).await).ends_with(&["registered".into(), "ended".into()]));
     node.stop().await;
 }
@@ -40,15 +66,35 @@ async fn users_learn_only_of_services_that_they_may_read() {
 #[tokio::test]
 async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
     let node = Node::start().await;
-    for query in ["port=x", "limit=x", "ip=10.0.0.5&port=x", "service=orders&within=yesterday"] {
-        assert_eq!(node.http("GET", &format!("/roster/v1/explain?{query}")).await.0, 400, "{query}");
+    for query in [
+        "port=x",
+        "limit=x",
+        "ip=10.0.0.5&port=x",
+        "service=orders&within=yesterday",
+    ] {
+        assert_eq!(
+            node.http("GET", &format!("/roster/v1/explain?{query}"))
+                .await
+                .0,
+            400,
+            "{query}"
+        );
     }
-    let told = node.get(HERE).await["answer"][0].as_str().expect("a sentence").to_owned();
-    assert!(told.starts_with("No instance on 10.0.0.5 is registered, and none was since "), "{told}");
+    let told = node.get(HERE).await["answer"][0]
+        .as_str()
+        .expect("a sentence")
+        .to_owned();
+    assert!(
+        told.starts_with("No instance on 10.0.0.5 is registered, and none was since "),
+        "{told}"
+    );
     node.stop().await;
 
     let off = Node::start_with(|settings| settings.recorder_bytes = Some(0)).await;
     let (status, body) = off.http("GET", HERE).await;
-    assert!(status == 404 && body.contains("recorder_bytes"), "{status} {body}");
+    assert!(
+        status == 404 && body.contains("recorder_bytes"),
+        "{status} {body}"
+    );
     off.stop().await;
 }

@@ -8,20 +8,53 @@ use crate::support::{Node, Session, instance, parsed};
 async fn both_ports_answer_probes_and_logins() {
     let node = Node::start().await;
     for port in node.server().addresses().map(|address| address.port()) {
-        for path in ["/nacos/v1/console/health/liveness", "/nacos/v1/console/health/readiness"] {
-            assert_eq!(node.http_at(port, "GET", path).await, (200, "OK".to_owned()));
+        for path in [
+            "/nacos/v1/console/health/liveness",
+            "/nacos/v1/console/health/readiness",
+        ] {
+            assert_eq!(
+                node.http_at(port, "GET", path).await,
+                (200, "OK".to_owned())
+            );
         }
-        for path in ["/nacos/v3/admin/core/state/liveness", "/nacos/v3/admin/core/state/readiness"] {
+        for path in [
+            "/nacos/v3/admin/core/state/liveness",
+            "/nacos/v3/admin/core/state/readiness",
+        ] {
             let (status, body) = node.http_at(port, "GET", path).await;
-            assert_eq!((status, parsed(&body)["data"].clone()), (200, json!("ok")), "{path}");
+            assert_eq!(
+                (status, parsed(&body)["data"].clone()),
+                (200, json!("ok")),
+                "{path}"
+            );
         }
-        let (status, body) = node.http_at(port, "GET", "/nacos/v1/ns/operator/metrics").await;
-        assert_eq!((status, parsed(&body)["status"].clone()), (200, json!("UP")));
-        for path in ["/nacos/v1/auth/login", "/nacos/v1/auth/users/login", "/nacos/v3/auth/user/login"] {
-            let (status, body) = node.http_at(port, "POST", &format!("{path}?username=u&password=p")).await;
+        let (status, body) = node
+            .http_at(port, "GET", "/nacos/v1/ns/operator/metrics")
+            .await;
+        assert_eq!(
+            (status, parsed(&body)["status"].clone()),
+            (200, json!("UP"))
+        );
+        for path in [
+            "/nacos/v1/auth/login",
+            "/nacos/v1/auth/users/login",
+            "/nacos/v3/auth/user/login",
+        ] {
+            let (status, body) = node
+                .http_at(port, "POST", &format!("{path}?username=u&password=p"))
+                .await;
             assert_eq!(status, 200, "{path}: {body}");
-            assert!(!parsed(&body)["accessToken"].as_str().expect("a token").is_empty());
-            assert_eq!(node.http_at(port, "POST", path).await.0, 400, "{path} without a name");
+            assert!(
+                !parsed(&body)["accessToken"]
+                    .as_str()
+                    .expect("a token")
+                    .is_empty()
+            );
+            assert_eq!(
+                node.http_at(port, "POST", path).await.0,
+                400,
+                "{path} without a name"
+            );
         }
         assert_eq!(node.http_at(port, "GET", "/nacos/v1/nothing").await.0, 404);
     }
@@ -33,16 +66,30 @@ async fn both_metrics_pages_count_instances_and_clients() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
     session.client.register("counted", instance(1)).await;
-    let numbers = node.get("/nacos/v1/ns/operator/metrics?onlyStatus=false").await;
+    let numbers = node
+        .get("/nacos/v1/ns/operator/metrics?onlyStatus=false")
+        .await;
     assert_eq!(numbers["serviceCount"], 1, "{numbers}");
     assert_eq!(numbers["instanceCount"], 1, "{numbers}");
     assert_eq!(numbers["connectionBasedClientCount"], 1, "{numbers}");
     let page = node.ok("GET", "/metrics").await;
-    let gauge = |name: &str| page.lines().any(|line| line.starts_with(name) && !line.starts_with('#'));
-    for name in ["roster_connections", "roster_clients", "roster_services", "roster_instances", "roster_subscribers"] {
+    let gauge = |name: &str| {
+        page.lines()
+            .any(|line| line.starts_with(name) && !line.starts_with('#'))
+    };
+    for name in [
+        "roster_connections",
+        "roster_clients",
+        "roster_services",
+        "roster_instances",
+        "roster_subscribers",
+    ] {
         assert!(gauge(name), "no {name} in\n{page}");
     }
-    assert!(page.contains(r#"roster_requests_total{"#) && page.contains("InstanceRequest"), "{page}");
+    assert!(
+        page.contains(r#"roster_requests_total{"#) && page.contains("InstanceRequest"),
+        "{page}"
+    );
     node.stop().await;
 }
 
@@ -76,8 +123,14 @@ async fn requests_are_counted_by_operation_version_and_status() {
         r#"operation="page",generation="none",status="2xx""#,
         r#"operation="refused",generation="v1",status="5xx""#,
     ] {
-        assert!(page.contains(&format!("roster_http_requests_total{{{series}}}")), "no {series} in\n{page}");
+        assert!(
+            page.contains(&format!("roster_http_requests_total{{{series}}}")),
+            "no {series} in\n{page}"
+        );
     }
-    assert!(!page.contains("nobody-serves-this"), "callers must not create labels");
+    assert!(
+        !page.contains("nobody-serves-this"),
+        "callers must not create labels"
+    );
     node.stop().await;
 }

@@ -14,14 +14,25 @@ async fn publish(publisher: &Session, count: u16) {
     let text = "x".repeat(60_000);
     let instance = |port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"text": text}});
     let all: Vec<Value> = (0..count).map(instance).collect();
-    let body = named("huge", json!({"type": "batchRegisterInstance", "instances": all}));
-    let answer = publisher.client.call("BatchInstanceRequest", body).await.expect("an answer");
+    let body = named(
+        "huge",
+        json!({"type": "batchRegisterInstance", "instances": all}),
+    );
+    let answer = publisher
+        .client
+        .call("BatchInstanceRequest", body)
+        .await
+        .expect("an answer");
     assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
 }
 
 async fn subscribe(session: &Session, subscribe: bool) -> Value {
     let body = named("huge", json!({"subscribe": subscribe, "clusters": ""}));
-    let answer = session.client.call("SubscribeServiceRequest", body).await.expect("an answer");
+    let answer = session
+        .client
+        .call("SubscribeServiceRequest", body)
+        .await
+        .expect("an answer");
     assert_eq!(
         answer.kind, "SubscribeServiceResponse",
         "SDKs repeat a request at once after a response of another type"
@@ -35,8 +46,16 @@ fn instances(body: &Value) -> Option<usize> {
 }
 
 async fn wait_for_push(session: &Session, count: usize) {
-    let pushed = |all: &[Message]| all.iter().any(|push| instances(&push.body) == Some(count)).then_some(());
-    session.stream.wait(pushed).await.unwrap_or_else(|| panic!("{count} instances are pushed"));
+    let pushed = |all: &[Message]| {
+        all.iter()
+            .any(|push| instances(&push.body) == Some(count))
+            .then_some(())
+    };
+    session
+        .stream
+        .wait(pushed)
+        .await
+        .unwrap_or_else(|| panic!("{count} instances are pushed"));
 }
 
 #[tokio::test]
@@ -44,27 +63,63 @@ async fn no_client_gets_a_list_above_its_limit() {
     let node = Node::start().await;
     let publisher = Session::of_sdk(&node, JAVA).await;
     publish(&publisher, 80).await;
-    let (java, mut python) = (Session::of_sdk(&node, JAVA).await, Session::of_sdk(&node, PYTHON).await);
-    // The list would shrink to a few kilobytes, but SDKs apply their limit after they have decompressed a message.
+    let (java, mut python) = (
+        Session::of_sdk(&node, JAVA).await,
+        Session::of_sdk(&node, PYTHON).await,
+    );
+    // The list would shrink to a few kilobytes, but SDKs apply their limit after they have
+    // decompressed a message.
     python.client.accepts_gzip = true;
     assert_eq!(instances(&subscribe(&java, true).await), Some(80));
     let refused = subscribe(&python, true).await;
-    assert_eq!((&refused["resultCode"], &refused["success"], instances(&refused)), (&500.into(), &false.into(), None));
+    assert_eq!(
+        (
+            &refused["resultCode"],
+            &refused["success"],
+            instances(&refused)
+        ),
+        (&500.into(), &false.into(), None)
+    );
     let message = refused["message"].as_str().expect("a message");
-    assert!(message.contains("this client reads 4194304 at most. Split the service DEFAULT_GROUP@@huge"), "{message}");
+    assert!(
+        message
+            .contains("this client reads 4194304 at most. Split the service DEFAULT_GROUP@@huge"),
+        "{message}"
+    );
     let query = named("huge", json!({"cluster": ""}));
-    let refused = python.client.call("ServiceQueryRequest", query.clone()).await.expect("an answer");
-    assert_eq!((refused.kind.as_str(), &refused.body["resultCode"]), ("QueryServiceResponse", &500.into()));
-    let taken = java.client.call("ServiceQueryRequest", query).await.expect("an answer");
+    let refused = python
+        .client
+        .call("ServiceQueryRequest", query.clone())
+        .await
+        .expect("an answer");
+    assert_eq!(
+        (refused.kind.as_str(), &refused.body["resultCode"]),
+        ("QueryServiceResponse", &500.into())
+    );
+    let taken = java
+        .client
+        .call("ServiceQueryRequest", query)
+        .await
+        .expect("an answer");
     assert_eq!(instances(&taken.body), Some(80));
     publish(&publisher, 81).await;
     wait_for_push(&java, 81).await;
     publish(&publisher, 2).await;
     wait_for_push(&python, 2).await;
-    assert!(python.stream.received().iter().all(|push| instances(&push.body).is_none_or(|count| count < 80)));
+    assert!(
+        python
+            .stream
+            .received()
+            .iter()
+            .all(|push| instances(&push.body).is_none_or(|count| count < 80))
+    );
     publish(&publisher, 80).await;
     let done = subscribe(&python, false).await;
-    assert_eq!((&done["resultCode"], instances(&done)), (&200.into(), Some(0)), "to unsubscribe always works");
+    assert_eq!(
+        (&done["resultCode"], instances(&done)),
+        (&200.into(), Some(0)),
+        "to unsubscribe always works"
+    );
     node.stop().await;
 }
 
@@ -77,17 +132,36 @@ async fn pages_of_names_respect_the_limit_of_the_client() {
     let name = "の".repeat(500);
     for number in 0..3_000 {
         let service = ServiceKey::new("public", "g", &format!("{number}{name}")).expect("legal");
-        let (client, content) = (ClientId::address("10.0.0.1", 1), Published::One(Default::default()));
-        runtime.handle(Input::write(client, service, WriteOperation::Register(content))).expect("registers");
+        let (client, content) = (
+            ClientId::address("10.0.0.1", 1),
+            Published::One(Default::default()),
+        );
+        runtime
+            .handle(Input::write(
+                client,
+                service,
+                WriteOperation::Register(content),
+            ))
+            .expect("registers");
     }
     let list = |size: usize| {
         let body = json!({"namespace": "public", "groupName": "g", "pageNo": 1, "pageSize": size});
         python.client.call("ServiceListRequest", body.to_string())
     };
     let refused = list(3_000).await.expect("an answer");
-    assert_eq!((refused.kind.as_str(), &refused.body["resultCode"]), ("ServiceListResponse", &500.into()));
-    assert_eq!(refused.body["serviceNames"], json!([]), "the Python SDK needs names also in an error");
+    assert_eq!(
+        (refused.kind.as_str(), &refused.body["resultCode"]),
+        ("ServiceListResponse", &500.into())
+    );
+    assert_eq!(
+        refused.body["serviceNames"],
+        json!([]),
+        "the Python SDK needs names also in an error"
+    );
     let taken = list(2_500).await.expect("an answer");
-    assert_eq!(taken.body["serviceNames"].as_array().map(Vec::len), Some(2_500));
+    assert_eq!(
+        taken.body["serviceNames"].as_array().map(Vec::len),
+        Some(2_500)
+    );
     node.stop().await;
 }

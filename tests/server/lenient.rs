@@ -8,12 +8,23 @@ use crate::support::{Node, Session, encoded, named};
 const HUGE: usize = 600_000;
 
 async fn ask(node: &Node, method: &str, path: &str, pairs: &[(&str, &str)]) -> (u16, Value) {
-    let (status, body) = node.http(method, &format!("/nacos{path}?{}", encoded(pairs))).await;
-    (status, serde_json::from_str(&body).unwrap_or(Value::String(body)))
+    let (status, body) = node
+        .http(method, &format!("/nacos{path}?{}", encoded(pairs)))
+        .await;
+    (
+        status,
+        serde_json::from_str(&body).unwrap_or(Value::String(body)),
+    )
 }
 
 async fn hosts(node: &Node, service: &str) -> usize {
-    let (_, list) = ask(node, "GET", "/v1/ns/instance/list", &[("serviceName", service)]).await;
+    let (_, list) = ask(
+        node,
+        "GET",
+        "/v1/ns/instance/list",
+        &[("serviceName", service)],
+    )
+    .await;
     list["hosts"].as_array().map_or(0, Vec::len)
 }
 
@@ -40,12 +51,22 @@ async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
         }
         assert_eq!(hosts(&node, "s").await, 0);
         let instance = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80")];
-        assert_eq!(ask(&node, "POST", "/v1/ns/instance", &instance).await.0, 200);
+        assert_eq!(
+            ask(&node, "POST", "/v1/ns/instance", &instance).await.0,
+            200
+        );
         for beat in BEATS {
             let (status, answer) = ask(&node, "PUT", path, &[service, ("beat", beat)]).await;
-            assert_eq!((status, &answer["code"]), (200, &json!(10_200)), "{beat}: {answer}");
+            assert_eq!(
+                (status, &answer["code"]),
+                (200, &json!(10_200)),
+                "{beat}: {answer}"
+            );
         }
-        assert_eq!(ask(&node, "DELETE", "/v1/ns/instance", &instance).await.0, 200);
+        assert_eq!(
+            ask(&node, "DELETE", "/v1/ns/instance", &instance).await.0,
+            200
+        );
     }
     node.stop().await;
 }
@@ -55,13 +76,43 @@ async fn null_means_the_same_as_a_missing_value() {
     let node = Node::start().await;
     let beat = r#"{"ip":"10.0.0.1","port":80,"ephemeral":null,"weight":null,"cluster":null,"metadata":null,"x":[]}"#;
     for known in [false, true] {
-        let (status, answer) = ask(&node, "PUT", "/v1/ns/instance/beat", &[("serviceName", "s"), ("beat", beat)]).await;
-        assert_eq!((status, &answer["code"]), (200, &json!(10_200)), "known: {known}, {answer}");
+        let (status, answer) = ask(
+            &node,
+            "PUT",
+            "/v1/ns/instance/beat",
+            &[("serviceName", "s"), ("beat", beat)],
+        )
+        .await;
+        assert_eq!(
+            (status, &answer["code"]),
+            (200, &json!(10_200)),
+            "known: {known}, {answer}"
+        );
     }
-    let (_, list) = ask(&node, "GET", "/v1/ns/instance/list", &[("serviceName", "s")]).await;
-    assert_eq!((&list["hosts"][0]["weight"], &list["hosts"][0]["clusterName"]), (&json!(1.0), &json!("DEFAULT")));
-    let light = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80"), ("beat", "null")];
-    assert_eq!(ask(&node, "PUT", "/v1/ns/instance/beat", &light).await.1["code"], 10_200);
+    let (_, list) = ask(
+        &node,
+        "GET",
+        "/v1/ns/instance/list",
+        &[("serviceName", "s")],
+    )
+    .await;
+    assert_eq!(
+        (
+            &list["hosts"][0]["weight"],
+            &list["hosts"][0]["clusterName"]
+        ),
+        (&json!(1.0), &json!("DEFAULT"))
+    );
+    let light = [
+        ("serviceName", "s"),
+        ("ip", "10.0.0.1"),
+        ("port", "80"),
+        ("beat", "null"),
+    ];
+    assert_eq!(
+        ask(&node, "PUT", "/v1/ns/instance/beat", &light).await.1["code"],
+        10_200
+    );
     node.stop().await;
 }
 
@@ -69,26 +120,68 @@ async fn null_means_the_same_as_a_missing_value() {
 async fn unused_parameters_are_not_checked() {
     let node = Node::start().await;
     let register = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80")];
-    let odd = [("metadata", "{\"a\""), ("clusterName", "a b"), ("weight", "-1"), ("healthy", "perhaps")];
-    let unused =
-        |used: &[&str]| -> Vec<(&str, &str)> { odd.iter().filter(|(name, _)| !used.contains(name)).copied().collect() };
+    let odd = [
+        ("metadata", "{\"a\""),
+        ("clusterName", "a b"),
+        ("weight", "-1"),
+        ("healthy", "perhaps"),
+    ];
+    let unused = |used: &[&str]| -> Vec<(&str, &str)> {
+        odd.iter()
+            .filter(|(name, _)| !used.contains(name))
+            .copied()
+            .collect()
+    };
     for (method, path, more, used) in [
         ("PUT", "/v1/ns/instance/beat", &[][..], &[][..]),
-        ("POST", "/v3/client/ns/instance", &[("heartBeat", "true")], &[]),
+        (
+            "POST",
+            "/v3/client/ns/instance",
+            &[("heartBeat", "true")],
+            &[],
+        ),
         ("GET", "/v1/ns/instance/list", &[], &[]),
         ("GET", "/v2/ns/instance/list", &[], &["clusterName"]),
         ("GET", "/v2/ns/instance", &[], &["clusterName"]),
-        ("PUT", "/v1/ns/instance", &[("ephemeral", "perhaps")], &["clusterName", "weight", "metadata"]),
-        ("PUT", "/v2/ns/instance", &[("ephemeral", "perhaps")], &["clusterName", "weight", "metadata"]),
+        (
+            "PUT",
+            "/v1/ns/instance",
+            &[("ephemeral", "perhaps")],
+            &["clusterName", "weight", "metadata"],
+        ),
+        (
+            "PUT",
+            "/v2/ns/instance",
+            &[("ephemeral", "perhaps")],
+            &["clusterName", "weight", "metadata"],
+        ),
         ("GET", "/v1/ns/service/subscribers", &[], &[]),
-        ("GET", "/v3/admin/ns/client/service/subscriber/list", &[], &[]),
-        ("GET", "/v1/ns/operator/switches", &[("namespaceId", "a b")], &[]),
-        ("GET", "/v1/console/namespaces", &[("serviceName", "@@")], &[]),
+        (
+            "GET",
+            "/v3/admin/ns/client/service/subscriber/list",
+            &[],
+            &[],
+        ),
+        (
+            "GET",
+            "/v1/ns/operator/switches",
+            &[("namespaceId", "a b")],
+            &[],
+        ),
+        (
+            "GET",
+            "/v1/console/namespaces",
+            &[("serviceName", "@@")],
+            &[],
+        ),
         ("DELETE", "/v1/ns/instance", &[], &[]),
         ("DELETE", "/v2/ns/instance", &[], &[]),
         ("DELETE", "/v3/client/ns/instance", &[], &[]),
     ] {
-        assert_eq!(ask(&node, "POST", "/v1/ns/instance", &register).await.0, 200);
+        assert_eq!(
+            ask(&node, "POST", "/v1/ns/instance", &register).await.0,
+            200
+        );
         let pairs = [&register[..], more, &unused(used)].concat();
         let (status, answer) = ask(&node, method, path, &pairs).await;
         assert_eq!(status, 200, "{method} {path}: {answer}");
@@ -102,16 +195,43 @@ async fn a_grpc_client_can_deregister_an_instance_that_became_invalid() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
     let request = |kind: &str, instance: Value| {
-        session.client.call("InstanceRequest", named("s", json!({"type": kind, "instance": instance})))
+        session.client.call(
+            "InstanceRequest",
+            named("s", json!({"type": kind, "instance": instance})),
+        )
     };
     let legal = json!({"ip": "10.0.0.1", "port": 80});
-    assert_eq!(request("registerInstance", legal).await.expect("answered").body["resultCode"], 200);
+    assert_eq!(
+        request("registerInstance", legal)
+            .await
+            .expect("answered")
+            .body["resultCode"],
+        200
+    );
     let illegal = json!({"ip": "10.0.0.1", "port": 80, "clusterName": "a b", "metadata": {"a": "b".repeat(HUGE)}});
-    assert_ne!(request("registerInstance", illegal.clone()).await.expect("answered").body["resultCode"], 200);
-    assert_eq!(request("deregisterInstance", illegal).await.expect("answered").body["resultCode"], 200);
+    assert_ne!(
+        request("registerInstance", illegal.clone())
+            .await
+            .expect("answered")
+            .body["resultCode"],
+        200
+    );
+    assert_eq!(
+        request("deregisterInstance", illegal)
+            .await
+            .expect("answered")
+            .body["resultCode"],
+        200
+    );
     assert_eq!(hosts(&node, "s").await, 0);
-    let group = json!({"serviceName": "@@", "groupName": "DEFAULT_GROUP", "pageNo": 1, "pageSize": 10});
-    let names = session.client.call("ServiceListRequest", group.to_string()).await.expect("answered").body;
+    let group =
+        json!({"serviceName": "@@", "groupName": "DEFAULT_GROUP", "pageNo": 1, "pageSize": 10});
+    let names = session
+        .client
+        .call("ServiceListRequest", group.to_string())
+        .await
+        .expect("answered")
+        .body;
     assert_eq!(names["resultCode"], 200, "{names}");
     node.stop().await;
 }
@@ -121,16 +241,34 @@ async fn a_batch_without_instances_means_all_instances() {
     let node = Node::start().await;
     for port in ["80", "81"] {
         let instance = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", port)];
-        assert_eq!(ask(&node, "POST", "/v1/ns/instance", &instance).await.0, 200);
+        assert_eq!(
+            ask(&node, "POST", "/v1/ns/instance", &instance).await.0,
+            200
+        );
     }
-    for path in ["/v1/ns/instance", "/v2/ns/instance", "/v3/admin/ns/instance"] {
+    for path in [
+        "/v1/ns/instance",
+        "/v2/ns/instance",
+        "/v3/admin/ns/instance",
+    ] {
         for method in ["PUT", "DELETE"] {
             for instances in ["null", "[]", "", " "] {
-                let labels = [("serviceName", "s"), ("metadata", "{\"k\":\"v\"}"), ("instances", instances)];
-                let (status, answer) = ask(&node, method, &format!("{path}/metadata/batch"), &labels).await;
+                let labels = [
+                    ("serviceName", "s"),
+                    ("metadata", "{\"k\":\"v\"}"),
+                    ("instances", instances),
+                ];
+                let (status, answer) =
+                    ask(&node, method, &format!("{path}/metadata/batch"), &labels).await;
                 assert_eq!(status, 200, "{method} {path} {instances:?}: {answer}");
-                let updated = answer.pointer("/updated").or(answer.pointer("/data/updated"));
-                assert_eq!(updated.and_then(Value::as_array).map(Vec::len), Some(2), "{method} {path} {instances:?}");
+                let updated = answer
+                    .pointer("/updated")
+                    .or(answer.pointer("/data/updated"));
+                assert_eq!(
+                    updated.and_then(Value::as_array).map(Vec::len),
+                    Some(2),
+                    "{method} {path} {instances:?}"
+                );
             }
         }
     }

@@ -9,12 +9,14 @@ async fn data(node: &Node, path: &str) -> Value {
     node.get(path).await["data"].take()
 }
 
-const SETUP: &str = r#"{"clientVersion":"Nacos-Java-Client:v2.5.1","labels":{"AppName":"shop"},"abilityTable":{}}"#;
+const SETUP: &str =
+    r#"{"clientVersion":"Nacos-Java-Client:v2.5.1","labels":{"AppName":"shop"},"abilityTable":{}}"#;
 
 /// The texts of the member `name` in all elements of a list.
 fn members(list: &Value, name: &str) -> Vec<String> {
     let all = list.as_array().expect("a list").iter();
-    all.map(|it| it[name].as_str().expect("a text").to_owned()).collect()
+    all.map(|it| it[name].as_str().expect("a text").to_owned())
+        .collect()
 }
 
 #[tokio::test]
@@ -24,35 +26,91 @@ async fn a_connected_client_is_shown_with_its_publications_and_subscriptions() {
     session.client.register("made", instance(1)).await;
     session.client.subscribe("wanted", "c1,c2").await;
     let id = session.client.id().await.to_string();
-    let (ip, port) = id.split_once('_').expect("an id").1.rsplit_once('_').expect("an id");
+    let (ip, port) = id
+        .split_once('_')
+        .expect("an id")
+        .1
+        .rsplit_once('_')
+        .expect("an id");
     let port: u16 = port.parse().expect("a port");
 
     assert_eq!(data(&node, "/nacos/v2/ns/client/list").await, json!([id]));
     let v2 = data(&node, &format!("/nacos/v2/ns/client?clientId={id}")).await;
-    assert!(v2["lastUpdatedTime"].as_u64().is_some_and(|millis| millis > 1_600_000_000_000), "{v2}");
+    assert!(
+        v2["lastUpdatedTime"]
+            .as_u64()
+            .is_some_and(|millis| millis > 1_600_000_000_000),
+        "{v2}"
+    );
     assert_eq!(v2["clientPort"], port.to_string());
     let v3 = data(&node, &format!("/nacos/v3/admin/ns/client?clientId={id}")).await;
-    for (name, value) in [("clientType", "connection"), ("connectType", "GRPC"), ("appName", "shop"), ("clientIp", ip)]
-    {
-        assert_eq!((&v2[name], &v3[name]), (&value.into(), &value.into()), "{name}");
+    for (name, value) in [
+        ("clientType", "connection"),
+        ("connectType", "GRPC"),
+        ("appName", "shop"),
+        ("clientIp", ip),
+    ] {
+        assert_eq!(
+            (&v2[name], &v3[name]),
+            (&value.into(), &value.into()),
+            "{name}"
+        );
     }
-    assert_eq!((&v3["version"], &v3["clientPort"]), (&json!("Nacos-Java-Client:v2.5.1"), &json!(port)));
+    assert_eq!(
+        (&v3["version"], &v3["clientPort"]),
+        (&json!("Nacos-Java-Client:v2.5.1"), &json!(port))
+    );
 
-    let published = data(&node, &format!("/nacos/v2/ns/client/publish/list?clientId={id}")).await;
+    let published = data(
+        &node,
+        &format!("/nacos/v2/ns/client/publish/list?clientId={id}"),
+    )
+    .await;
     let instance = json!({"ip": "10.7.7.7", "port": 1, "cluster": "DEFAULT"});
-    assert_eq!((&published[0]["serviceName"], &published[0]["registeredInstance"]), (&json!("made"), &instance));
+    assert_eq!(
+        (
+            &published[0]["serviceName"],
+            &published[0]["registeredInstance"]
+        ),
+        (&json!("made"), &instance)
+    );
     let address = format!("{ip}:{port}");
-    let subscribed = data(&node, &format!("/nacos/v2/ns/client/subscribe/list?clientId={id}")).await;
+    let subscribed = data(
+        &node,
+        &format!("/nacos/v2/ns/client/subscribe/list?clientId={id}"),
+    )
+    .await;
     let info = json!({"app": "shop", "agent": "Nacos-Java-Client:v2.5.1", "addr": address});
-    assert_eq!((&subscribed[0]["serviceName"], &subscribed[0]["subscriberInfo"]), (&json!("wanted"), &info));
+    assert_eq!(
+        (
+            &subscribed[0]["serviceName"],
+            &subscribed[0]["subscriberInfo"]
+        ),
+        (&json!("wanted"), &info)
+    );
 
     let publishers = "client/service/publisher/list?serviceName=made";
     let publishers = data(&node, &format!("/nacos/v3/admin/ns/{publishers}")).await;
-    assert_eq!(publishers, json!([{"clientId": id, "ip": "10.7.7.7", "port": 1, "clusterName": "DEFAULT"}]));
+    assert_eq!(
+        publishers,
+        json!([{"clientId": id, "ip": "10.7.7.7", "port": 1, "clusterName": "DEFAULT"}])
+    );
     let by_service = "/nacos/v2/ns/client/service/subscriber/list?serviceName=wanted";
-    assert_eq!(data(&node, by_service).await, json!([{"clientId": id, "ip": ip, "port": port}]));
-    assert_eq!(data(&node, &format!("{by_service}&ip={ip}&port={port}")).await.as_array().map(Vec::len), Some(1));
-    assert_eq!(data(&node, &format!("{by_service}&ip=10.1.1.1")).await, json!([]));
+    assert_eq!(
+        data(&node, by_service).await,
+        json!([{"clientId": id, "ip": ip, "port": port}])
+    );
+    assert_eq!(
+        data(&node, &format!("{by_service}&ip={ip}&port={port}"))
+            .await
+            .as_array()
+            .map(Vec::len),
+        Some(1)
+    );
+    assert_eq!(
+        data(&node, &format!("{by_service}&ip=10.1.1.1")).await,
+        json!([])
+    );
     node.stop().await;
 }
 
@@ -68,19 +126,51 @@ async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
     }
     sessions[0].client.subscribe("my-orders", "").await;
     let path = "/nacos/v1/ns/service/subscribers?serviceName=order&pageSize=3";
-    let (first, second) = (node.get(path).await, node.get(&format!("{path}&pageNo=2")).await);
+    let (first, second) = (
+        node.get(path).await,
+        node.get(&format!("{path}&pageNo=2")).await,
+    );
     assert_eq!((&first["count"], &second["count"]), (&json!(5), &json!(5)));
     assert_eq!(first["subscribers"].as_array().map(Vec::len), Some(3));
     let shown = &second["subscribers"][1];
     assert_eq!(shown["serviceName"], "DEFAULT_GROUP@@orders");
-    assert_eq!((&shown["agent"], &shown["app"]), (&json!("Nacos-Java-Client:v2.5.1"), &json!("till")));
-    assert_eq!((&shown["cluster"], &shown["namespaceId"]), (&json!("c1"), &json!("public")));
-    assert_eq!((&shown["addrStr"], &shown["port"]), (&json!("127.0.0.1"), &json!(0)));
-    for path in ["/nacos/v3/admin/ns", "/nacos/v3/console/ns", "/v3/console/ns"] {
-        let page = data(&node, &format!("{path}/service/subscribers?serviceName=orders&pageSize=3&pageNo=2")).await;
-        assert_eq!((&page["totalCount"], &page["pagesAvailable"]), (&json!(4), &json!(2)), "{path}");
-        assert_eq!(page["pageItems"].as_array().map(Vec::len), Some(1), "{path}");
-        let page = data(&node, &format!("{path}/service/subscribers?serviceName=order")).await;
+    assert_eq!(
+        (&shown["agent"], &shown["app"]),
+        (&json!("Nacos-Java-Client:v2.5.1"), &json!("till"))
+    );
+    assert_eq!(
+        (&shown["cluster"], &shown["namespaceId"]),
+        (&json!("c1"), &json!("public"))
+    );
+    assert_eq!(
+        (&shown["addrStr"], &shown["port"]),
+        (&json!("127.0.0.1"), &json!(0))
+    );
+    for path in [
+        "/nacos/v3/admin/ns",
+        "/nacos/v3/console/ns",
+        "/v3/console/ns",
+    ] {
+        let page = data(
+            &node,
+            &format!("{path}/service/subscribers?serviceName=orders&pageSize=3&pageNo=2"),
+        )
+        .await;
+        assert_eq!(
+            (&page["totalCount"], &page["pagesAvailable"]),
+            (&json!(4), &json!(2)),
+            "{path}"
+        );
+        assert_eq!(
+            page["pageItems"].as_array().map(Vec::len),
+            Some(1),
+            "{path}"
+        );
+        let page = data(
+            &node,
+            &format!("{path}/service/subscribers?serviceName=order"),
+        )
+        .await;
         assert_eq!(page["totalCount"], 0, "{path} needs the exact name");
     }
     node.stop().await;
@@ -89,18 +179,28 @@ async fn v1_lists_subscribers_in_pages_and_by_part_of_the_service_name() {
 #[tokio::test]
 async fn operators_see_the_instances_of_all_clusters_by_default() {
     let node = Node::start().await;
-    let lists = [("/nacos/v3/admin/ns", ""), ("/nacos/v3/console/ns", "/pageItems"), ("/v3/console/ns", "/pageItems")];
+    let lists = [
+        ("/nacos/v3/admin/ns", ""),
+        ("/nacos/v3/console/ns", "/pageItems"),
+        ("/v3/console/ns", "/pageItems"),
+    ];
     let shown = async |clusters: &str| {
         let mut all = Vec::new();
         for (path, items) in lists {
-            let list = data(&node, &format!("{path}/instance/list?serviceName=s{clusters}")).await;
+            let list = data(
+                &node,
+                &format!("{path}/instance/list?serviceName=s{clusters}"),
+            )
+            .await;
             all.push(members(list.pointer(items).expect("a list"), "clusterName"));
         }
         assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
         all.swap_remove(0)
     };
     for (cluster, port) in [("c2", 2), ("c1", 1), ("c2", 3)] {
-        let path = format!("/nacos/v1/ns/instance?serviceName=s&clusterName={cluster}&ip=10.0.0.1&port={port}");
+        let path = format!(
+            "/nacos/v1/ns/instance?serviceName=s&clusterName={cluster}&ip=10.0.0.1&port={port}"
+        );
         node.ok("POST", &path).await;
     }
     assert_eq!(shown("").await, ["c1", "c2", "c2"]);
@@ -117,12 +217,21 @@ async fn operators_see_the_instances_of_all_clusters_by_default() {
 #[tokio::test]
 async fn the_console_can_deregister_persistent_instances() {
     let node = Node::start().await;
-    let count = async || node.get("/nacos/v1/ns/instance/list?serviceName=s").await["hosts"].as_array().map(Vec::len);
-    for (path, more) in [("/v3/console/ns", ""), ("/nacos/v3/console/ns", "&ephemeral=false&metadata=x")] {
+    let count = async || {
+        node.get("/nacos/v1/ns/instance/list?serviceName=s").await["hosts"]
+            .as_array()
+            .map(Vec::len)
+    };
+    for (path, more) in [
+        ("/v3/console/ns", ""),
+        ("/nacos/v3/console/ns", "&ephemeral=false&metadata=x"),
+    ] {
         let register = "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1&ephemeral=false";
         node.ok("POST", register).await;
         let remove = format!("{path}/instance?serviceName=s&ip=10.0.0.1&port=1");
-        let (status, refused) = node.http("DELETE", &format!("{remove}&ephemeral=true")).await;
+        let (status, refused) = node
+            .http("DELETE", &format!("{remove}&ephemeral=true"))
+            .await;
         assert_eq!((status, count().await), (400, Some(1)), "{refused}");
         let (status, body) = node.http("DELETE", &format!("{remove}{more}")).await;
         assert_eq!((status, count().await), (200, Some(0)), "{body}");
@@ -142,22 +251,40 @@ async fn a_page_can_contain_all_entries() {
     names.sort();
     let list = "/nacos/v3/admin/ns/service/list";
     let all = data(&node, &format!("{list}?pageSize=5000")).await;
-    assert_eq!((&all["totalCount"], &members(&all["pageItems"], "name")), (&json!(SERVICES), &names));
+    assert_eq!(
+        (&all["totalCount"], &members(&all["pageItems"], "name")),
+        (&json!(SERVICES), &names)
+    );
     let whole = data(&node, &format!("{list}?pageSize=5000&withInstances=true")).await;
     assert_eq!(members(&whole["pageItems"], "serviceName"), names);
-    assert_eq!(whole["pageItems"][SERVICES - 1]["clusterMap"]["DEFAULT"]["hosts"][0]["ip"], "10.7.7.7");
+    assert_eq!(
+        whole["pageItems"][SERVICES - 1]["clusterMap"]["DEFAULT"]["hosts"][0]["ip"],
+        "10.7.7.7"
+    );
     let some = data(&node, &format!("{list}?pageSize=7&pageNo=150")).await;
     assert_eq!(members(&some["pageItems"], "name"), names[149 * 7..150 * 7]);
     let found = data(&node, &format!("{list}?serviceNameParam=20*9&pageSize=100")).await;
-    let expected: Vec<_> = names.iter().filter(|it| it.contains("20") && it.ends_with('9')).cloned().collect();
+    let expected: Vec<_> = names
+        .iter()
+        .filter(|it| it.contains("20") && it.ends_with('9'))
+        .cloned()
+        .collect();
     let exact = members(&found["pageItems"], "name");
-    assert!(expected.iter().all(|name| exact.contains(name)) && exact.is_sorted(), "{exact:?}");
+    assert!(
+        expected.iter().all(|name| exact.contains(name)) && exact.is_sorted(),
+        "{exact:?}"
+    );
     let names_v1 = node.get("/nacos/v1/ns/service/names").await;
     assert_eq!(names_v1["count"], SERVICES);
     let targets = node.get("/nacos/prometheus").await;
     assert_eq!(targets.as_array().map(Vec::len), Some(SERVICES));
-    let one = node.get("/nacos/prometheus/namespaceId/public/service/s9").await;
-    assert_eq!(one, json!([{"targets": ["10.7.7.7:1"], "labels": {"__meta_clusterName": "DEFAULT"}}]));
+    let one = node
+        .get("/nacos/prometheus/namespaceId/public/service/s9")
+        .await;
+    assert_eq!(
+        one,
+        json!([{"targets": ["10.7.7.7:1"], "labels": {"__meta_clusterName": "DEFAULT"}}])
+    );
     node.stop().await;
 }
 
@@ -185,6 +312,10 @@ async fn a_single_node_is_responsible_for_all_clients() {
     let of = "client/distro?ip=10.0.0.1&port=80";
     assert_eq!(data(&node, &format!("/nacos/v2/ns/{of}")).await, own);
     assert_eq!(data(&node, &format!("/nacos/v3/admin/ns/{of}")).await, own);
-    assert_eq!(node.get("/nacos/v1/ns/operator/distro/client?ip=10.0.0.1&port=80").await, own);
+    assert_eq!(
+        node.get("/nacos/v1/ns/operator/distro/client?ip=10.0.0.1&port=80")
+            .await,
+        own
+    );
     node.stop().await;
 }

@@ -1,5 +1,5 @@
-//! A node in the process of the test, with real sockets. The official Rust client uses it, and so do clients that send any data.
-//! Recorded traffic with Nacos is replayed.
+//! A node in the process of the test, with real sockets. The official Rust client uses it, and so
+//! do clients that send any data. Recorded traffic with Nacos is replayed.
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 

@@ -1,4 +1,5 @@
-//! Metadata of many kilobytes, as Dubbo creates it for interfaces with many methods, in all requests and responses.
+//! Metadata of many kilobytes, as Dubbo creates it for interfaces with many methods, in all
+//! requests and responses.
 
 use serde_json::{Value, json};
 
@@ -16,10 +17,16 @@ fn request(service: &str, port: u16, metadata: &Value) -> Value {
         "instance": {"ip": "10.0.0.1", "port": port, "metadata": metadata}})
 }
 
-/// Registers an instance over HTTP, with the parameters in a form or in the query. Returns the status.
+/// Registers an instance over HTTP, with the parameters in a form or in the query. Returns the
+/// status.
 async fn post(node: &Node, service: &str, metadata: &Value, in_form: bool) -> u16 {
     let metadata = metadata.to_string();
-    let pairs = [("serviceName", service), ("ip", "10.0.0.1"), ("port", "80"), ("metadata", &metadata)];
+    let pairs = [
+        ("serviceName", service),
+        ("ip", "10.0.0.1"),
+        ("port", "80"),
+        ("metadata", &metadata),
+    ];
     let path = "/nacos/v1/ns/instance";
     let request = match in_form {
         true => HttpRequest::new("POST", path).form(&encoded(&pairs)),
@@ -31,12 +38,18 @@ async fn post(node: &Node, service: &str, metadata: &Value, in_form: bool) -> u1
 /// Adds metadata to all instances of a service. Returns the status.
 async fn label(node: &Node, service: &str, labels: &Value) -> u16 {
     let pairs = [("serviceName", service), ("metadata", &labels.to_string())];
-    HttpRequest::new("PUT", "/nacos/v1/ns/instance/metadata/batch").form(&encoded(&pairs)).to(node).await.status
+    HttpRequest::new("PUT", "/nacos/v1/ns/instance/metadata/batch")
+        .form(&encoded(&pairs))
+        .to(node)
+        .await
+        .status
 }
 
 /// The metadata of the only instance of a service.
 async fn shown(node: &Node, service: &str) -> Value {
-    node.get(&format!("/nacos/v1/ns/instance/list?serviceName={service}")).await["hosts"][0]["metadata"].take()
+    node.get(&format!("/nacos/v1/ns/instance/list?serviceName={service}"))
+        .await["hosts"][0]["metadata"]
+        .take()
 }
 
 #[tokio::test]
@@ -44,12 +57,29 @@ async fn all_registrations_accept_long_metadata() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
     let (most, more) = (metadata(DEFAULT_LIMIT), metadata(DEFAULT_LIMIT + 1));
-    for (kind, service) in [("InstanceRequest", "grpc"), ("PersistentInstanceRequest", "persistent")] {
-        let refused = session.client.call(kind, request(service, 80, &more).to_string()).await.expect("an answer");
-        assert_eq!((&refused.body["resultCode"], &refused.body["errorCode"]), (&500.into(), &400.into()));
+    for (kind, service) in [
+        ("InstanceRequest", "grpc"),
+        ("PersistentInstanceRequest", "persistent"),
+    ] {
+        let refused = session
+            .client
+            .call(kind, request(service, 80, &more).to_string())
+            .await
+            .expect("an answer");
+        assert_eq!(
+            (&refused.body["resultCode"], &refused.body["errorCode"]),
+            (&500.into(), &400.into())
+        );
         let message = refused.body["message"].as_str().expect("a message");
-        assert!(message.contains("'Metadata' is illegal, the param length should not exceed 65536"), "{message}");
-        let taken = session.client.call(kind, request(service, 80, &most).to_string()).await.expect("an answer");
+        assert!(
+            message.contains("'Metadata' is illegal, the param length should not exceed 65536"),
+            "{message}"
+        );
+        let taken = session
+            .client
+            .call(kind, request(service, 80, &most).to_string())
+            .await
+            .expect("an answer");
         assert_eq!(taken.body["resultCode"], 200, "{}", taken.body);
         assert_eq!(shown(&node, service).await, most);
     }
@@ -62,8 +92,12 @@ async fn all_registrations_accept_long_metadata() {
     assert_eq!(shown(&node, "query").await, half);
     let beat = json!({"ip": "10.0.0.2", "port": 80, "metadata": half}).to_string();
     let beat: String = form_urlencoded::byte_serialize(beat.as_bytes()).collect();
-    let (status, _) =
-        node.http("PUT", &format!("/nacos/v1/ns/instance/beat?serviceName=g%40%40beat&beat={beat}")).await;
+    let (status, _) = node
+        .http(
+            "PUT",
+            &format!("/nacos/v1/ns/instance/beat?serviceName=g%40%40beat&beat={beat}"),
+        )
+        .await;
     assert_eq!(status, 200);
     assert_eq!(shown(&node, "g%40%40beat").await, half);
     node.stop().await;
@@ -85,20 +119,34 @@ async fn metadata_from_several_requests_has_one_limit() {
     assert_eq!(post(&node, "one", &json!({}), true).await, 200);
     assert_eq!(label(&node, "one", &json!({ "a": long })).await, 200);
     assert_eq!(label(&node, "one", &json!({ "b": long })).await, 400);
-    assert_eq!(label(&node, "one", &json!({ "a": long, "c": "short" })).await, 200, "replaces the same metadata");
-    assert_eq!(shown(&node, "one").await, json!({ "a": long, "c": "short" }));
+    assert_eq!(
+        label(&node, "one", &json!({ "a": long, "c": "short" })).await,
+        200,
+        "replaces the same metadata"
+    );
+    assert_eq!(
+        shown(&node, "one").await,
+        json!({ "a": long, "c": "short" })
+    );
     node.stop().await;
 }
 
-/// The metadata of all instances is one entry in the Raft log, and a long entry would delay all other writes.
+/// The metadata of all instances is one entry in the Raft log, and a long entry would delay all
+/// other writes.
 #[tokio::test]
 async fn the_metadata_in_one_request_is_limited() {
     let node = Node::start().await;
     for port in 1..=30 {
         node.instance("POST", "many", port, "").await;
     }
-    assert_eq!(label(&node, "many", &json!({ "a": "x".repeat(40 * 1024) })).await, 400);
+    assert_eq!(
+        label(&node, "many", &json!({ "a": "x".repeat(40 * 1024) })).await,
+        400
+    );
     assert_eq!(shown(&node, "many").await, json!({}));
-    assert_eq!(label(&node, "many", &json!({ "a": "x".repeat(30 * 1024) })).await, 200);
+    assert_eq!(
+        label(&node, "many", &json!({ "a": "x".repeat(30 * 1024) })).await,
+        200
+    );
     node.stop().await;
 }

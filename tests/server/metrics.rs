@@ -14,8 +14,8 @@ struct Sample {
     value: f64,
 }
 
-/// All samples of a page. Panics if Prometheus would refuse the page: a series is repeated, a series has no type, or the samples
-/// of a metric are not together.
+/// All samples of a page. Panics if Prometheus would refuse the page: a series is repeated, a
+/// series has no type, or the samples of a metric are not together.
 fn samples(page: &str) -> Vec<Sample> {
     let (mut series, mut metrics, mut kind) = (BTreeSet::new(), BTreeSet::new(), ("", ""));
     let mut all = Vec::new();
@@ -35,23 +35,48 @@ fn samples(page: &str) -> Vec<Sample> {
             "histogram" => &["_count", "_sum", "_bucket"],
             _ => &[""],
         };
-        assert!(suffixes.iter().any(|suffix| format!("{}{suffix}", kind.0) == name), "{id} is no {kind:?}");
-        let labels = labels.strip_suffix('}').expect("a closing brace").split_terminator("\",");
-        let label =
-            |pair: &str| pair.split_once("=\"").map(|(name, value)| (name.into(), value.trim_matches('"').into()));
-        let labels = labels.map(|pair| label(pair).expect("a label and its value")).collect();
-        all.push(Sample { name: name.into(), labels, value: value.parse().expect("a number") });
+        assert!(
+            suffixes
+                .iter()
+                .any(|suffix| format!("{}{suffix}", kind.0) == name),
+            "{id} is no {kind:?}"
+        );
+        let labels = labels
+            .strip_suffix('}')
+            .expect("a closing brace")
+            .split_terminator("\",");
+        let label = |pair: &str| {
+            pair.split_once("=\"")
+                .map(|(name, value)| (name.into(), value.trim_matches('"').into()))
+        };
+        let labels = labels
+            .map(|pair| label(pair).expect("a label and its value"))
+            .collect();
+        all.push(Sample {
+            name: name.into(),
+            labels,
+            value: value.parse().expect("a number"),
+        });
     }
     all
 }
 
-/// The value of a dashboard panel: the sum of all samples with this name and these labels. `None` if there are none.
+/// The value of a dashboard panel: the sum of all samples with this name and these labels. `None`
+/// if there are none.
 fn panel(all: &[Sample], name: &str, labels: &[(&str, &str)]) -> Option<f64> {
     let matches = |sample: &&Sample| {
-        let has = |(label, text): &(&str, &str)| sample.labels.get(*label).is_some_and(|value| value.contains(text));
+        let has = |(label, text): &(&str, &str)| {
+            sample
+                .labels
+                .get(*label)
+                .is_some_and(|value| value.contains(text))
+        };
         sample.name == name && labels.iter().all(has)
     };
-    all.iter().filter(matches).map(|sample| sample.value).reduce(|a, b| a + b)
+    all.iter()
+        .filter(matches)
+        .map(|sample| sample.value)
+        .reduce(|a, b| a + b)
 }
 
 /// Uses a node like clients and operators do, over both protocols.
@@ -60,9 +85,17 @@ async fn use_all(node: &Node) -> Session {
     session.client.subscribe("made", "").await;
     session.client.register("made", instance(1)).await;
     for (method, path, status) in [
-        ("POST", "/nacos/v1/ns/instance?serviceName=other&ip=10.0.0.1&port=80", 200),
+        (
+            "POST",
+            "/nacos/v1/ns/instance?serviceName=other&ip=10.0.0.1&port=80",
+            200,
+        ),
         // This works as soon as there is a Raft leader.
-        ("POST", "/nacos/v1/ns/instance?serviceName=kept&ip=10.0.0.1&port=80&ephemeral=false", 200),
+        (
+            "POST",
+            "/nacos/v1/ns/instance?serviceName=kept&ip=10.0.0.1&port=80&ephemeral=false",
+            200,
+        ),
         ("GET", "/nacos/v1/ns/instance/list?serviceName=other", 200),
         ("GET", "/nacos/v1/ns/instance/list?serviceName=other", 200),
         ("GET", "/nacos/v1/ns/instance/list", 400),
@@ -74,12 +107,22 @@ async fn use_all(node: &Node) -> Session {
     }
     let pushed = |node: &Node| {
         let stats = node.stats();
-        stats.pushes.acked > 0 && stats.pending_pushes == 0 && stats.pushes.acked == stats.pushes.sent
+        stats.pushes.acked > 0
+            && stats.pending_pushes == 0
+            && stats.pushes.acked == stats.pushes.sent
     };
     node.until(pushed).await;
-    let body = named("made", json!({"type": "deregisterInstance", "instance": instance(1)}));
-    session.client.call("InstanceRequest", body).await.expect("deregisters");
-    node.until(|node| node.stats().pushes.empty > 0 && pushed(node)).await;
+    let body = named(
+        "made",
+        json!({"type": "deregisterInstance", "instance": instance(1)}),
+    );
+    session
+        .client
+        .call("InstanceRequest", body)
+        .await
+        .expect("deregisters");
+    node.until(|node| node.stats().pushes.empty > 0 && pushed(node))
+        .await;
     session
 }
 
@@ -102,23 +145,72 @@ async fn dashboards_for_nacos_show_the_values_of_a_node() {
     ] {
         assert_eq!(monitor(name), Some(value), "{name}");
     }
-    assert!(monitor("totalPush") >= Some(2.0) && monitor("emptyPush") >= Some(1.0), "{page}");
-    assert!(monitor("avgPushCost") >= Some(0.0) && monitor("maxPushCost") >= monitor("avgPushCost"), "{page}");
+    assert!(
+        monitor("totalPush") >= Some(2.0) && monitor("emptyPush") >= Some(1.0),
+        "{page}"
+    );
+    assert!(
+        monitor("avgPushCost") >= Some(0.0) && monitor("maxPushCost") >= monitor("avgPushCost"),
+        "{page}"
+    );
 
-    let http = |end: &str, labels: &[_]| panel(&all, &format!("http_server_requests_seconds_{end}"), labels);
+    let http = |end: &str, labels: &[_]| {
+        panel(&all, &format!("http_server_requests_seconds_{end}"), labels)
+    };
     let list = [("uri", "/ns/instance/list"), ("method", "GET")];
     assert_eq!(http("count", &list), Some(3.0));
-    assert_eq!(http("count", &[list[0], ("status", "200"), ("outcome", "SUCCESS"), ("exception", "None")]), Some(2.0));
-    assert_eq!(http("count", &[list[0], ("status", "400"), ("outcome", "CLIENT_ERROR")]), Some(1.0));
-    assert!(http("sum", &list) > Some(0.0) && http("max", &list) > Some(0.0), "{page}");
-    assert_eq!(http("count", &[("uri", "/v2/ns/instance/statuses/{key}")]), Some(1.0), "the path of the route");
+    assert_eq!(
+        http(
+            "count",
+            &[
+                list[0],
+                ("status", "200"),
+                ("outcome", "SUCCESS"),
+                ("exception", "None")
+            ]
+        ),
+        Some(2.0)
+    );
+    assert_eq!(
+        http(
+            "count",
+            &[list[0], ("status", "400"), ("outcome", "CLIENT_ERROR")]
+        ),
+        Some(1.0)
+    );
+    assert!(
+        http("sum", &list) > Some(0.0) && http("max", &list) > Some(0.0),
+        "{page}"
+    );
+    assert_eq!(
+        http("count", &[("uri", "/v2/ns/instance/statuses/{key}")]),
+        Some(1.0),
+        "the path of the route"
+    );
     assert_eq!(http("count", &[("uri", "UNKNOWN")]), Some(2.0));
-    assert!(!page.contains("whatever") && !page.contains("BREW"), "callers must not create series");
-    let grpc = |end: &str, labels: &[_]| panel(&all, &format!("grpc_server_requests_seconds_{end}"), labels);
-    assert_eq!(grpc("count", &[("requestClass", "InstanceRequest"), ("success", "true")]), Some(2.0));
+    assert!(
+        !page.contains("whatever") && !page.contains("BREW"),
+        "callers must not create series"
+    );
+    let grpc = |end: &str, labels: &[_]| {
+        panel(&all, &format!("grpc_server_requests_seconds_{end}"), labels)
+    };
+    assert_eq!(
+        grpc(
+            "count",
+            &[("requestClass", "InstanceRequest"), ("success", "true")]
+        ),
+        Some(2.0)
+    );
     assert!(grpc("sum", &[]) > Some(0.0));
-    assert!(panel(&all, "system_cpu_usage", &[]).is_some() && panel(&all, "system_load_average_1m", &[]).is_some());
-    assert!(panel(&all, "roster_connections", &[]).is_some(), "the page also has Roster's own metrics");
+    assert!(
+        panel(&all, "system_cpu_usage", &[]).is_some()
+            && panel(&all, "system_load_average_1m", &[]).is_some()
+    );
+    assert!(
+        panel(&all, "roster_connections", &[]).is_some(),
+        "the page also has Roster's own metrics"
+    );
 
     let own = samples(&node.http("GET", "/metrics").await.1);
     assert!(own.iter().all(|sample| sample.name.starts_with("roster_")));

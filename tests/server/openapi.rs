@@ -1,6 +1,8 @@
-//! Sends each example of the OpenAPI description to a node, and compares the response with the description.
+//! Sends each example of the OpenAPI description to a node, and compares the response with the
+//! description.
 //!
-//! `WRITE_EXAMPLES=1 cargo test --test server openapi` stores new responses. Review the difference before you commit it.
+//! `WRITE_EXAMPLES=1 cargo test --test server openapi` stores new responses. Review the difference
+//! before you commit it.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +60,10 @@ async fn the_responses_to_all_examples_are_as_described() {
     node.stop().await;
 
     let mut answers = BTreeMap::new();
-    for (_, described) in by_tag(&description).into_iter().filter(|(tag, _)| tag != "roster") {
+    for (_, described) in by_tag(&description)
+        .into_iter()
+        .filter(|(tag, _)| tag != "roster")
+    {
         let node = Node::start().await;
         prepare(&node).await;
         for one in described {
@@ -68,7 +73,10 @@ async fn the_responses_to_all_examples_are_as_described() {
         node.stop().await;
     }
     if std::env::var_os("WRITE_EXAMPLES").is_some() {
-        let all: Map<String, Value> = answers.into_iter().map(|(key, (answer, _))| (key, answer)).collect();
+        let all: Map<String, Value> = answers
+            .into_iter()
+            .map(|(key, (answer, _))| (key, answer))
+            .collect();
         std::fs::write(ANSWERS, format!("{:#}\n", Value::Object(all))).expect("written");
         return;
     }
@@ -76,33 +84,64 @@ async fn the_responses_to_all_examples_are_as_described() {
     for (key, (answer, documented)) in &answers {
         let documented = documented.as_ref().unwrap_or(&Value::Null);
         if documented != answer {
-            faults.push(format!("{key}\n  described {documented}\n  answered  {answer}"));
+            faults.push(format!(
+                "{key}\n  described {documented}\n  answered  {answer}"
+            ));
         }
     }
-    assert!(faults.is_empty(), "{} of {} examples\n{}", faults.len(), answers.len(), faults.join("\n"));
+    assert!(
+        faults.is_empty(),
+        "{} of {} examples\n{}",
+        faults.len(),
+        answers.len(),
+        faults.join("\n")
+    );
 }
 
 #[tokio::test]
 async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
     let node = Node::start().await;
     prepare(&node).await;
-    for Described { key, method, target, body, is_stream, .. } in
-        all(&node).await.into_iter().filter(|one| one.tag == "roster")
+    for Described {
+        key,
+        method,
+        target,
+        body,
+        is_stream,
+        ..
+    } in all(&node)
+        .await
+        .into_iter()
+        .filter(|one| one.tag == "roster")
     {
-        let status = async |target: &str, body: Option<&Value>| auth::ask(&node, method, target, "", body).await.0;
-        assert_eq!(status(&format!("{target}&namespaceId=a"), body.as_ref()).await, 400, "{key}");
+        let status = async |target: &str, body: Option<&Value>| {
+            auth::ask(&node, method, target, "", body).await.0
+        };
+        assert_eq!(
+            status(&format!("{target}&namespaceId=a"), body.as_ref()).await,
+            400,
+            "{key}"
+        );
         if let Some(mut body) = body.clone() {
             body["namespaceId"] = "a".into();
             assert_eq!(status(&target, Some(&body)).await, 400, "{key}");
         }
-        assert!(is_stream || status(&target, body.as_ref()).await != 400, "{key}");
+        assert!(
+            is_stream || status(&target, body.as_ref()).await != 400,
+            "{key}"
+        );
     }
-    assert_eq!(node.http("GET", "/roster/v1/instances?service=a&service=b").await.0, 400);
+    assert_eq!(
+        node.http("GET", "/roster/v1/instances?service=a&service=b")
+            .await
+            .0,
+        400
+    );
     node.stop().await;
 }
 
-/// The operations whose examples fail, because they need another node, a registry, a provider, or a login. Only their errors are
-/// checked here.
+/// The operations whose examples fail, because they need another node, a registry, a provider, or a
+/// login. Only their errors are checked here.
 const FAILING_EXAMPLES: &[&str] = &[
     "POST /roster/v1/access/login",
     "POST /roster/v1/access/login/device",
@@ -129,17 +168,28 @@ async fn the_responses_of_rosters_own_api_match_their_schemas() {
     let subscriber = Session::connect(&node).await;
     subscriber
         .client
-        .call("SubscribeServiceRequest", r#"{"serviceName":"orders","subscribe":true}"#)
+        .call(
+            "SubscribeServiceRequest",
+            r#"{"serviceName":"orders","subscribe":true}"#,
+        )
         .await
         .expect("subscribed");
     let description = node.get("/roster/v1/openapi.json").await;
     let mut compiler = boon::Compiler::new();
     let mut schemas = boon::Schemas::new();
-    compiler.add_resource("file:///openapi.json", description.clone()).expect("a document");
+    compiler
+        .add_resource("file:///openapi.json", description.clone())
+        .expect("a document");
     let mut failing = Vec::new();
-    let revision = node.get("/roster/v1/configs/content?dataId=orders.yaml").await["revision"].clone();
-    for mut one in
-        by_tag(&description).remove("roster").expect("its operations").into_iter().filter(|one| !one.is_stream)
+    let revision = node
+        .get("/roster/v1/configs/content?dataId=orders.yaml")
+        .await["revision"]
+        .clone();
+    for mut one in by_tag(&description)
+        .remove("roster")
+        .expect("its operations")
+        .into_iter()
+        .filter(|one| !one.is_stream)
     {
         // No example can know the revision or the MD5 of a config.
         if one.key.ends_with("/configs/restore") {
@@ -153,23 +203,44 @@ async fn the_responses_of_rosters_own_api_match_their_schemas() {
                 .join("&");
         }
         let (status, body) = auth::ask(&node, one.method, &one.target, "", one.body.as_ref()).await;
-        let path = one.target.split('?').next().expect("a path").replace('/', "~1");
+        let path = one
+            .target
+            .split('?')
+            .next()
+            .expect("a path")
+            .replace('/', "~1");
         let response = if status == 200 { "200" } else { "default" };
-        let pointer = format!("/paths/{path}/{}/responses/{response}/content/application~1json/schema", one.method);
-        if description.pointer(&pointer).is_none_or(|schema| *schema == json!({})) {
+        let pointer = format!(
+            "/paths/{path}/{}/responses/{response}/content/application~1json/schema",
+            one.method
+        );
+        if description
+            .pointer(&pointer)
+            .is_none_or(|schema| *schema == json!({}))
+        {
             assert!(
-                ["GET /roster/v1/cluster/backup", "GET /roster/v1/openapi.json"].contains(&&*one.key),
+                [
+                    "GET /roster/v1/cluster/backup",
+                    "GET /roster/v1/openapi.json"
+                ]
+                .contains(&&*one.key),
                 "{}",
                 one.key
             );
             continue;
         }
-        let schema = compiler.compile(&format!("file:///openapi.json#{pointer}"), &mut schemas).expect("a schema");
+        let schema = compiler
+            .compile(&format!("file:///openapi.json#{pointer}"), &mut schemas)
+            .expect("a schema");
         let body: Value = serde_json::from_str(&body).expect("JSON");
         if let Err(error) = schemas.validate(&body, schema) {
             panic!("{}: {error:#}\n{body}", one.key);
         }
-        assert!(schemas.validate(&json!([{}]), schema).is_err(), "the schema of {} allows anything", one.key);
+        assert!(
+            schemas.validate(&json!([{}]), schema).is_err(),
+            "the schema of {} allows anything",
+            one.key
+        );
         if status != 200 {
             assert_ne!(body["reason"], "internal", "{}: {body}", one.key);
             failing.push(one.key);
@@ -184,7 +255,8 @@ async fn the_encoded_list_of_instances_has_exactly_the_members_of_its_type() {
     let node = Node::start().await;
     prepare(&node).await;
     let encoded = node.get("/roster/v1/instances?service=orders").await;
-    let list: roster_schema::InstanceList = serde_json::from_value(encoded.clone()).expect("a list");
+    let list: roster_schema::InstanceList =
+        serde_json::from_value(encoded.clone()).expect("a list");
     assert_eq!(json!(list), encoded);
     node.stop().await;
 }
@@ -194,34 +266,53 @@ async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
     let node = Node::start().await;
     let missing = "/roster/v1/configs/content?dataId=a&revision=9";
     for (language, message) in [
-        ("en", "there is no config public:DEFAULT_GROUP:a with revision 9"),
+        (
+            "en",
+            "there is no config public:DEFAULT_GROUP:a with revision 9",
+        ),
         ("zh-CN", "配置 public:DEFAULT_GROUP:a 没有版本 9。"),
     ] {
-        let answer = HttpRequest::new("GET", missing).headers(&[("Accept-Language", language)]).to(&node).await;
+        let answer = HttpRequest::new("GET", missing)
+            .headers(&[("Accept-Language", language)])
+            .to(&node)
+            .await;
         let details = json!({"config": "public:DEFAULT_GROUP:a", "revision": "9"});
         let expected = json!({"code": 404, "reason": "revision-not-found", "message": message, "details": details});
-        assert_eq!(serde_json::from_slice::<Value>(&answer.body).expect("JSON"), expected);
+        assert_eq!(
+            serde_json::from_slice::<Value>(&answer.body).expect("JSON"),
+            expected
+        );
     }
     node.stop().await;
 }
 
 /// All operations of a node over HTTP.
 pub async fn all(node: &Node) -> Vec<Described> {
-    by_tag(&node.get("/roster/v1/openapi.json").await).into_values().flatten().collect()
+    by_tag(&node.get("/roster/v1/openapi.json").await)
+        .into_values()
+        .flatten()
+        .collect()
 }
 
-/// Creates an instance for the examples. Its cluster has no health checker, so that its health can be set.
+/// Creates an instance for the examples. Its cluster has no health checker, so that its health can
+/// be set.
 async fn prepare(node: &Node) {
-    let instance = "/nacos/v3/client/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&metadata=zone%3Da";
+    let instance =
+        "/nacos/v3/client/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&metadata=zone%3Da";
     node.ok("POST", instance).await;
-    let cluster = "/nacos/v3/admin/ns/cluster?serviceName=orders&clusterName=DEFAULT&checkPort=80\
-                   &useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
+    let cluster = "/nacos/v3/admin/ns/cluster?serviceName=orders&clusterName=DEFAULT&checkPort=80&\
+                   useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
     node.ok("PUT", cluster).await;
-    let config = "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&type=yaml&content=port%3A+80";
+    let config =
+        "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&type=yaml&content=port%3A+80";
     node.ok("POST", config).await;
-    node.ok("POST", &format!("{config}80&betaIps=10.0.0.1")).await;
+    node.ok("POST", &format!("{config}80&betaIps=10.0.0.1"))
+        .await;
     // A role exists only while a user has it.
-    for one in ["user?username=bob&password=b", "role?role=shop&username=bob"] {
+    for one in [
+        "user?username=bob&password=b",
+        "role?role=shop&username=bob",
+    ] {
         node.ok("POST", &format!("/nacos/v3/auth/{one}")).await;
     }
 }
@@ -231,8 +322,10 @@ fn by_tag(description: &Value) -> BTreeMap<String, Vec<Described>> {
     let paths = description["paths"].as_object().expect("paths");
     let mut all: BTreeMap<String, Vec<Described>> = BTreeMap::new();
     for method in METHODS {
-        let mut of_method: Vec<Described> =
-            paths.iter().filter_map(|(path, methods)| Some(described(path, method, methods.get(method)?))).collect();
+        let mut of_method: Vec<Described> = paths
+            .iter()
+            .filter_map(|(path, methods)| Some(described(path, method, methods.get(method)?)))
+            .collect();
         if method == "delete" {
             of_method.reverse();
         }
@@ -246,7 +339,10 @@ fn by_tag(description: &Value) -> BTreeMap<String, Vec<Described>> {
 /// All operations with the method GET.
 pub fn readers(description: &Value) -> Vec<Described> {
     let paths = description["paths"].as_object().expect("paths");
-    paths.iter().filter_map(|(path, methods)| Some(described(path, "get", methods.get("get")?))).collect()
+    paths
+        .iter()
+        .filter_map(|(path, methods)| Some(described(path, "get", methods.get("get")?)))
+        .collect()
 }
 
 fn described(path: &str, method: &'static str, operation: &Value) -> Described {
@@ -275,27 +371,44 @@ fn described(path: &str, method: &'static str, operation: &Value) -> Described {
         method,
         needs: operation["x-needs"].as_str().expect("a need").to_owned(),
         target: format!("{target}?{}", query.finish()),
-        body: operation["requestBody"]["content"]["application/json"].get("example").cloned(),
+        body: operation["requestBody"]["content"]["application/json"]
+            .get("example")
+            .cloned(),
         is_stream: content.is_some_and(|content| content.contains_key("text/event-stream")),
         documented,
     }
 }
 
 async fn ask(node: &Node, described: &Described) -> Value {
-    let target = described.target.replace("8848", &node.http_port().to_string());
+    let target = described
+        .target
+        .replace("8848", &node.http_port().to_string());
     let request = match described.key.ends_with("/import") {
         true => upload(&target, &[], &[("DEFAULT_GROUP/imported.yaml", "port: 80")]),
         false => HttpRequest::new(described.method, &target),
     };
     let answer = request.to(node).await;
-    let text = if unzipped(&answer.body).is_some() { String::new() } else { answer.text() };
-    assert_eq!(answer.status, 200, "{} {}: {text}", described.method, described.target);
-    let content_type = answer.header("content-type").and_then(|value| value.split(';').next()).unwrap_or_default();
+    let text = if unzipped(&answer.body).is_some() {
+        String::new()
+    } else {
+        answer.text()
+    };
+    assert_eq!(
+        answer.status, 200,
+        "{} {}: {text}",
+        described.method, described.target
+    );
+    let content_type = answer
+        .header("content-type")
+        .and_then(|value| value.split(';').next())
+        .unwrap_or_default();
     // Only where it is a port: a node may listen on 30000, which is also a timeout.
     let port = node.http_port();
     let text = ["127.0.0.1:", "\"port\":", "\""]
         .iter()
-        .fold(text, |text, before| text.replace(&format!("{before}{port}"), &format!("{before}8848")));
+        .fold(text, |text, before| {
+            text.replace(&format!("{before}{port}"), &format!("{before}8848"))
+        });
     let body = match content_type {
         "application/json" => steady(serde_json::from_str(&text).expect("JSON")),
         _ => Value::String(text),
@@ -312,7 +425,9 @@ fn steady(value: Value) -> Value {
                 let value = match (VOLATILE.contains(&name.as_str()), &value) {
                     (true, Value::Number(number)) if number.is_f64() => json!(0.5),
                     (true, Value::Number(_)) => json!(1_700_000_000_000_u64),
-                    (true, Value::String(_)) if name.ends_with("Time") => json!("2023-11-14T22:13:20.000+00:00"),
+                    (true, Value::String(_)) if name.ends_with("Time") => {
+                        json!("2023-11-14T22:13:20.000+00:00")
+                    }
                     (true, Value::String(_)) => json!("eyJhbGciOiJIUzI1NiJ9.…"),
                     (true, Value::Object(_)) => json!({}),
                     _ => steady(value),

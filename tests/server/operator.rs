@@ -8,14 +8,21 @@ use crate::support::{HttpConnection, HttpRequest, Node, Session, parsed};
 async fn a_stopping_node_is_alive_but_not_ready() {
     let node = Node::start().await;
     let kept = HttpConnection::new(node.http_port());
-    let probes = ["/nacos/v1/console/health/", "/nacos/v2/console/health/", "/nacos/v3/admin/core/state/"];
+    let probes = [
+        "/nacos/v1/console/health/",
+        "/nacos/v2/console/health/",
+        "/nacos/v3/admin/core/state/",
+    ];
     for probe in probes {
         assert_eq!(kept.ask("GET", &format!("{probe}readiness")).await.0, 200);
     }
     node.stop().await;
     for probe in probes {
         let (status, body) = kept.ask("GET", &format!("{probe}readiness")).await;
-        assert!(status == 500 && body.contains("naming not in readiness"), "{probe}: {status} {body}");
+        assert!(
+            status == 500 && body.contains("naming not in readiness"),
+            "{probe}: {status} {body}"
+        );
         assert_eq!(kept.ask("GET", &format!("{probe}liveness")).await.0, 200);
     }
 }
@@ -24,21 +31,56 @@ async fn a_stopping_node_is_alive_but_not_ready() {
 async fn clients_get_the_switches_that_operators_set() {
     let node = Node::start().await;
     let switches = "/nacos/v3/admin/ns/ops/switches";
-    node.ok("PUT", &format!("{switches}?entry=clientBeatInterval&value=6000")).await;
-    node.ok("PUT", &format!("{switches}?entry=pushCacheMillis&value=20000&debug=true")).await;
+    node.ok(
+        "PUT",
+        &format!("{switches}?entry=clientBeatInterval&value=6000"),
+    )
+    .await;
+    node.ok(
+        "PUT",
+        &format!("{switches}?entry=pushCacheMillis&value=20000&debug=true"),
+    )
+    .await;
     let beat = "/nacos/v1/ns/instance/beat?serviceName=s&ip=10.0.0.1&port=1";
-    assert_eq!(parsed(&node.ok("PUT", beat).await)["clientBeatInterval"], 6_000, "also in an empty list");
-    node.ok("POST", "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1").await;
-    assert_eq!(parsed(&node.ok("PUT", beat).await)["clientBeatInterval"], 6_000);
+    assert_eq!(
+        parsed(&node.ok("PUT", beat).await)["clientBeatInterval"],
+        6_000,
+        "also in an empty list"
+    );
+    node.ok(
+        "POST",
+        "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1",
+    )
+    .await;
+    assert_eq!(
+        parsed(&node.ok("PUT", beat).await)["clientBeatInterval"],
+        6_000
+    );
     let own = "serviceName=s&ip=10.0.0.2&port=1";
     let metadata = "metadata=preserved.heart.beat.interval%3D7000";
-    node.ok("POST", &format!("/nacos/v1/ns/instance?{own}&{metadata}")).await;
-    let beat = parsed(&node.ok("PUT", &format!("/nacos/v1/ns/instance/beat?{own}")).await);
-    assert_eq!(beat["clientBeatInterval"], 7_000, "the interval of the instance has priority");
-    assert_eq!(node.get("/nacos/v1/ns/instance/list?serviceName=s").await["cacheMillis"], 20_000);
+    node.ok("POST", &format!("/nacos/v1/ns/instance?{own}&{metadata}"))
+        .await;
+    let beat = parsed(
+        &node
+            .ok("PUT", &format!("/nacos/v1/ns/instance/beat?{own}"))
+            .await,
+    );
+    assert_eq!(
+        beat["clientBeatInterval"], 7_000,
+        "the interval of the instance has priority"
+    );
+    assert_eq!(
+        node.get("/nacos/v1/ns/instance/list?serviceName=s").await["cacheMillis"],
+        20_000
+    );
     let session = Session::connect(&node).await;
     let query = json!({"serviceName": "s", "groupName": "DEFAULT_GROUP", "namespace": "public"});
-    let answer = session.client.call("ServiceQueryRequest", query.to_string()).await.expect("answered").body;
+    let answer = session
+        .client
+        .call("ServiceQueryRequest", query.to_string())
+        .await
+        .expect("answered")
+        .body;
     assert_eq!(answer["serviceInfo"]["cacheMillis"], 20_000, "{answer}");
     node.stop().await;
 }
@@ -55,11 +97,18 @@ async fn a_namespace_without_an_id_gets_a_new_one() {
         node.ok("POST", create).await;
     }
     let all = node.get("/nacos/v3/admin/core/namespace/list").await;
-    let ids: Vec<&str> =
-        all["data"].as_array().expect("a list").iter().filter_map(|it| it["namespace"].as_str()).collect();
+    let ids: Vec<&str> = all["data"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter_map(|it| it["namespace"].as_str())
+        .collect();
     assert_eq!((ids.len(), ids[0]), (5, "public"));
     assert!(ids[1..].iter().all(|id| id.len() == 36), "{ids:?}");
-    assert!((1..5).all(|at| !ids[at + 1..].contains(&ids[at])), "{ids:?}");
+    assert!(
+        (1..5).all(|at| !ids[at + 1..].contains(&ids[at])),
+        "{ids:?}"
+    );
     node.stop().await;
 }
 
@@ -68,15 +117,29 @@ async fn invalid_names_of_namespaces_are_refused() {
     let node = Node::start().await;
     let long = |characters: usize| "n".repeat(characters);
     for (query, words) in [
-        (format!("namespaceId={}&namespaceName=a", long(129)), "too long namespaceId, over 128"),
-        (format!("namespaceId=a&namespaceName=a&namespaceDesc={}", long(257)), "too long namespaceDesc, over 256"),
-        (format!("namespaceId=a&namespaceName={}", long(257)), "contains illegal char"),
+        (
+            format!("namespaceId={}&namespaceName=a", long(129)),
+            "too long namespaceId, over 128",
+        ),
+        (
+            format!("namespaceId=a&namespaceName=a&namespaceDesc={}", long(257)),
+            "too long namespaceDesc, over 256",
+        ),
+        (
+            format!("namespaceId=a&namespaceName={}", long(257)),
+            "contains illegal char",
+        ),
     ] {
-        let (status, body) = node.http("POST", &format!("/nacos/v3/admin/core/namespace?{query}")).await;
+        let (status, body) = node
+            .http("POST", &format!("/nacos/v3/admin/core/namespace?{query}"))
+            .await;
         assert_eq!(status, 400, "{query}");
         let body = parsed(&body);
         assert_eq!(body["code"], 22_000, "{body}");
-        assert!(body["data"].as_str().expect("a text").contains(words), "{body}");
+        assert!(
+            body["data"].as_str().expect("a text").contains(words),
+            "{body}"
+        );
     }
     node.stop().await;
 }
@@ -89,9 +152,22 @@ async fn a_single_node_is_listed_as_the_whole_cluster() {
         assert_eq!(node.http("GET", path).await, (200, format!("{here}\n")));
     }
     let shown = async |path: String| node.get(&path).await["data"].as_array().map(Vec::len);
-    assert_eq!(shown("/nacos/v3/admin/core/cluster/node/list?address=127.0".to_owned()).await, Some(1));
-    assert_eq!(shown("/nacos/v3/admin/core/cluster/node/list?address=27.0".to_owned()).await, Some(0));
-    assert_eq!(shown(format!("/nacos/v1/core/cluster/nodes?keyword={}", node.http_port())).await, Some(1));
+    assert_eq!(
+        shown("/nacos/v3/admin/core/cluster/node/list?address=127.0".to_owned()).await,
+        Some(1)
+    );
+    assert_eq!(
+        shown("/nacos/v3/admin/core/cluster/node/list?address=27.0".to_owned()).await,
+        Some(0)
+    );
+    assert_eq!(
+        shown(format!(
+            "/nacos/v1/core/cluster/nodes?keyword={}",
+            node.http_port()
+        ))
+        .await,
+        Some(1)
+    );
     node.stop().await;
 }
 
@@ -101,10 +177,16 @@ async fn clients_above_a_limit_are_sent_to_another_node() {
     let sessions = [Session::connect(&node).await, Session::connect(&node).await];
     let reload = "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=10.0.0.9:8848";
     node.ok("POST", reload).await;
-    node.until(|_| sessions.iter().any(|session| reset_to(session).is_some())).await;
+    node.until(|_| sessions.iter().any(|session| reset_to(session).is_some()))
+        .await;
     let told: Vec<Value> = sessions.iter().filter_map(reset_to).collect();
     assert_eq!(told, [json!("10.0.0.9")], "one of two clients");
-    let refused = node.http("POST", "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=nowhere").await;
+    let refused = node
+        .http(
+            "POST",
+            "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=nowhere",
+        )
+        .await;
     assert_eq!(refused.0, 400, "{}", refused.1);
     node.stop().await;
 }
@@ -112,7 +194,9 @@ async fn clients_above_a_limit_are_sent_to_another_node() {
 /// The address in the last request to connect to another node.
 fn reset_to(session: &Session) -> Option<Value> {
     let all = session.stream.received();
-    all.iter().find(|message| message.kind == "ConnectResetRequest").map(|message| message.body["serverIp"].clone())
+    all.iter()
+        .find(|message| message.kind == "ConnectResetRequest")
+        .map(|message| message.body["serverIp"].clone())
 }
 
 #[tokio::test]
@@ -120,13 +204,23 @@ async fn operations_with_a_json_body_also_accept_a_form() {
     let node = Node::start().await;
 
     for (content_type, body, status) in [
-        ("application/json", r#"{"logName":"core","logLevel":"INFO"}"#, 200),
-        ("application/x-www-form-urlencoded", "logName=core&logLevel=INFO", 200),
+        (
+            "application/json",
+            r#"{"logName":"core","logLevel":"INFO"}"#,
+            200,
+        ),
+        (
+            "application/x-www-form-urlencoded",
+            "logName=core&logLevel=INFO",
+            200,
+        ),
         ("application/json", r#"{"logName":"core"}"#, 400),
         ("application/json", "{", 400),
     ] {
-        let answer =
-            HttpRequest::new("PUT", "/nacos/v3/admin/core/ops/log").body(content_type, body.as_bytes()).to(&node).await;
+        let answer = HttpRequest::new("PUT", "/nacos/v3/admin/core/ops/log")
+            .body(content_type, body.as_bytes())
+            .to(&node)
+            .await;
         assert_eq!(answer.status, status, "{body}");
     }
     node.stop().await;
@@ -136,12 +230,27 @@ async fn operations_with_a_json_body_also_accept_a_form() {
 async fn v1_answers_a_wrong_method_like_an_unknown_path() {
     let node = Node::start().await;
     let list = "ns/instance/list?serviceName=s";
-    for (method, v1, v2) in [("HEAD", 501, 200), ("OPTIONS", 501, 200), ("POST", 501, 405)] {
-        assert_eq!(node.http(method, &format!("/nacos/v1/{list}")).await.0, v1, "{method}");
-        assert_eq!(node.http(method, &format!("/nacos/v2/{list}")).await.0, v2, "{method}");
+    for (method, v1, v2) in [
+        ("HEAD", 501, 200),
+        ("OPTIONS", 501, 200),
+        ("POST", 501, 405),
+    ] {
+        assert_eq!(
+            node.http(method, &format!("/nacos/v1/{list}")).await.0,
+            v1,
+            "{method}"
+        );
+        assert_eq!(
+            node.http(method, &format!("/nacos/v2/{list}")).await.0,
+            v2,
+            "{method}"
+        );
     }
     let answer = HttpRequest::new("GET", "/nacos").to(&node).await;
-    assert_eq!((answer.status, answer.header("location")), (302, Some("/nacos/")));
+    assert_eq!(
+        (answer.status, answer.header("location")),
+        (302, Some("/nacos/"))
+    );
     node.stop().await;
 }
 
@@ -150,27 +259,51 @@ async fn commands_for_the_raft_group_have_an_effect_or_are_refused() {
     let node = Node::start().await;
     let this = format!("127.0.0.1:{}", node.http_port());
     let group = "naming_persistent_service_v2";
-    for path in ["/nacos/v1/core/ops/raft", "/nacos/v2/core/ops/raft", "/nacos/v3/admin/core/ops/raft"] {
+    for path in [
+        "/nacos/v1/core/ops/raft",
+        "/nacos/v2/core/ops/raft",
+        "/nacos/v3/admin/core/ops/raft",
+    ] {
         let command = async |body: Value| {
             let answer = HttpRequest::new("POST", path).json(&body).to(&node).await;
             let text = answer.text();
-            let code = serde_json::from_str::<Value>(&text).ok().and_then(|said| said["code"].as_u64());
+            let code = serde_json::from_str::<Value>(&text)
+                .ok()
+                .and_then(|said| said["code"].as_u64());
             (answer.status == 200 && matches!(code, Some(0 | 200)), text)
         };
         for value in [&*this, ""] {
-            let (done, said) = command(json!({"groupId": group, "command": "doSnapshot", "value": value})).await;
+            let (done, said) =
+                command(json!({"groupId": group, "command": "doSnapshot", "value": value})).await;
             assert!(done, "{path} {value}: {said}");
         }
-        let (done, said) = command(json!({"groupId": group, "command": "doSnapshot", "value": "127.0.0.1:9"})).await;
-        assert!(!done && said.contains("127.0.0.1:9") && said.contains(&this), "{path}: {said}");
+        let (done, said) =
+            command(json!({"groupId": group, "command": "doSnapshot", "value": "127.0.0.1:9"}))
+                .await;
+        assert!(
+            !done && said.contains("127.0.0.1:9") && said.contains(&this),
+            "{path}: {said}"
+        );
         for (body, words) in [
-            (json!({"groupId": group, "command": "doSnapshot", "value": "nobody"}), "nobody"),
-            (json!({"groupId": group, "command": "addPeer", "value": this}), "addPeer"),
+            (
+                json!({"groupId": group, "command": "doSnapshot", "value": "nobody"}),
+                "nobody",
+            ),
+            (
+                json!({"groupId": group, "command": "addPeer", "value": this}),
+                "addPeer",
+            ),
             (json!({"groupId": group, "value": this}), "command"),
             (json!({}), "command"),
             (json!({"groupId": 5, "command": "doSnapshot"}), "groupId"),
-            (json!({"groupId": group, "command": "doSnapshot", "value": 5}), "value"),
-            (json!({"groupId": "other", "command": "doSnapshot", "value": this}), "other"),
+            (
+                json!({"groupId": group, "command": "doSnapshot", "value": 5}),
+                "value",
+            ),
+            (
+                json!({"groupId": "other", "command": "doSnapshot", "value": this}),
+                "other",
+            ),
         ] {
             let (done, said) = command(body.clone()).await;
             assert!(!done && said.contains(words), "{path} {body}: {said}");

@@ -3,12 +3,15 @@
 use crate::support::Node;
 
 async fn write(node: &Node, method: &str, more: &str) {
-    node.instance(method, "orders", 80, &format!("&{more}")).await;
+    node.instance(method, "orders", 80, &format!("&{more}"))
+        .await;
 }
 
 /// None if lists do not have the instance.
 async fn weight(node: &Node) -> Option<f64> {
-    node.get("/nacos/v1/ns/instance/list?serviceName=orders").await["hosts"][0]["weight"].as_f64()
+    node.get("/nacos/v1/ns/instance/list?serviceName=orders")
+        .await["hosts"][0]["weight"]
+        .as_f64()
 }
 
 #[tokio::test]
@@ -39,6 +42,9 @@ async fn an_override_has_only_what_was_set_and_is_explained_as_inherited() {
     write(&node, "PUT", "enabled=false").await;
     write(&node, "POST", "weight=5").await;
     let answer = node.get("/roster/v1/explain?service=orders").await["answer"].to_string();
-    assert!(answer.contains("It inherited what somebody had set on its address before: disabled."), "{answer}");
+    assert!(
+        answer.contains("It inherited what somebody had set on its address before: disabled."),
+        "{answer}"
+    );
     node.stop().await;
 }

@@ -1,40 +1,72 @@
-//! Persistent instances, as far as there are no recordings: pushes after changes over all protocols, services of both kinds, and
-//! strong reads.
+//! Persistent instances, as far as there are no recordings: pushes after changes over all
+//! protocols, services of both kinds, and strong reads.
 
 use serde_json::{Value, json};
 
 use crate::support::{HttpRequest, Node, Outcome, RawClient, Session, instance, named, payload};
 
 fn request(operation: &str, service: &str, port: u16) -> String {
-    named(service, json!({"type": operation, "instance": instance(port)}))
+    named(
+        service,
+        json!({"type": operation, "instance": instance(port)}),
+    )
 }
 
 fn code(answer: &Outcome) -> (&str, i64, &str) {
     let answer = answer.as_ref().expect("an answer");
     let message = answer.body["message"].as_str().unwrap_or_default();
-    (&answer.kind, answer.body["errorCode"].as_i64().expect("a code"), message)
+    (
+        &answer.kind,
+        answer.body["errorCode"].as_i64().expect("a code"),
+        message,
+    )
 }
 
 async fn register(client: &RawClient, service: &str, port: u16) {
-    let answer = client.call("PersistentInstanceRequest", request("registerInstance", service, port)).await;
+    let answer = client
+        .call(
+            "PersistentInstanceRequest",
+            request("registerInstance", service, port),
+        )
+        .await;
     assert_eq!(code(&answer), ("InstanceResponse", 0, ""));
 }
 
-/// Waits until a subscriber has exactly these instances: port, health, and whether they are ephemeral.
+/// Waits until a subscriber has exactly these instances: port, health, and whether they are
+/// ephemeral.
 async fn shown(session: &Session, expected: &[(u64, bool, bool)]) {
-    let host = |host: &Value| (host["port"].as_u64(), host["healthy"].as_bool(), host["ephemeral"].as_bool());
-    let expected: Vec<_> =
-        expected.iter().map(|(port, healthy, kind)| (Some(*port), Some(*healthy), Some(*kind))).collect();
+    let host = |host: &Value| {
+        (
+            host["port"].as_u64(),
+            host["healthy"].as_bool(),
+            host["ephemeral"].as_bool(),
+        )
+    };
+    let expected: Vec<_> = expected
+        .iter()
+        .map(|(port, healthy, kind)| (Some(*port), Some(*healthy), Some(*kind)))
+        .collect();
     let pushed = session.stream.wait(|messages| {
-        let last = messages.iter().rev().find(|message| message.kind == "NotifySubscriberRequest")?;
+        let last = messages
+            .iter()
+            .rev()
+            .find(|message| message.kind == "NotifySubscriberRequest")?;
         let hosts = last.body["serviceInfo"]["hosts"].as_array()?;
         (hosts.iter().map(host).collect::<Vec<_>>() == expected).then_some(())
     });
-    assert!(pushed.await.is_some(), "never pushed {expected:?}, but {:?}", session.stream.received());
+    assert!(
+        pushed.await.is_some(),
+        "never pushed {expected:?}, but {:?}",
+        session.stream.received()
+    );
 }
 
 async fn done(node: &Node, method: &str, path: &str) {
-    assert_eq!(node.http(method, path).await, (200, "ok".to_owned()), "{method} {path}");
+    assert_eq!(
+        node.http(method, path).await,
+        (200, "ok".to_owned()),
+        "{method} {path}"
+    );
 }
 
 #[tokio::test]
@@ -45,22 +77,59 @@ async fn subscribers_get_changes_over_all_protocols() {
     register(&publisher.client, "store", 1).await;
     shown(&watcher, &[(1, true, false)]).await;
     let at = "serviceName=store&ip=10.7.7.7";
-    done(&node, "POST", &format!("/nacos/v1/ns/instance?{at}&port=2&ephemeral=false")).await;
+    done(
+        &node,
+        "POST",
+        &format!("/nacos/v1/ns/instance?{at}&port=2&ephemeral=false"),
+    )
+    .await;
     shown(&watcher, &[(1, true, false), (2, true, false)]).await;
 
-    let checker = "checkPort=80&useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
-    done(&node, "PUT", &format!("/nacos/v1/ns/cluster?serviceName=store&clusterName=DEFAULT&{checker}")).await;
-    done(&node, "PUT", &format!("/nacos/v1/ns/health?{at}&port=1&healthy=false")).await;
+    let checker =
+        "checkPort=80&useInstancePort4Check=true&healthChecker=%7B%22type%22%3A%22NONE%22%7D";
+    done(
+        &node,
+        "PUT",
+        &format!("/nacos/v1/ns/cluster?serviceName=store&clusterName=DEFAULT&{checker}"),
+    )
+    .await;
+    done(
+        &node,
+        "PUT",
+        &format!("/nacos/v1/ns/health?{at}&port=1&healthy=false"),
+    )
+    .await;
     shown(&watcher, &[(1, false, false), (2, true, false)]).await;
-    done(&node, "PUT", &format!("/nacos/v1/ns/instance?{at}&port=2&enabled=false")).await;
+    done(
+        &node,
+        "PUT",
+        &format!("/nacos/v1/ns/instance?{at}&port=2&enabled=false"),
+    )
+    .await;
     shown(&watcher, &[(1, false, false)]).await;
 
     // The instance does not belong to the connection, so any client may deregister it.
     drop(publisher);
-    done(&node, "PUT", &format!("/nacos/v1/ns/health?{at}&port=1&healthy=true")).await;
+    done(
+        &node,
+        "PUT",
+        &format!("/nacos/v1/ns/health?{at}&port=1&healthy=true"),
+    )
+    .await;
     shown(&watcher, &[(1, true, false)]).await;
-    done(&node, "DELETE", &format!("/nacos/v1/ns/instance?{at}&port=2&ephemeral=false")).await;
-    let answer = watcher.client.call("PersistentInstanceRequest", request("deregisterInstance", "store", 1)).await;
+    done(
+        &node,
+        "DELETE",
+        &format!("/nacos/v1/ns/instance?{at}&port=2&ephemeral=false"),
+    )
+    .await;
+    let answer = watcher
+        .client
+        .call(
+            "PersistentInstanceRequest",
+            request("deregisterInstance", "store", 1),
+        )
+        .await;
     assert_eq!(code(&answer), ("InstanceResponse", 0, ""));
     shown(&watcher, &[]).await;
     node.stop().await;
@@ -71,17 +140,35 @@ async fn a_service_has_either_ephemeral_or_persistent_instances() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "kept", 1).await;
-    let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@kept is persistent service, can't register \
-                   ephemeral instance. ";
-    let answer = session.client.call("InstanceRequest", request("registerInstance", "kept", 2)).await;
+    let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@kept is persistent \
+                   service, can't register ephemeral instance. ";
+    let answer = session
+        .client
+        .call("InstanceRequest", request("registerInstance", "kept", 2))
+        .await;
     assert_eq!(code(&answer), ("ErrorResponse", 400, refused));
-    let (status, body) = node.http("POST", "/nacos/v1/ns/instance?serviceName=kept&ip=10.7.7.7&port=2").await;
+    let (status, body) = node
+        .http(
+            "POST",
+            "/nacos/v1/ns/instance?serviceName=kept&ip=10.7.7.7&port=2",
+        )
+        .await;
     assert_eq!((status, body.as_str()), (400, refused));
 
-    session.client.call("InstanceRequest", request("registerInstance", "passing", 1)).await.expect("registers");
-    let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@passing is ephemeral service, can't register \
-                   persistent instance. ";
-    let answer = session.client.call("PersistentInstanceRequest", request("registerInstance", "passing", 2)).await;
+    session
+        .client
+        .call("InstanceRequest", request("registerInstance", "passing", 1))
+        .await
+        .expect("registers");
+    let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@passing is ephemeral \
+                   service, can't register persistent instance. ";
+    let answer = session
+        .client
+        .call(
+            "PersistentInstanceRequest",
+            request("registerInstance", "passing", 2),
+        )
+        .await;
     assert_eq!(code(&answer), ("ErrorResponse", 400, refused));
     let path = "/nacos/v1/ns/instance?serviceName=passing&ip=10.7.7.7&port=2&ephemeral=false";
     let (status, body) = node.http("POST", path).await;
@@ -96,18 +183,43 @@ async fn operators_see_the_owner_and_the_kind_of_an_instance() {
     register(&session.client, "store", 1).await;
 
     let clients = node.get("/nacos/v2/ns/client/list").await;
-    assert!(clients["data"].as_array().is_some_and(|all| all.contains(&json!("10.7.7.7:1#false"))), "{clients}");
-    let client = node.get("/nacos/v2/ns/client?clientId=10.7.7.7:1%23false").await;
-    assert_eq!((&client["data"]["ephemeral"], &client["data"]["clientIp"]), (&json!(false), &json!("10.7.7.7")));
+    assert!(
+        clients["data"]
+            .as_array()
+            .is_some_and(|all| all.contains(&json!("10.7.7.7:1#false"))),
+        "{clients}"
+    );
+    let client = node
+        .get("/nacos/v2/ns/client?clientId=10.7.7.7:1%23false")
+        .await;
+    assert_eq!(
+        (&client["data"]["ephemeral"], &client["data"]["clientIp"]),
+        (&json!(false), &json!("10.7.7.7"))
+    );
     for (ephemeral, count) in [("true", 0), ("false", 1)] {
-        let path = format!("/nacos/v2/ns/client/service/publisher/list?serviceName=store&ephemeral={ephemeral}");
-        assert_eq!(node.get(&path).await["data"].as_array().map(Vec::len), Some(count), "{ephemeral}");
+        let path = format!(
+            "/nacos/v2/ns/client/service/publisher/list?serviceName=store&ephemeral={ephemeral}"
+        );
+        assert_eq!(
+            node.get(&path).await["data"].as_array().map(Vec::len),
+            Some(count),
+            "{ephemeral}"
+        );
     }
-    let numbers = node.get("/nacos/v3/admin/ns/ops/metrics?onlyStatus=false").await;
-    let numbers = ["persistentIpPortClientCount", "ephemeralIpPortClientCount"].map(|name| &numbers["data"][name]);
+    let numbers = node
+        .get("/nacos/v3/admin/ns/ops/metrics?onlyStatus=false")
+        .await;
+    let numbers = ["persistentIpPortClientCount", "ephemeralIpPortClientCount"]
+        .map(|name| &numbers["data"][name]);
     assert_eq!(numbers, [1, 0]);
     let services = node.get("/roster/v1/services").await;
-    assert_eq!((services[0]["name"].as_str(), services[0]["instances"].as_u64()), (Some("store"), Some(1)));
+    assert_eq!(
+        (
+            services[0]["name"].as_str(),
+            services[0]["instances"].as_u64()
+        ),
+        (Some("store"), Some(1))
+    );
     node.stop().await;
 }
 
@@ -115,14 +227,25 @@ async fn operators_see_the_owner_and_the_kind_of_an_instance() {
 async fn a_generated_instance_id_does_not_change() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
-    let mut body: Value = serde_json::from_str(&request("registerInstance", "store", 1)).expect("JSON");
+    let mut body: Value =
+        serde_json::from_str(&request("registerInstance", "store", 1)).expect("JSON");
     body["instance"]["metadata"] = json!({"preserved.instance.id.generator": "snowflake"});
-    session.client.call("PersistentInstanceRequest", body.to_string()).await.expect("registers");
+    session
+        .client
+        .call("PersistentInstanceRequest", body.to_string())
+        .await
+        .expect("registers");
     let path = "/nacos/v1/ns/instance?serviceName=store&ip=10.7.7.7&port=1";
     let id = |text: &str| serde_json::from_str::<Value>(text).expect("JSON")["instanceId"].clone();
     let first = id(&node.http("GET", path).await.1);
-    let made = first.as_str().and_then(|id| id.split_once('#')).expect("an id in parts");
-    assert!(made.0.parse::<u128>().is_ok() && made.1 == "DEFAULT#DEFAULT_GROUP@@store", "{first}");
+    let made = first
+        .as_str()
+        .and_then(|id| id.split_once('#'))
+        .expect("an id in parts");
+    assert!(
+        made.0.parse::<u128>().is_ok() && made.1 == "DEFAULT#DEFAULT_GROUP@@store",
+        "{first}"
+    );
     assert_eq!(id(&node.http("GET", path).await.1), first);
     node.stop().await;
 }
@@ -141,13 +264,30 @@ async fn rosters_own_api_registers_both_kinds() {
     };
     assert_eq!(post(json!("no")).await, 400);
     assert_eq!(post(json!(false)).await, 200);
-    assert_eq!(post(json!(true)).await, 409, "an instance of the other kind is refused");
-    let (_, list) = node.http("GET", "/roster/v1/instances?service=store&consistency=strong").await;
+    assert_eq!(
+        post(json!(true)).await,
+        409,
+        "an instance of the other kind is refused"
+    );
+    let (_, list) = node
+        .http(
+            "GET",
+            "/roster/v1/instances?service=store&consistency=strong",
+        )
+        .await;
     assert!(list.contains(r#""ephemeral":false"#), "{list}");
     let at = "/roster/v1/instances?service=store&ip=10.7.7.7&port=1";
-    for (kind, gone) in [("", false), ("&ephemeral=false", true), ("&ephemeral=false", false)] {
+    for (kind, gone) in [
+        ("", false),
+        ("&ephemeral=false", true),
+        ("&ephemeral=false", false),
+    ] {
         let answer = node.http("DELETE", &format!("{at}{kind}")).await;
-        assert_eq!(answer, (200, format!(r#"{{"deregistered":{gone}}}"#)), "{kind}");
+        assert_eq!(
+            answer,
+            (200, format!(r#"{{"deregistered":{gone}}}"#)),
+            "{kind}"
+        );
     }
     node.stop().await;
 }
@@ -164,18 +304,37 @@ async fn reads_can_be_strong() {
         "/nacos/v3/admin/ns/instance/list?serviceName=store",
         "/roster/v1/instances?service=store",
     ] {
-        for (consistency, status) in [("", 200), ("&consistency=strong", 200), ("&consistency=srtong", 400)] {
+        for (consistency, status) in [
+            ("", 200),
+            ("&consistency=strong", 200),
+            ("&consistency=srtong", 400),
+        ] {
             let answer = node.http("GET", &format!("{path}{consistency}")).await;
             assert_eq!(answer.0, status, "{path}{consistency}: {}", answer.1);
         }
     }
-    for (kind, asked) in [("ServiceQueryRequest", ""), ("SubscribeServiceRequest", "strong")] {
-        let mut read = payload(kind, named("store", json!({"subscribe": true, "clusters": ""})));
+    for (kind, asked) in [
+        ("ServiceQueryRequest", ""),
+        ("SubscribeServiceRequest", "strong"),
+    ] {
+        let mut read = payload(
+            kind,
+            named("store", json!({"subscribe": true, "clusters": ""})),
+        );
         let metadata = read.metadata.as_mut().expect("metadata");
-        metadata.headers.insert("consistency".to_owned(), asked.to_owned());
+        metadata
+            .headers
+            .insert("consistency".to_owned(), asked.to_owned());
         let answer = session.client.unary(read.clone()).await.expect("an answer");
-        assert_eq!(answer.body["serviceInfo"]["hosts"][0]["port"], 1, "{answer:?}");
-        read.metadata.as_mut().expect("metadata").headers.insert("consistency".to_owned(), "srtong".to_owned());
+        assert_eq!(
+            answer.body["serviceInfo"]["hosts"][0]["port"], 1,
+            "{answer:?}"
+        );
+        read.metadata
+            .as_mut()
+            .expect("metadata")
+            .headers
+            .insert("consistency".to_owned(), "srtong".to_owned());
         assert_eq!(code(&session.client.unary(read).await).1, 400);
     }
     node.stop().await;

@@ -1,4 +1,5 @@
-//! Active health checks with real sockets, from the setting over the API to the lists that clients get.
+//! Active health checks with real sockets, from the setting over the API to the lists that clients
+//! get.
 
 use std::sync::{
     Arc,
@@ -17,13 +18,18 @@ use crate::support::{DEADLINE, HttpRequest, Node};
 /// A socket with a port of its own. Connections are refused until it listens.
 fn closed() -> (TcpSocket, u16) {
     let socket = TcpSocket::new_v4().expect("a socket");
-    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    socket
+        .bind(([127, 0, 0, 1], 0).into())
+        .expect("a free port");
     let port = socket.local_addr().expect("bound").port();
     (socket, port)
 }
 
 async fn post(node: &Node, path: &str, body: Value) {
-    let answer = HttpRequest::new("POST", &format!("/roster/v1/services/{path}")).json(&body).to(node).await;
+    let answer = HttpRequest::new("POST", &format!("/roster/v1/services/{path}"))
+        .json(&body)
+        .to(node)
+        .await;
     assert_eq!(answer.status, 200, "{path}: {}", answer.text());
 }
 
@@ -31,14 +37,31 @@ async fn post(node: &Node, path: &str, body: Value) {
 async fn prepare(node: &Node, service: &str, mut checker: Value) {
     let created = format!("/nacos/v2/ns/service?serviceName={service}&ephemeral=false");
     node.ok("POST", &created).await;
-    // By default such a service is protected: if all its instances are unhealthy, clients see all of them as healthy.
-    post(node, "protection", json!({"service": service, "threshold": null})).await;
-    (checker["interval"], checker["failures"], checker["recoveries"]) = (json!("1s"), json!(1), json!(1));
-    post(node, "check", json!({"service": service, "checker": checker})).await;
+    // By default such a service is protected: if all its instances are unhealthy, clients see all
+    // of them as healthy.
+    post(
+        node,
+        "protection",
+        json!({"service": service, "threshold": null}),
+    )
+    .await;
+    (
+        checker["interval"],
+        checker["failures"],
+        checker["recoveries"],
+    ) = (json!("1s"), json!(1), json!(1));
+    post(
+        node,
+        "check",
+        json!({"service": service, "checker": checker}),
+    )
+    .await;
 }
 
 async fn register(node: &Node, service: &str, port: u16) {
-    let target = format!("/nacos/v2/ns/instance?serviceName={service}&ip=127.0.0.1&port={port}&ephemeral=false");
+    let target = format!(
+        "/nacos/v2/ns/instance?serviceName={service}&ip=127.0.0.1&port={port}&ephemeral=false"
+    );
     node.ok("POST", &target).await;
 }
 
@@ -47,8 +70,15 @@ async fn until_healthy(node: &Node, service: &str, port: u16, healthy: bool) -> 
     let mut seen = Value::Null;
     let waiting = async {
         loop {
-            seen = node.get(&format!("/roster/v1/instances?service={service}")).await;
-            let host = seen["hosts"].as_array().into_iter().flatten().find(|host| host["port"] == port).cloned();
+            seen = node
+                .get(&format!("/roster/v1/instances?service={service}"))
+                .await;
+            let host = seen["hosts"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|host| host["port"] == port)
+                .cloned();
             if let Some(host) = host.filter(|host| host["healthy"] == healthy) {
                 return host;
             }
@@ -69,18 +99,37 @@ async fn a_dead_port_is_unhealthy_until_somebody_listens() {
     register(&node, "tcp", other).await;
     let shown = until_healthy(&node, "tcp", port, false).await;
     let reason = shown["healthReason"].as_str().expect("a reason");
-    assert!(reason.starts_with("connect: refused, 1 of 1 from node "), "{reason}");
-    assert!(shown["healthSince"].as_u64().is_some_and(|since| since > 1_700_000_000_000));
+    assert!(
+        reason.starts_with("connect: refused, 1 of 1 from node "),
+        "{reason}"
+    );
+    assert!(
+        shown["healthSince"]
+            .as_u64()
+            .is_some_and(|since| since > 1_700_000_000_000)
+    );
     let official = node.get("/nacos/v1/ns/instance/list?serviceName=tcp").await;
-    assert!(!official.to_string().contains("healthReason"), "SDKs may fail on unknown members");
+    assert!(
+        !official.to_string().contains("healthReason"),
+        "SDKs may fail on unknown members"
+    );
     let _listener = dead.listen(16).expect("listens");
     let shown = until_healthy(&node, "tcp", port, true).await;
-    assert!(shown["healthReason"].as_str().is_some_and(|reason| reason.starts_with("works")));
-    assert_eq!(until_healthy(&node, "tcp", other, true).await["healthReason"], Value::Null, "it always worked");
+    assert!(
+        shown["healthReason"]
+            .as_str()
+            .is_some_and(|reason| reason.starts_with("works"))
+    );
+    assert_eq!(
+        until_healthy(&node, "tcp", other, true).await["healthReason"],
+        Value::Null,
+        "it always worked"
+    );
     node.stop().await;
 }
 
-/// Answers requests for `/up` with a status that can be changed, and all others with 404. Returns the port.
+/// Answers requests for `/up` with a status that can be changed, and all others with 404. Returns
+/// the port.
 async fn web_server(status: Arc<AtomicU16>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("bound").port();
@@ -88,9 +137,17 @@ async fn web_server(status: Arc<AtomicU16>) -> u16 {
         while let Ok((mut socket, _)) = listener.accept().await {
             let mut request = [0; 1_024];
             let length = socket.read(&mut request).await.unwrap_or_default();
-            let status = if request[..length].starts_with(b"GET /up ") { status.load(Relaxed) } else { 404 };
+            let status = if request[..length].starts_with(b"GET /up ") {
+                status.load(Relaxed)
+            } else {
+                404
+            };
             // The check may have ended.
-            let _ = socket.write_all(format!("HTTP/1.1 {status} Some\r\nContent-Length: 0\r\n\r\n").as_bytes()).await;
+            let _ = socket
+                .write_all(
+                    format!("HTTP/1.1 {status} Some\r\nContent-Length: 0\r\n\r\n").as_bytes(),
+                )
+                .await;
         }
     });
     port
@@ -101,35 +158,64 @@ async fn an_http_check_needs_the_expected_status() {
     let status = Arc::new(AtomicU16::new(204));
     let port = web_server(status.clone()).await;
     let node = Node::start().await;
-    prepare(&node, "web", json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204})).await;
+    prepare(
+        &node,
+        "web",
+        json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204}),
+    )
+    .await;
     register(&node, "web", port).await;
     status.store(500, Relaxed);
     let shown = until_healthy(&node, "web", port, false).await;
-    assert!(shown["healthReason"].as_str().is_some_and(|reason| reason.starts_with("GET /up: status 500, ")));
+    assert!(
+        shown["healthReason"]
+            .as_str()
+            .is_some_and(|reason| reason.starts_with("GET /up: status 500, "))
+    );
     status.store(204, Relaxed);
     until_healthy(&node, "web", port, true).await;
 
-    // Somebody sets the health without checks. Old results do not count any more when checks begin again.
+    // Somebody sets the health without checks. Old results do not count any more when checks begin
+    // again.
     until_healthy(&node, "web", port, true).await;
-    let set = async |checker: Value| post(&node, "check", json!({"service": "web", "checker": checker})).await;
+    let set = async |checker: Value| {
+        post(
+            &node,
+            "check",
+            json!({"service": "web", "checker": checker}),
+        )
+        .await
+    };
     set(json!({"type": "NONE"})).await;
-    let unhealthy = format!("/nacos/v2/ns/health?serviceName=web&ip=127.0.0.1&port={port}&healthy=false");
+    let unhealthy =
+        format!("/nacos/v2/ns/health?serviceName=web&ip=127.0.0.1&port={port}&healthy=false");
     node.ok("PUT", &unhealthy).await;
     set(json!({"type": "TCP", "interval": "10m", "failures": 9})).await;
-    assert_eq!(until_healthy(&node, "web", port, false).await["healthReason"], Value::Null);
+    assert_eq!(
+        until_healthy(&node, "web", port, false).await["healthReason"],
+        Value::Null
+    );
     set(json!({"type": "HTTP", "path": "/up", "expectedResponseCode": 204, "interval": "1s", "recoveries": 1})).await;
     until_healthy(&node, "web", port, true).await;
 
     // The API of Nacos does not know the pace, so it keeps it.
     let checker = "%7B%22type%22%3A%22HTTP%22%2C%22path%22%3A%22%2Fgone%22%7D";
     let change = format!(
-        "/nacos/v1/ns/cluster?serviceName=web&clusterName=DEFAULT&checkPort=80&useInstancePort4Check=true&healthChecker={checker}"
+        "/nacos/v1/ns/cluster?serviceName=web&clusterName=DEFAULT&checkPort=80&\
+         useInstancePort4Check=true&healthChecker={checker}"
     );
     node.ok("PUT", &change).await;
     let kept = node.get("/roster/v1/services/check?service=web").await;
-    assert_eq!((&kept["checker"]["path"], &kept["checker"]["interval"]), (&json!("/gone"), &json!("1s")));
+    assert_eq!(
+        (&kept["checker"]["path"], &kept["checker"]["interval"]),
+        (&json!("/gone"), &json!("1s"))
+    );
     let shown = until_healthy(&node, "web", port, false).await;
-    assert!(shown["healthReason"].as_str().is_some_and(|reason| reason.starts_with("GET /gone: status 404, ")));
+    assert!(
+        shown["healthReason"]
+            .as_str()
+            .is_some_and(|reason| reason.starts_with("GET /gone: status 404, "))
+    );
     node.stop().await;
 }
 
@@ -146,16 +232,31 @@ async fn a_mysql_check_reads_the_greeting() {
                 packet.extend(b"\xff\x10\x04Too many connections");
             } else {
                 let (flags, status) = (Default::default(), StatusFlags::empty());
-                let (rest, method) = (Some(&b"123456789012\0"[..]), Some(&b"mysql_native_password\0"[..]));
-                HandshakePacket::new(10, &b"8.0.40"[..], 1, [7; 8], rest, flags, 45, status, method)
-                    .serialize(&mut packet);
+                let (rest, method) = (
+                    Some(&b"123456789012\0"[..]),
+                    Some(&b"mysql_native_password\0"[..]),
+                );
+                HandshakePacket::new(
+                    10,
+                    &b"8.0.40"[..],
+                    1,
+                    [7; 8],
+                    rest,
+                    flags,
+                    45,
+                    status,
+                    method,
+                )
+                .serialize(&mut packet);
             }
             let head = (packet.len() as u32).to_le_bytes();
             let _ = socket.write_all(&[&head, &packet[..]].concat()).await;
             // Nobody has told the node a user, so its login is refused.
             let mut login = [0; 256];
             if greeting.load(Relaxed) == 1 && socket.read(&mut login).await.is_ok() {
-                let _ = socket.write_all(b"\x17\0\0\x02\xff\x15\x04#28000Access denied.").await;
+                let _ = socket
+                    .write_all(b"\x17\0\0\x02\xff\x15\x04#28000Access denied.")
+                    .await;
             }
         }
     });
@@ -164,7 +265,10 @@ async fn a_mysql_check_reads_the_greeting() {
     register(&node, "db", port).await;
     let shown = until_healthy(&node, "db", port, false).await;
     let reason = shown["healthReason"].as_str().expect("a reason");
-    assert!(reason.starts_with("MySQL: Too many connections (1040), 1 of 1"), "{reason}");
+    assert!(
+        reason.starts_with("MySQL: Too many connections (1040), 1 of 1"),
+        "{reason}"
+    );
     greets.store(1, Relaxed);
     until_healthy(&node, "db", port, true).await;
     node.stop().await;
@@ -173,17 +277,37 @@ async fn a_mysql_check_reads_the_greeting() {
 #[tokio::test]
 async fn illegal_checks_are_refused() {
     let node = Node::start().await;
-    node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false").await;
+    node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
+        .await;
     for (checker, why) in [
-        (json!({"type": "PING"}), "one of `TCP`, `HTTP`, `MYSQL`, `NONE`"),
-        (json!({"type": "HTTP", "path": "http://10.0.0.1/"}), "must begin with '/'"),
-        (json!({"type": "TCP", "interval": "10ms"}), "between 1 second and 1 hour"),
-        (json!({"type": "TCP", "timeout": "6s"}), "below their interval"),
+        (
+            json!({"type": "PING"}),
+            "one of `TCP`, `HTTP`, `MYSQL`, `NONE`",
+        ),
+        (
+            json!({"type": "HTTP", "path": "http://10.0.0.1/"}),
+            "must begin with '/'",
+        ),
+        (
+            json!({"type": "TCP", "interval": "10ms"}),
+            "between 1 second and 1 hour",
+        ),
+        (
+            json!({"type": "TCP", "timeout": "6s"}),
+            "below their interval",
+        ),
     ] {
         let body = json!({"service": "s", "checker": checker});
-        let answer = HttpRequest::new("POST", "/roster/v1/services/check").json(&body).to(&node).await;
+        let answer = HttpRequest::new("POST", "/roster/v1/services/check")
+            .json(&body)
+            .to(&node)
+            .await;
         let text = answer.text();
-        assert!(answer.status == 400 && text.contains(why), "{checker}: {} {text}", answer.status);
+        assert!(
+            answer.status == 400 && text.contains(why),
+            "{checker}: {} {text}",
+            answer.status
+        );
     }
     node.stop().await;
 }

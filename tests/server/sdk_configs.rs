@@ -10,12 +10,18 @@ use nacos_sdk::api::{
 
 use crate::{sdk::Listener, support::Node};
 
-/// How long a listener may take. Usually it gets a change at once. If it misses one, the SDK only looks again after 60 s.
+/// How long a listener may take. Usually it gets a change at once. If it misses one, the SDK only
+/// looks again after 60 s.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 async fn client(node: &Node) -> ConfigService {
-    let props = ClientProps::new().server_addr(node.server().addresses()[0].to_string()).app_name("roster-tests");
-    ConfigServiceBuilder::new(props).build().await.expect("connects")
+    let props = ClientProps::new()
+        .server_addr(node.server().addresses()[0].to_string())
+        .app_name("roster-tests");
+    ConfigServiceBuilder::new(props)
+        .build()
+        .await
+        .expect("connects")
 }
 
 /// The id and the group of the config that all tests use.
@@ -25,7 +31,12 @@ fn rates() -> (String, String) {
 
 async fn write(client: &ConfigService, text: &str) {
     let (id, group) = rates();
-    assert!(client.publish_config(id, group, text.to_owned(), None).await.expect("publishes"));
+    assert!(
+        client
+            .publish_config(id, group, text.to_owned(), None)
+            .await
+            .expect("publishes")
+    );
 }
 
 async fn read(client: &ConfigService) -> Result<(String, String), Error> {
@@ -47,8 +58,12 @@ async fn a_listener_gets_each_change_of_a_config() {
     write(&writer, "a: 1").await;
 
     let ((id, group), listener) = (rates(), Arc::new(Listener::<String>::default()));
-    reader.add_listener(id, group, listener.clone()).await.expect("listens");
-    // The SDK first reads the text, and then tells the node that it listens. It never reports a change between the two.
+    reader
+        .add_listener(id, group, listener.clone())
+        .await
+        .expect("listens");
+    // The SDK first reads the text, and then tells the node that it listens. It never reports a
+    // change between the two.
     node.until(|node| node.stats().size.listeners > 0).await;
     for text in ["a: 2", "größe: \"5 µm\"\r\n名前: 🙂\n"] {
         write(&writer, text).await;

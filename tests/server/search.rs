@@ -5,11 +5,17 @@ use serde_json::{Value, json};
 use crate::{auth, support::Node};
 
 async fn search(node: &Node, query: &str) -> Value {
-    node.get(&format!("/roster/v1/services/search?{query}")).await
+    node.get(&format!("/roster/v1/services/search?{query}"))
+        .await
 }
 
 fn names(page: &Value) -> Vec<&str> {
-    page["services"].as_array().expect("a list").iter().map(|it| it["name"].as_str().expect("a name")).collect()
+    page["services"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|it| it["name"].as_str().expect("a name"))
+        .collect()
 }
 
 #[tokio::test]
@@ -25,7 +31,10 @@ async fn services_are_found_by_name_address_and_metadata() {
     }
     let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "name": "orders", "instances": 1, "healthy": 1, "callable": 1,
         "failing": false, "lost": 0, "vanished": false, "matching": "zone=b"});
-    assert_eq!(search(&node, "text=zone%3Db+ord").await["services"], json!([expected]));
+    assert_eq!(
+        search(&node, "text=zone%3Db+ord").await["services"],
+        json!([expected])
+    );
     for (query, expected) in [
         ("", &["orders", "users"][..]),
         ("namespace=*", &["old-orders", "orders", "users"]),
@@ -38,14 +47,31 @@ async fn services_are_found_by_name_address_and_metadata() {
         assert_eq!(names(&search(&node, query).await), expected, "{query}");
     }
     let first = search(&node, "size=1").await;
-    let after: String = form_urlencoded::byte_serialize(first["next"].as_str().expect("more").as_bytes()).collect();
-    assert_eq!(names(&search(&node, &format!("size=1&after={after}")).await), ["users"]);
+    let after: String =
+        form_urlencoded::byte_serialize(first["next"].as_str().expect("more").as_bytes()).collect();
+    assert_eq!(
+        names(&search(&node, &format!("size=1&after={after}")).await),
+        ["users"]
+    );
     assert_eq!(first["totals"]["services"], 2);
     // The index follows what changes.
     node.instance("DELETE", "orders", 80, "").await;
     assert_eq!(names(&search(&node, "text=10.0.0.1").await), ["users"]);
-    for wrong in ["size=0", "size=1001", "size=x", "after=x", "failing=x", "namespace=%3F"] {
-        assert_eq!(node.http("GET", &format!("/roster/v1/services/search?{wrong}")).await.0, 400, "{wrong}");
+    for wrong in [
+        "size=0",
+        "size=1001",
+        "size=x",
+        "after=x",
+        "failing=x",
+        "namespace=%3F",
+    ] {
+        assert_eq!(
+            node.http("GET", &format!("/roster/v1/services/search?{wrong}"))
+                .await
+                .0,
+            400,
+            "{wrong}"
+        );
     }
     node.stop().await;
 }
@@ -54,13 +80,28 @@ async fn services_are_found_by_name_address_and_metadata() {
 async fn a_user_finds_only_services_that_it_may_read() {
     let (node, admin) = auth::start_as_recorded("secret").await;
     for service in ["orders", "orders-archive"] {
-        node.instance("POST", service, 80, &format!("&accessToken={admin}")).await;
+        node.instance("POST", service, 80, &format!("&accessToken={admin}"))
+            .await;
     }
-    let ann = auth::user(&node, &admin, "ann", "public:DEFAULT_GROUP:naming/orders", "r").await;
+    let ann = auth::user(
+        &node,
+        &admin,
+        "ann",
+        "public:DEFAULT_GROUP:naming/orders",
+        "r",
+    )
+    .await;
     let found = search(&node, &format!("text=orders&accessToken={ann}")).await;
-    assert_eq!((names(&found), &found["totals"]), (vec!["orders"], &Value::Null), "totals would tell of the others");
+    assert_eq!(
+        (names(&found), &found["totals"]),
+        (vec!["orders"], &Value::Null),
+        "totals would tell of the others"
+    );
     let found = search(&node, &format!("text=orders&accessToken={admin}")).await;
-    assert_eq!((names(&found).len(), &found["totals"]["services"]), (2, &json!(2)));
+    assert_eq!(
+        (names(&found).len(), &found["totals"]["services"]),
+        (2, &json!(2))
+    );
     assert_eq!(node.http("GET", "/roster/v1/services/search").await.0, 403);
     node.stop().await;
 }

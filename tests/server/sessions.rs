@@ -14,15 +14,29 @@ use crate::{
 const LIST: &str = "/nacos/v1/ns/instance/list?serviceName=orders";
 
 async fn post(node: &Node, path: &str, token: &str, body: Value) -> u16 {
-    ask(node, "POST", &format!("/roster/v1/access/{path}"), token, Some(&body)).await.0
+    ask(
+        node,
+        "POST",
+        &format!("/roster/v1/access/{path}"),
+        token,
+        Some(&body),
+    )
+    .await
+    .0
 }
 
 /// A token as Nacos issues it, with the key of the recordings.
 fn token_of_nacos(user: &str) -> String {
     let claims = BASE64_URL_SAFE_NO_PAD.encode(json!({"sub": user, "exp": u32::MAX}).to_string());
     let signed = format!("eyJhbGciOiJIUzI1NiJ9.{claims}");
-    let key = hmac::Key::new(hmac::HMAC_SHA256, b"ThisIsMyCustomSecretKey01234567890123456789");
-    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key, signed.as_bytes())))
+    let key = hmac::Key::new(
+        hmac::HMAC_SHA256,
+        b"ThisIsMyCustomSecretKey01234567890123456789",
+    );
+    format!(
+        "{signed}.{}",
+        BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key, signed.as_bytes()))
+    )
 }
 
 /// Opens all kinds of streams as `ann`. `end` gets the tokens of the admin and of `ann`.
@@ -30,20 +44,43 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
     for is_of_nacos in [false, true] {
         let (node, admin) = start_as_recorded("an admin").await;
         let own = user(&node, &admin, "ann", "public:*:*", "r").await;
-        let token = if is_of_nacos { token_of_nacos("ann") } else { own };
-        let send = async |method: &str, target: &str, header: (&str, &str)| {
-            HttpRequest::new(method, target).headers(&[("accessToken", &token), header]).to(&node).await.status
+        let token = if is_of_nacos {
+            token_of_nacos("ann")
+        } else {
+            own
         };
-        let (session, subscription) =
-            (Session::connect(&node).await, json!({"serviceName": "orders", "subscribe": true}));
+        let send = async |method: &str, target: &str, header: (&str, &str)| {
+            HttpRequest::new(method, target)
+                .headers(&[("accessToken", &token), header])
+                .to(&node)
+                .await
+                .status
+        };
+        let (session, subscription) = (
+            Session::connect(&node).await,
+            json!({"serviceName": "orders", "subscribe": true}),
+        );
         // A later request of another user does not hide the first one.
-        for (kind, token) in [("SubscribeServiceRequest", &token), ("ServiceQueryRequest", &admin)] {
-            let answer = session.client.unary(signed(kind, &subscription, token)).await.expect("answered");
+        for (kind, token) in [
+            ("SubscribeServiceRequest", &token),
+            ("ServiceQueryRequest", &admin),
+        ] {
+            let answer = session
+                .client
+                .unary(signed(kind, &subscription, token))
+                .await
+                .expect("answered");
             assert_eq!(answer.body["errorCode"], 0);
         }
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-        let polling = format!("{LIST}&udpPort={}", socket.local_addr().expect("an address").port());
-        assert_eq!(send("GET", &polling, ("User-Agent", "Nacos-Java-Client:v1.4.8")).await, 200);
+        let polling = format!(
+            "{LIST}&udpPort={}",
+            socket.local_addr().expect("an address").port()
+        );
+        assert_eq!(
+            send("GET", &polling, ("User-Agent", "Nacos-Java-Client:v1.4.8")).await,
+            200
+        );
         let subscribers = |node: &Node| node.stats().size.subscribers;
         assert_eq!(subscribers(&node), 2);
         let mut watch = Watch::open(node.http_port(), "", &token).await;
@@ -51,12 +88,23 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
         let mut discovery = xds::Stream::open(&node, Some(&token)).await.expect("open");
         let listener = "/nacos/v1/cs/configs/listener?Listening-Configs=a%02g%02%01";
         let ending = async {
-            node.until(|node| !node.server().connections().config_watches().is_empty()).await;
+            node.until(|node| !node.server().connections().config_watches().is_empty())
+                .await;
             end(&node, &admin, &token).await;
         };
-        assert_eq!(tokio::join!(send("POST", listener, ("Long-Pulling-Timeout", "30000")), ending).0, 403);
+        assert_eq!(
+            tokio::join!(
+                send("POST", listener, ("Long-Pulling-Timeout", "30000")),
+                ending
+            )
+            .0,
+            403
+        );
         assert_eq!(ask(&node, "GET", LIST, &token, None).await.0, 403);
-        assert_eq!((watch.next().await, discovery.end().await), (None, tonic::Code::Unauthenticated));
+        assert_eq!(
+            (watch.next().await, discovery.end().await),
+            (None, tonic::Code::Unauthenticated)
+        );
         node.until(|node| subscribers(node) == 0).await;
         done(&node, "GET", LIST, &log_in(&node, "ann", "pw").await).await;
         node.stop().await;
@@ -65,8 +113,16 @@ async fn everything_ends(end: impl AsyncFn(&Node, &str, &str)) {
 
 #[tokio::test]
 async fn a_login_ends_with_its_password() {
-    everything_ends(async |node, admin, _| done(node, "PUT", "/v3/auth/user?username=ann&newPassword=pw", admin).await)
-        .await;
+    everything_ends(async |node, admin, _| {
+        done(
+            node,
+            "PUT",
+            "/v3/auth/user?username=ann&newPassword=pw",
+            admin,
+        )
+        .await
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -92,7 +148,10 @@ async fn a_logout_ends_only_its_own_token() {
 async fn all_earlier_keys_can_be_revoked() {
     everything_ends(async |node, admin, _| {
         for revoke in [false, true] {
-            assert_eq!(post(node, "key", admin, json!({"revoke": revoke})).await, 200);
+            assert_eq!(
+                post(node, "key", admin, json!({"revoke": revoke})).await,
+                200
+            );
         }
     })
     .await;
@@ -101,9 +160,16 @@ async fn all_earlier_keys_can_be_revoked() {
 #[tokio::test]
 async fn a_listener_is_disconnected_when_it_loses_its_permission() {
     let (node, admin) = start_as_recorded("an admin").await;
-    let (ann, session) = (user(&node, &admin, "ann", "public:*:*", "r").await, Session::connect(&node).await);
+    let (ann, session) = (
+        user(&node, &admin, "ann", "public:*:*", "r").await,
+        Session::connect(&node).await,
+    );
     let listen = json!({"configListenContexts": [{"dataId": "a"}]});
-    session.client.unary(signed("ConfigBatchListenRequest", &listen, &ann)).await.expect("answered");
+    session
+        .client
+        .unary(signed("ConfigBatchListenRequest", &listen, &ann))
+        .await
+        .expect("answered");
     done(&node, "DELETE", "/v3/auth/role?role=of-ann", &admin).await;
     closed(&session).await;
     node.stop().await;
@@ -122,9 +188,16 @@ async fn users_need_their_old_password_and_a_long_new_one() {
         (&admin, "ann", "", "87654321", 200),
     ] {
         let change = json!({"user": user, "oldPassword": old, "password": new});
-        assert_eq!(post(&node, "password", token, change.clone()).await, status, "{change}");
+        assert_eq!(
+            post(&node, "password", token, change.clone()).await,
+            status,
+            "{change}"
+        );
     }
     let (_, trail) = ask(&node, "GET", "/roster/v1/access/audit", &admin, None).await;
-    assert!(trail.contains("user ann") && !trail.contains("\"pw\"") && !trail.contains("\"12345678"), "{trail}");
+    assert!(
+        trail.contains("user ann") && !trail.contains("\"pw\"") && !trail.contains("\"12345678"),
+        "{trail}"
+    );
     node.stop().await;
 }

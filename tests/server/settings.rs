@@ -26,7 +26,9 @@ fn command() -> Command {
 }
 
 fn parse(flag: &str, value: &str) -> Option<ArgMatches> {
-    command().try_get_matches_from(["roster", &format!("--{flag}"), value]).ok()
+    command()
+        .try_get_matches_from(["roster", &format!("--{flag}"), value])
+        .ok()
 }
 
 fn is_accepted(flags: &ArgMatches) -> bool {
@@ -37,36 +39,62 @@ fn is_accepted(flags: &ArgMatches) -> bool {
 async fn use_node(node: &Node) {
     let session = Session::connect(node).await;
     let subscribe = json!({"serviceName": "s0", "groupName": "DEFAULT_GROUP", "subscribe": true});
-    session.client.call("SubscribeServiceRequest", subscribe.to_string()).await.expect("subscribes");
+    session
+        .client
+        .call("SubscribeServiceRequest", subscribe.to_string())
+        .await
+        .expect("subscribes");
     for number in 0..20 {
         let instance = json!({"ip": "10.0.0.1", "port": 80, "metadata": {"a": "b"}});
         let body = json!({"serviceName": format!("s{number}"), "type": "registerInstance", "instance": instance});
-        session.client.call("InstanceRequest", body.to_string()).await.expect("registers");
+        session
+            .client
+            .call("InstanceRequest", body.to_string())
+            .await
+            .expect("registers");
     }
     for (method, path, expected) in [
         ("GET", "ns/instance/list?serviceName=s0", "10.0.0.1"),
-        ("POST", "ns/instance?serviceName=kept&ip=10.0.0.2&port=80&ephemeral=false", "ok"),
+        (
+            "POST",
+            "ns/instance?serviceName=kept&ip=10.0.0.2&port=80&ephemeral=false",
+            "ok",
+        ),
         ("POST", "cs/configs?dataId=a&group=g&content=text", "true"),
     ] {
         let (status, body) = node.http(method, &format!("/nacos/v1/{path}")).await;
-        assert!(status == 200 && body.contains(expected), "{path}: {status} {body}");
+        assert!(
+            status == 200 && body.contains(expected),
+            "{path}: {status} {body}"
+        );
     }
     drop(session);
     let connections = node.server().connections();
-    node.until(|_| connections.is_empty() && connections.runtime().stats().size.instances == 1).await;
+    node.until(|_| connections.is_empty() && connections.runtime().stats().size.instances == 1)
+        .await;
 }
 
 #[tokio::test]
 async fn zero_and_the_largest_value_of_each_setting_work_or_are_refused() {
     let (command, mut tried) = (command(), 0);
-    let flags = command.get_arguments().filter_map(|argument| argument.get_long());
+    let flags = command
+        .get_arguments()
+        .filter_map(|argument| argument.get_long());
     // Texts have no largest value, and tests use no fixed ports.
-    for flag in flags.filter(|flag| parse(flag, "text").is_none() && !["port", "dns"].contains(flag)) {
+    for flag in
+        flags.filter(|flag| parse(flag, "text").is_none() && !["port", "dns"].contains(flag))
+    {
         for values in [ZERO, LARGEST] {
-            let accepted = |value: &&'static str| Some((*value, parse(flag, value).filter(is_accepted)?));
-            let Some((value, flags)) = values.iter().find_map(accepted) else { continue };
+            let accepted =
+                |value: &&'static str| Some((*value, parse(flag, value).filter(is_accepted)?));
+            let Some((value, flags)) = values.iter().find_map(accepted) else {
+                continue;
+            };
             println!("--{flag} {value}");
-            let node = Node::start_with(|settings| settings.update_from_arg_matches(&flags).expect("parsed")).await;
+            let node = Node::start_with(|settings| {
+                settings.update_from_arg_matches(&flags).expect("parsed")
+            })
+            .await;
             use_node(&node).await;
             node.stop().await;
             tried += 1;

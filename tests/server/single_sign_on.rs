@@ -1,4 +1,5 @@
-//! Tokens of an OpenID Connect provider, and `roster login`. `tests/console/` signs in with a browser.
+//! Tokens of an OpenID Connect provider, and `roster login`. `tests/console/` signs in with a
+//! browser.
 
 use std::{os::unix::fs::PermissionsExt, path::Path, process::Stdio};
 
@@ -9,13 +10,15 @@ use tokio::{io::AsyncWriteExt, process::Command};
 use crate::{
     auth::{ADMIN, ask, auth_on, done, log_in, signed, user},
     support::{
-        DEADLINE, HttpRequest, Issuer, Node, Session, Watch, encoded, eventually, instance, named, parsed, roster,
+        DEADLINE, HttpRequest, Issuer, Node, Session, Watch, encoded, eventually, instance, named,
+        parsed, roster,
     },
 };
 
 const SERVICES: &str = "/roster/v1/services";
 
-/// Starts a node at which the group `shop-team` may use the namespace `public`. Returns a token of the local admin.
+/// Starts a node at which the group `shop-team` may use the namespace `public`. Returns a token of
+/// the local admin.
 async fn start(issuer: &Issuer) -> (Node, String) {
     let node = Node::start_with(|raw| {
         auth_on(raw);
@@ -23,7 +26,13 @@ async fn start(issuer: &Issuer) -> (Node, String) {
     })
     .await;
     let admin = log_in(&node, "nacos", ADMIN).await;
-    done(&node, "POST", "/v3/auth/permission?role=shop&resource=public:*:*&action=rw", &admin).await;
+    done(
+        &node,
+        "POST",
+        "/v3/auth/permission?role=shop&resource=public:*:*&action=rw",
+        &admin,
+    )
+    .await;
     (node, admin)
 }
 
@@ -33,7 +42,10 @@ async fn status(node: &Node, path: &str, token: &str) -> u16 {
 
 /// Sends a token until the node has the keys to judge it. Returns the status and the body.
 async fn verdict(node: &Node, token: &str) -> (u16, String) {
-    eventually(async || Some(ask(node, "GET", SERVICES, token, None).await).filter(|(status, _)| *status != 503)).await
+    eventually(async || {
+        Some(ask(node, "GET", SERVICES, token, None).await).filter(|(status, _)| *status != 503)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -43,21 +55,53 @@ async fn a_token_of_the_provider_goes_wherever_a_token_goes_and_has_the_roles_of
     let token = issuer.token("orders-job", "shop-team");
     assert_eq!(verdict(&node, &token).await.0, 200);
     let config = "/nacos/v1/cs/configs?dataId=a&group=shop&content=1";
-    node.ok("POST", &format!("{config}&accessToken={token}")).await;
-    assert_eq!(node.http("POST", &format!("{config}&tenant=other&accessToken={token}")).await.0, 403);
-    let register = named("orders", json!({"type": "registerInstance", "instance": instance(80)}));
+    node.ok("POST", &format!("{config}&accessToken={token}"))
+        .await;
+    assert_eq!(
+        node.http(
+            "POST",
+            &format!("{config}&tenant=other&accessToken={token}")
+        )
+        .await
+        .0,
+        403
+    );
+    let register = named(
+        "orders",
+        json!({"type": "registerInstance", "instance": instance(80)}),
+    );
     let session = Session::connect(&node).await;
-    let registered = session.client.unary(signed("InstanceRequest", &register, &token)).await.expect("answered");
+    let registered = session
+        .client
+        .unary(signed("InstanceRequest", &register, &token))
+        .await
+        .expect("answered");
     assert_eq!(registered.body["resultCode"], 200, "{}", registered.body);
-    assert!(Watch::at(node.http_port(), "/roster/v1/watch", &token).await.is_ok());
+    assert!(
+        Watch::at(node.http_port(), "/roster/v1/watch", &token)
+            .await
+            .is_ok()
+    );
 
     let accounts = "/roster/v1/access/accounts";
     assert_eq!(status(&node, accounts, &token).await, 403);
-    assert_eq!(status(&node, accounts, &issuer.token("ann", "platform")).await, 200);
+    assert_eq!(
+        status(&node, accounts, &issuer.token("ann", "platform")).await,
+        200
+    );
     let name = format!("{}#orders-job", issuer.url);
-    let (_, audit) =
-        ask(&node, "GET", &format!("/roster/v1/access/audit?{}", encoded(&[("user", &name)])), &admin, None).await;
-    assert!(audit.contains(&name) && audit.contains("publishConfig"), "{audit}");
+    let (_, audit) = ask(
+        &node,
+        "GET",
+        &format!("/roster/v1/access/audit?{}", encoded(&[("user", &name)])),
+        &admin,
+        None,
+    )
+    .await;
+    assert!(
+        audit.contains(&name) && audit.contains("publishConfig"),
+        "{audit}"
+    );
     node.stop().await;
 }
 
@@ -71,24 +115,43 @@ async fn each_fault_of_a_token_is_refused_with_its_reason() {
         claims[name] = value;
         issuer.sign(&claims)
     };
-    let unsigned = format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(claims.to_string()));
+    let unsigned = format!(
+        "{}.{}.",
+        BASE64.encode(r#"{"alg":"none"}"#),
+        BASE64.encode(claims.to_string())
+    );
     for (token, reason) in [
-        (with("iss", "https://other.example".into()), "Its issuer is not"),
+        (
+            with("iss", "https://other.example".into()),
+            "Its issuer is not",
+        ),
         (with("aud", "other".into()), "Its audience is not"),
         (with("aud", Value::Null), "Its audience is not"),
         (with("exp", claims["iat"].clone()), "token expired!"),
         (with("exp", Value::Null), "claim exp"),
         (with("nbf", claims["exp"].clone()), "not valid yet"),
         (with("sub", "".into()), "claim sub"),
-        (with("groups", json!(["guests", "ROLE_ADMIN"])), "has no role"),
+        (
+            with("groups", json!(["guests", "ROLE_ADMIN"])),
+            "has no role",
+        ),
         (with("groups", Value::Null), "has no role"),
-        (Issuer::start().await.sign(&claims), "signature matches no key"),
+        (
+            Issuer::start().await.sign(&claims),
+            "signature matches no key",
+        ),
         (unsigned, "not a JWT that the provider has signed"),
     ] {
         let (status, body) = verdict(&node, &token).await;
-        assert!(status == 403 && body.contains(reason), "{reason}: {status} {body}");
+        assert!(
+            status == 403 && body.contains(reason),
+            "{reason}: {status} {body}"
+        );
     }
-    for token in [with("aud", json!(["other", "roster"])), with("groups", "platform".into())] {
+    for token in [
+        with("aud", json!(["other", "roster"])),
+        with("groups", "platform".into()),
+    ] {
         assert_eq!(verdict(&node, &token).await.0, 200);
     }
     node.stop().await;
@@ -103,19 +166,39 @@ async fn a_nacos_login_takes_a_token_as_its_password_and_does_not_outlive_it() {
     let password = issuer.sign(&claims);
     verdict(&node, &password).await;
     let form = encoded(&[("username", "nacos"), ("password", &password)]);
-    let login = parsed(&HttpRequest::new("POST", "/nacos/v1/auth/login").form(&form).to(&node).await.text());
+    let login = parsed(
+        &HttpRequest::new("POST", "/nacos/v1/auth/login")
+            .form(&form)
+            .to(&node)
+            .await
+            .text(),
+    );
     assert!(
-        login["tokenTtl"].as_u64().is_some_and(|seconds| seconds <= 600) && login["globalAdmin"] == false,
+        login["tokenTtl"]
+            .as_u64()
+            .is_some_and(|seconds| seconds <= 600)
+            && login["globalAdmin"] == false,
         "{login}"
     );
     let token = login["accessToken"].as_str().expect("a token");
-    let issued = BASE64.decode(token.split('.').nth(1).expect("claims")).expect("Base64");
-    assert_eq!(serde_json::from_slice::<Value>(&issued).expect("JSON")["exp"], claims["exp"]);
+    let issued = BASE64
+        .decode(token.split('.').nth(1).expect("claims"))
+        .expect("Base64");
+    assert_eq!(
+        serde_json::from_slice::<Value>(&issued).expect("JSON")["exp"],
+        claims["exp"]
+    );
 
     let other = log_in(&node, "any", &password).await;
     assert_eq!(status(&node, SERVICES, token).await, 200);
     done(&node, "POST", "/roster/v1/access/logout", token).await;
-    assert_eq!((status(&node, SERVICES, token).await, status(&node, SERVICES, &other).await), (403, 200));
+    assert_eq!(
+        (
+            status(&node, SERVICES, token).await,
+            status(&node, SERVICES, &other).await
+        ),
+        (403, 200)
+    );
     node.stop().await;
 }
 
@@ -143,12 +226,28 @@ async fn a_logout_or_a_revoked_key_ends_the_watch_of_a_providers_token() {
     let (node, admin) = start(&issuer).await;
     let [first, second] = ["ann", "bob"].map(|subject| issuer.token(subject, "platform"));
     verdict(&node, &first).await;
-    for (token, path, sender, body) in
-        [(&first, "logout", &first, json!({})), (&second, "key", &admin, json!({"revoke": true}))]
-    {
-        let mut watch = Watch::at(node.http_port(), "/roster/v1/watch", token).await.expect("a stream");
-        assert_eq!(ask(&node, "POST", &format!("/roster/v1/access/{path}"), sender, Some(&body)).await.0, 200);
-        tokio::time::timeout(DEADLINE, async { while watch.next().await.is_some() {} }).await.expect("it ends");
+    for (token, path, sender, body) in [
+        (&first, "logout", &first, json!({})),
+        (&second, "key", &admin, json!({"revoke": true})),
+    ] {
+        let mut watch = Watch::at(node.http_port(), "/roster/v1/watch", token)
+            .await
+            .expect("a stream");
+        assert_eq!(
+            ask(
+                &node,
+                "POST",
+                &format!("/roster/v1/access/{path}"),
+                sender,
+                Some(&body)
+            )
+            .await
+            .0,
+            200
+        );
+        tokio::time::timeout(DEADLINE, async { while watch.next().await.is_some() {} })
+            .await
+            .expect("it ends");
     }
     assert_eq!(status(&node, SERVICES, &first).await, 403);
     node.stop().await;
@@ -162,10 +261,21 @@ async fn a_session_counts_only_while_its_provider_is_configured() {
     let (node, admin) = start(&issuer).await;
     let key = json!({"key": base64::prelude::BASE64_STANDARD.encode([7; 32])});
     for (node, admin) in [(&node, &admin), (&other, &other_admin)] {
-        assert_eq!(ask(node, "POST", "/roster/v1/access/key", admin, Some(&key)).await.0, 200);
+        assert_eq!(
+            ask(node, "POST", "/roster/v1/access/key", admin, Some(&key))
+                .await
+                .0,
+            200
+        );
     }
     let session = log_in(&node, "ann", &issuer.token("ann", "platform")).await;
-    assert_eq!((status(&node, SERVICES, &session).await, status(&other, SERVICES, &session).await), (200, 403));
+    assert_eq!(
+        (
+            status(&node, SERVICES, &session).await,
+            status(&other, SERVICES, &session).await
+        ),
+        (200, 403)
+    );
     tokio::join!(node.stop(), other.stop());
 }
 
@@ -181,26 +291,50 @@ async fn a_node_starts_without_the_provider_follows_its_keys_and_keeps_them_whil
     let session = log_in(&node, "ann", &old).await;
 
     issuer.rotate_key();
-    assert_eq!(verdict(&node, &issuer.token("ann", "platform")).await.0, 200);
+    assert_eq!(
+        verdict(&node, &issuer.token("ann", "platform")).await.0,
+        200
+    );
     assert_eq!(verdict(&node, &old).await.0, 403, "its key was withdrawn");
 
     issuer.set_down(true);
-    assert_eq!(status(&node, SERVICES, &old).await, 503, "the provider may have that key again");
+    assert_eq!(
+        status(&node, SERVICES, &old).await,
+        503,
+        "the provider may have that key again"
+    );
     for token in [&issuer.token("bob", "shop-team"), &session, &admin] {
         assert_eq!(status(&node, SERVICES, token).await, 200);
     }
     node.stop().await;
 }
 
-/// Runs a command with `home` as the home directory. Returns whether it succeeded, and all that it printed.
+/// Runs a command with `home` as the home directory. Returns whether it succeeded, and all that it
+/// printed.
 async fn run(home: &Path, server: &str, words: &str, input: &str) -> (bool, String) {
     let mut command = Command::from(roster());
-    command.args(words.split(' ')).args(["--server", server]).env("HOME", home);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-    child.stdin.take().expect("a pipe").write_all(input.as_bytes()).await.expect("written");
+    command
+        .args(words.split(' '))
+        .args(["--server", server])
+        .env("HOME", home);
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it starts");
+    child
+        .stdin
+        .take()
+        .expect("a pipe")
+        .write_all(input.as_bytes())
+        .await
+        .expect("written");
     let output = child.wait_with_output().await.expect("it ends");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
 }
 
 #[tokio::test]
@@ -208,20 +342,34 @@ async fn roster_login_keeps_a_token_in_a_private_file_for_one_address_until_the_
     let node = Node::start_with(auth_on).await;
     log_in(&node, "nacos", ADMIN).await;
     let home = tempfile::tempdir().expect("a directory");
-    let [server, alias] = ["127.0.0.1", "localhost"].map(|host| format!("{host}:{}", node.http_port()));
+    let [server, alias] =
+        ["127.0.0.1", "localhost"].map(|host| format!("{host}:{}", node.http_port()));
     let expect = async |server: &str, words: &str, input: &str, succeeds: bool, text: &str| {
         let (succeeded, said) = run(home.path(), server, words, input).await;
-        assert!(succeeded == succeeds && said.contains(text), "roster {words}: {said}");
+        assert!(
+            succeeded == succeeds && said.contains(text),
+            "roster {words}: {said}"
+        );
     };
     expect(&server, "login", "", false, "name a local user with --user").await;
-    expect(&server, "login --user nacos", "wrong\n", false, "the user or the password is wrong").await;
+    expect(
+        &server,
+        "login --user nacos",
+        "wrong\n",
+        false,
+        "the user or the password is wrong",
+    )
+    .await;
     expect(&server, "user list", "", false, "run `roster login`").await;
     expect(&server, "login --user nacos", ADMIN, true, "as nacos").await;
     expect(&server, "user list", "", true, "ROLE_ADMIN").await;
     expect(&alias, "user list", "", false, "run `roster login`").await;
 
     let file = home.path().join(".roster/tokens.json");
-    assert_eq!(file.metadata().expect("the file").permissions().mode() & 0o077, 0);
+    assert_eq!(
+        file.metadata().expect("the file").permissions().mode() & 0o077,
+        0
+    );
     let saved = std::fs::read_to_string(&file).expect("the file");
     assert!(!saved.contains(ADMIN));
     expect(&server, "logout", "", true, "logged out").await;

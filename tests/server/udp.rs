@@ -1,5 +1,6 @@
-//! Pushes over UDP with real sockets: subscriptions, lists and acks. Repeated pushes and the end of subscriptions take seconds,
-//! so they are tested in simulated time: `src/engine/push/udp_test.rs`, `src/engine/node/polling_test.rs`.
+//! Pushes over UDP with real sockets: subscriptions, lists and acks. Repeated pushes and the end of
+//! subscriptions take seconds, so they are tested in simulated time: `src/engine/push/udp_test.rs`,
+//! `src/engine/node/polling_test.rs`.
 
 mod recorded;
 
@@ -48,18 +49,41 @@ async fn a_long_datagram_is_compressed() {
 async fn only_suitable_clients_with_a_valid_address_are_subscribed() {
     let node = Node::start().await;
     let subscriber = Subscriber::new().await;
-    for agent in ["curl/8.0", "Nacos-Python-Client:v9.0.0", "Nacos-Java-Client:v0.0.9", "nacos-sdk-rust:v1.0.0", ""] {
-        assert_eq!(subscriber.poll(&node, LIST, ("User-Agent", agent)).await.0, 200, "{agent}");
+    for agent in [
+        "curl/8.0",
+        "Nacos-Python-Client:v9.0.0",
+        "Nacos-Java-Client:v0.0.9",
+        "nacos-sdk-rust:v1.0.0",
+        "",
+    ] {
+        assert_eq!(
+            subscriber.poll(&node, LIST, ("User-Agent", agent)).await.0,
+            200,
+            "{agent}"
+        );
     }
-    let nowhere = ["host.example", "0.0.0.0", "224.0.0.1", "a%20b"].map(|ip| LIST.replace("127.0.0.1", ip));
+    let nowhere =
+        ["host.example", "0.0.0.0", "224.0.0.1", "a%20b"].map(|ip| LIST.replace("127.0.0.1", ip));
     let never = ["0", "-1", "65536", ""].map(|port| LIST.replace("UDP_PORT", port));
-    let newest = "/nacos/v3/client/ns/instance/list?serviceName=s&ip=127.0.0.1&port=UDP_PORT&clientIP=127.0.0.1";
+    let newest = "/nacos/v3/client/ns/instance/list?serviceName=s&ip=127.0.0.1&port=UDP_PORT&\
+                  clientIP=127.0.0.1";
     for target in nowhere.into_iter().chain(never).chain([newest.to_owned()]) {
-        assert_eq!(subscriber.poll(&node, &target, JAVA).await.0, 200, "{target}");
+        assert_eq!(
+            subscriber.poll(&node, &target, JAVA).await.0,
+            200,
+            "{target}"
+        );
     }
-    for target in [LIST.to_owned(), LIST.replace("/v1/", "/v2/").replace("udpPort", "port")] {
+    for target in [
+        LIST.to_owned(),
+        LIST.replace("/v1/", "/v2/").replace("udpPort", "port"),
+    ] {
         let target = target.replace("UDP_PORT", "abc");
-        assert_eq!(subscriber.poll(&node, &target, JAVA).await.0, 400, "{target}");
+        assert_eq!(
+            subscriber.poll(&node, &target, JAVA).await.0,
+            400,
+            "{target}"
+        );
     }
     assert_eq!(node.stats().size.subscribers, 0);
     node.stop().await;
@@ -69,14 +93,31 @@ async fn only_suitable_clients_with_a_valid_address_are_subscribed() {
 async fn polls_of_all_api_versions_subscribe() {
     let node = Node::start().await;
     let spellings = [
-        (LIST.to_owned(), ("Client-Version", "Nacos-C-Client:v1.0.21")),
+        (
+            LIST.to_owned(),
+            ("Client-Version", "Nacos-C-Client:v1.0.21"),
+        ),
         (LIST.replace("&clientIP=127.0.0.1", ""), JAVA),
-        (LIST.replace("/v1/", "/v2/").replace("clientIP", "ip").replace("udpPort", "port"), JAVA),
-        (LIST.replace("/v1/", "/v2/").replace("&clientIP=127.0.0.1", "").replace("udpPort", "port"), JAVA),
+        (
+            LIST.replace("/v1/", "/v2/")
+                .replace("clientIP", "ip")
+                .replace("udpPort", "port"),
+            JAVA,
+        ),
+        (
+            LIST.replace("/v1/", "/v2/")
+                .replace("&clientIP=127.0.0.1", "")
+                .replace("udpPort", "port"),
+            JAVA,
+        ),
     ];
     for (target, agent) in spellings {
         let subscriber = Subscriber::new().await;
-        assert_eq!(subscriber.poll(&node, &target, agent).await.0, 200, "{target}");
+        assert_eq!(
+            subscriber.poll(&node, &target, agent).await.0,
+            200,
+            "{target}"
+        );
         let push = subscriber.receive().await;
         subscriber.acknowledge(&push, true).await;
     }
@@ -90,11 +131,19 @@ async fn datagrams_that_are_no_acks_are_ignored() {
     let subscriber = Subscriber::new().await;
     subscriber.poll(&node, LIST, JAVA).await;
     let push = subscriber.receive().await;
-    let other = json!({"type": "push-ack", "lastRefTime": push.token.as_u64().expect("a number") + 1}).to_string();
+    let other =
+        json!({"type": "push-ack", "lastRefTime": push.token.as_u64().expect("a number") + 1})
+            .to_string();
     let long = format!("{:4000}", other);
-    for bytes in
-        [&b""[..], b"\x1f\x8b", b"{\"type\":\"push-ack\"}", b"null", &[0xff; 2_000], other.as_bytes(), long.as_bytes()]
-    {
+    for bytes in [
+        &b""[..],
+        b"\x1f\x8b",
+        b"{\"type\":\"push-ack\"}",
+        b"null",
+        &[0xff; 2_000],
+        other.as_bytes(),
+        long.as_bytes(),
+    ] {
         subscriber.send(&push, bytes).await;
     }
     assert_eq!(node.stats().pushes.acked, 0);
@@ -110,24 +159,40 @@ async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
     let noise = |seed: u64| -> String {
         let mut state = seed;
         let mut next = || {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             char::from(b'!' + u8::try_from((state >> 33) % 90).expect("a byte"))
         };
         (0..900).map(|_| next()).collect()
     };
-    let instances: Vec<_> =
-        (1..=200).map(|port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"k": noise(port)}})).collect();
+    let instances: Vec<_> = (1..=200)
+        .map(|port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"k": noise(port)}}))
+        .collect();
     let request = json!({"namespace": "public", "serviceName": "long", "groupName": "DEFAULT_GROUP",
         "type": "batchRegisterInstance", "instances": instances});
-    session.client.call("BatchInstanceRequest", request.to_string()).await.expect("registers");
+    session
+        .client
+        .call("BatchInstanceRequest", request.to_string())
+        .await
+        .expect("registers");
     let subscriber = Subscriber::new().await;
     for service in ["long", "s"] {
-        subscriber.poll(&node, &LIST.replace("serviceName=s", &format!("serviceName={service}")), JAVA).await;
+        subscriber
+            .poll(
+                &node,
+                &LIST.replace("serviceName=s", &format!("serviceName={service}")),
+                JAVA,
+            )
+            .await;
     }
     let push = subscriber.receive().await;
     assert_eq!(push.list()["name"], "DEFAULT_GROUP@@s");
     let (_, page) = node.http("GET", "/metrics").await;
-    assert!(page.contains(r#"roster_udp_pushes_total{result="too_large"}"#), "{page}");
+    assert!(
+        page.contains(r#"roster_udp_pushes_total{result="too_large"}"#),
+        "{page}"
+    );
     node.stop().await;
 }
 
@@ -145,10 +210,17 @@ async fn one_socket_reaches_ipv4_and_ipv6_clients() {
     for ip in ["127.0.0.1", "::1"] {
         let subscriber = Subscriber::at(ip).await;
         let before = node.stats().pushes.acked;
-        assert_eq!(subscriber.poll(&node, &LIST.replace("127.0.0.1", ip), JAVA).await.0, 200);
+        assert_eq!(
+            subscriber
+                .poll(&node, &LIST.replace("127.0.0.1", ip), JAVA)
+                .await
+                .0,
+            200
+        );
         let push = subscriber.receive().await;
         subscriber.acknowledge(&push, true).await;
-        node.until(|node| node.stats().pushes.acked == before + 1).await;
+        node.until(|node| node.stats().pushes.acked == before + 1)
+            .await;
     }
     node.stop().await;
 }

@@ -3,8 +3,8 @@
 use prost::Message;
 use roster_net::grpc::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use roster_wire::proto::xds::{
-    ClusterLoadAssignment, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
-    Node as Client, lb_endpoint::HostIdentifier,
+    ClusterLoadAssignment, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest,
+    DiscoveryResponse, Node as Client, lb_endpoint::HostIdentifier,
 };
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,7 +18,9 @@ const ENDPOINTS: &str = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoa
 const ORDERS: &str = "public~DEFAULT_GROUP~orders";
 
 async fn connect(node: &Node) -> AggregatedDiscoveryServiceClient<Channel> {
-    AggregatedDiscoveryServiceClient::connect(format!("http://127.0.0.1:{}", node.grpc_port())).await.expect("connects")
+    AggregatedDiscoveryServiceClient::connect(format!("http://127.0.0.1:{}", node.grpc_port()))
+        .await
+        .expect("connects")
 }
 
 /// A stream of a gRPC client.
@@ -39,8 +41,17 @@ impl Stream {
             let value: MetadataValue<_> = format!("Bearer {token}").parse().expect("text");
             request.metadata_mut().insert("authorization", value);
         }
-        let responses = connect(node).await.stream_aggregated_resources(request).await?.into_inner();
-        Ok(Self { requests, responses, services: Vec::new(), nonce: String::new() })
+        let responses = connect(node)
+            .await
+            .stream_aggregated_resources(request)
+            .await?
+            .into_inner();
+        Ok(Self {
+            requests,
+            responses,
+            services: Vec::new(),
+            nonce: String::new(),
+        })
     }
 
     fn ask(&self, type_url: &str, names: &[&str], nonce: &str) {
@@ -48,7 +59,10 @@ impl Stream {
     }
 
     fn ask_as(&self, agent: &str, type_url: &str, names: &[&str], nonce: &str) {
-        let node = Client { id: "test".into(), user_agent_name: agent.into() };
+        let node = Client {
+            id: "test".into(),
+            user_agent_name: agent.into(),
+        };
         let request = DiscoveryRequest {
             node: Some(node),
             resource_names: names.iter().map(ToString::to_string).collect(),
@@ -66,7 +80,11 @@ impl Stream {
 
     /// Waits until the node ends the stream.
     pub async fn end(&mut self) -> tonic::Code {
-        tokio::time::timeout(DEADLINE, self.responses.message()).await.expect("in time").expect_err("an end").code()
+        tokio::time::timeout(DEADLINE, self.responses.message())
+            .await
+            .expect("in time")
+            .expect_err("an end")
+            .code()
     }
 
     /// Also asks for the endpoints of this service, and returns their ports.
@@ -75,13 +93,17 @@ impl Stream {
         let names: Vec<&str> = self.services.iter().map(String::as_str).collect();
         self.ask(ENDPOINTS, &names, &self.nonce);
         let names: Vec<String> = self.services.clone();
-        self.ports(&names.iter().map(String::as_str).collect::<Vec<_>>()).await
+        self.ports(&names.iter().map(String::as_str).collect::<Vec<_>>())
+            .await
     }
 
     /// The ports of the next endpoints, which are acknowledged.
     pub async fn ports(&mut self, names: &[&str]) -> Vec<u32> {
         let response = self.next().await;
-        assert_eq!((response.type_url.as_str(), response.resources.len()), (ENDPOINTS, 1));
+        assert_eq!(
+            (response.type_url.as_str(), response.resources.len()),
+            (ENDPOINTS, 1)
+        );
         self.ask(ENDPOINTS, names, &response.nonce);
         self.nonce = response.nonce;
         ports(&response.resources[0].value)
@@ -90,18 +112,26 @@ impl Stream {
 
 fn ports(assignment: &[u8]) -> Vec<u32> {
     let assignment = ClusterLoadAssignment::decode(assignment).expect("valid");
-    let endpoints = assignment.endpoints.into_iter().flat_map(|locality| locality.lb_endpoints);
+    let endpoints = assignment
+        .endpoints
+        .into_iter()
+        .flat_map(|locality| locality.lb_endpoints);
     let port = |endpoint: HostIdentifier| {
         let HostIdentifier::Endpoint(endpoint) = endpoint;
-        let roster_wire::proto::xds::address::Address::SocketAddress(address) = endpoint.address?.address?;
-        let roster_wire::proto::xds::socket_address::PortSpecifier::PortValue(port) = address.port_specifier?;
+        let roster_wire::proto::xds::address::Address::SocketAddress(address) =
+            endpoint.address?.address?;
+        let roster_wire::proto::xds::socket_address::PortSpecifier::PortValue(port) =
+            address.port_specifier?;
         Some(port)
     };
-    endpoints.filter_map(|endpoint| port(endpoint.host_identifier?)).collect()
+    endpoints
+        .filter_map(|endpoint| port(endpoint.host_identifier?))
+        .collect()
 }
 
 async fn register(node: &Node, port: u16, more: &str) {
-    node.instance("POST", "orders", port, &format!("&ephemeral=false{more}")).await;
+    node.instance("POST", "orders", port, &format!("&ephemeral=false{more}"))
+        .await;
 }
 
 #[tokio::test]
@@ -110,21 +140,32 @@ async fn a_grpc_client_is_led_from_the_name_to_the_instances() {
     let mut stream = Stream::open(&node, None).await.expect("open");
     stream.ask(LISTENER, &["orders"], "");
     let listener = stream.next().await;
-    assert_eq!((listener.type_url.as_str(), listener.resources.len()), (LISTENER, 1));
+    assert_eq!(
+        (listener.type_url.as_str(), listener.resources.len()),
+        (LISTENER, 1)
+    );
     assert!(String::from_utf8_lossy(&listener.resources[0].value).contains(ORDERS));
     stream.ask(LISTENER, &["orders"], &listener.nonce);
     stream.ask(CLUSTER, &[ORDERS], "");
     let cluster = stream.next().await;
-    assert_eq!((cluster.type_url.as_str(), cluster.resources.len()), (CLUSTER, 1));
+    assert_eq!(
+        (cluster.type_url.as_str(), cluster.resources.len()),
+        (CLUSTER, 1)
+    );
     stream.ask(ENDPOINTS, &[ORDERS], "");
-    assert_eq!(stream.ports(&[ORDERS]).await, [0; 0], "a service that nobody knows has no endpoints, and an answer");
+    assert_eq!(
+        stream.ports(&[ORDERS]).await,
+        [0; 0],
+        "a service that nobody knows has no endpoints, and an answer"
+    );
     register(&node, 80, "").await;
     assert_eq!(stream.ports(&[ORDERS]).await, [80]);
     register(&node, 81, "&enabled=false").await;
     register(&node, 82, "&weight=0").await;
     register(&node, 83, "&weight=9").await;
     while stream.ports(&[ORDERS]).await != [80, 83] {}
-    node.instance("DELETE", "orders", 80, "&ephemeral=false").await;
+    node.instance("DELETE", "orders", 80, "&ephemeral=false")
+        .await;
     assert_eq!(stream.ports(&[ORDERS]).await, [83]);
     node.stop().await;
 }
@@ -140,7 +181,10 @@ async fn a_refusal_can_ask_for_another_name() {
         resource_names: vec!["bills".into(), "orders".into()],
         type_url: ENDPOINTS.into(),
         response_nonce: first.nonce,
-        error_detail: Some(roster_wire::proto::xds::ErrorDetail { code: 3, message: "no".into() }),
+        error_detail: Some(roster_wire::proto::xds::ErrorDetail {
+            code: 3,
+            message: "no".into(),
+        }),
         ..DiscoveryRequest::default()
     };
     stream.requests.try_send(request).expect("open");
@@ -157,17 +201,23 @@ async fn the_java_client_loses_the_cluster_for_a_moment_when_a_service_is_empty(
     assert_eq!(stream.next().await.resources.len(), 1);
     stream.ask(ENDPOINTS, &[ORDERS], "");
     assert_eq!(stream.ports(&[ORDERS]).await, [80]);
-    node.instance("DELETE", "orders", 80, "&ephemeral=false").await;
+    node.instance("DELETE", "orders", 80, "&ephemeral=false")
+        .await;
     assert_eq!(stream.ports(&[ORDERS]).await, [0; 0]);
     for expected in [0, 1] {
         let response = stream.next().await;
-        assert_eq!((response.type_url.as_str(), response.resources.len()), (CLUSTER, expected));
+        assert_eq!(
+            (response.type_url.as_str(), response.resources.len()),
+            (CLUSTER, expected)
+        );
     }
     node.stop().await;
 }
 
 /// The next response of a delta stream: its type, and the names and contents of its resources.
-async fn changes(responses: &mut Streaming<DeltaDiscoveryResponse>) -> (String, Vec<(String, Vec<u32>)>) {
+async fn changes(
+    responses: &mut Streaming<DeltaDiscoveryResponse>,
+) -> (String, Vec<(String, Vec<u32>)>) {
     let next = tokio::time::timeout(DEADLINE, responses.message()).await;
     let response = next.expect("in time").expect("no error").expect("open");
     let is_endpoints = response.type_url == ENDPOINTS;
@@ -175,7 +225,14 @@ async fn changes(responses: &mut Streaming<DeltaDiscoveryResponse>) -> (String, 
         Some(any) if is_endpoints => ports(&any.value),
         _ => Vec::new(),
     };
-    (response.type_url, response.resources.iter().map(|one| (one.name.clone(), content(one))).collect())
+    (
+        response.type_url,
+        response
+            .resources
+            .iter()
+            .map(|one| (one.name.clone(), content(one)))
+            .collect(),
+    )
 }
 
 #[tokio::test]
@@ -183,22 +240,43 @@ async fn envoy_gets_all_services_and_then_only_changes() {
     let node = Node::start().await;
     register(&node, 80, "").await;
     let (requests, receiver) = channel(16);
-    let opened = connect(&node).await.delta_aggregated_resources(ReceiverStream::new(receiver)).await;
+    let opened = connect(&node)
+        .await
+        .delta_aggregated_resources(ReceiverStream::new(receiver))
+        .await;
     let mut responses = opened.expect("open").into_inner();
     let ask = |type_url: &str, names: &[&str]| {
         let resource_names_subscribe = names.iter().map(ToString::to_string).collect();
-        let request =
-            DeltaDiscoveryRequest { type_url: type_url.into(), resource_names_subscribe, ..Default::default() };
+        let request = DeltaDiscoveryRequest {
+            type_url: type_url.into(),
+            resource_names_subscribe,
+            ..Default::default()
+        };
         requests.try_send(request).expect("open");
     };
     ask(CLUSTER, &[]);
-    assert_eq!(changes(&mut responses).await, (CLUSTER.into(), vec![(ORDERS.into(), vec![])]));
+    assert_eq!(
+        changes(&mut responses).await,
+        (CLUSTER.into(), vec![(ORDERS.into(), vec![])])
+    );
     ask(ENDPOINTS, &[ORDERS]);
-    assert_eq!(changes(&mut responses).await, (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80])]));
+    assert_eq!(
+        changes(&mut responses).await,
+        (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80])])
+    );
     let bills = "/nacos/v1/ns/instance?serviceName=bills&ip=10.0.0.2&port=1";
     node.ok("POST", bills).await;
-    assert_eq!(changes(&mut responses).await, (CLUSTER.into(), vec![("public~DEFAULT_GROUP~bills".into(), vec![])]));
+    assert_eq!(
+        changes(&mut responses).await,
+        (
+            CLUSTER.into(),
+            vec![("public~DEFAULT_GROUP~bills".into(), vec![])]
+        )
+    );
     register(&node, 81, "").await;
-    assert_eq!(changes(&mut responses).await, (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80, 81])]));
+    assert_eq!(
+        changes(&mut responses).await,
+        (ENDPOINTS.into(), vec![(ORDERS.into(), vec![80, 81])])
+    );
     node.stop().await;
 }

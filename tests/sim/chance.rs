@@ -1,14 +1,16 @@
 //! Random numbers that are the same for the same seed on every machine.
 //!
-//! Each link and each client has its own stream of numbers. If one of them draws more numbers, the others do not change, so a
-//! shortened plan stays similar.
+//! Each link and each client has its own stream of numbers. If one of them draws more numbers, the
+//! others do not change, so a shortened plan stays similar.
 
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
 impl Chance {
     pub fn new(seed: u64, stream: u64) -> Self {
-        let mut chance = Self(seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03));
+        let mut chance = Self(
+            seed.wrapping_mul(0x2545_F491_4F6C_DD1D) ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03),
+        );
         chance.next();
         chance
     }

@@ -1,5 +1,5 @@
-//! Databases: persistent instances, which the nodes probe. Each works for a while, and then does not. After the last fault they
-//! stay as they are.
+//! Databases: persistent instances, which the nodes probe. Each works for a while, and then does
+//! not. After the last fault they stay as they are.
 
 use roster_engine::{
     health::ScheduledProbe,
@@ -39,8 +39,19 @@ pub fn service() -> ServiceKey {
 
 /// What the Raft group tells each node at its start.
 pub fn registered() -> Input {
-    let instance = |port| Box::new(Instance { ip: "10.0.2.1".into(), port, ..Instance::default() });
-    let put = |port| CommittedChange::Put(CommittedValue::Instance { service: service(), instance: instance(port) });
+    let instance = |port| {
+        Box::new(Instance {
+            ip: "10.0.2.1".into(),
+            port,
+            ..Instance::default()
+        })
+    };
+    let put = |port| {
+        CommittedChange::Put(CommittedValue::Instance {
+            service: service(),
+            instance: instance(port),
+        })
+    };
     Input::Committed((1..=DATABASES).map(put).collect())
 }
 
@@ -74,16 +85,30 @@ impl World {
     fn probe(&mut self, host: usize, probe: &ScheduledProbe) {
         let port = probe.probe.port;
         properties::probed(self, host, port);
-        let (is_lost, takes) = (self.databases.chance.percent(3), self.databases.chance.within(1, 900));
+        let (is_lost, takes) = (
+            self.databases.chance.percent(3),
+            self.databases.chance.within(1, 900),
+        );
         if is_lost {
             return;
         }
         let certain = self.databases.chance.percent(50);
         let result = match works(&self.plan, port, self.now) {
             true => ProbeResult::Passed,
-            false => ProbeResult::Failed { certain, reason: "does not work".into() },
+            false => ProbeResult::Failed {
+                certain,
+                reason: "does not work".into(),
+            },
         };
         let incarnation = self.hosts[host].incarnation;
-        self.later_at_host(takes * MILLI, host, AtHost::Probed { incarnation, probe: probe.id, result });
+        self.later_at_host(
+            takes * MILLI,
+            host,
+            AtHost::Probed {
+                incarnation,
+                probe: probe.id,
+                result,
+            },
+        );
     }
 }

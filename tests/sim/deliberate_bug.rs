@@ -1,4 +1,5 @@
-//! Deliberate bugs, which prove that the properties can fail. The first five are bugs of Nacos, as far as they are possible here.
+//! Deliberate bugs, which prove that the properties can fail. The first five are bugs of Nacos, as
+//! far as they are possible here.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,9 +9,11 @@ use roster_wire::peer::{Heartbeat, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliberateBug {
-    /// A removal is overtaken by an earlier change, and the comparison of nodes does not find additional publications.
+    /// A removal is overtaken by an earlier change, and the comparison of nodes does not find
+    /// additional publications.
     OvertakenDelete,
-    /// When two nodes connect, what one knows about the other's clients replaces what the owner knows.
+    /// When two nodes connect, what one knows about the other's clients replaces what the owner
+    /// knows.
     SnapshotOverNative,
     /// A removal is lost, and the comparison of nodes only finds missing publications.
     VerifyWithoutAbsence,
@@ -48,7 +51,8 @@ pub enum DeliberateBug {
     ShortLease,
     /// A connection that a proxy has reset counts as a dead client.
     IgnoresProxies,
-    /// A connection that the client has closed because it was asked to move counts as a dead client.
+    /// A connection that the client has closed because it was asked to move counts as a dead
+    /// client.
     ForgetsResets,
 }
 
@@ -87,52 +91,82 @@ impl DeliberateBug {
     /// Changes a message according to the bug. `None` if it is lost.
     pub fn carry(self, message: Message, told: &mut Told) -> Option<Message> {
         use DeliberateBug::{
-            LostMark, MissesNobody, NeverRepairs, OvertakenDelete, OwnSteadyTime, OwnTime, RemovalComesAlone,
-            SendsNoHealthStatuses, TellsOfNobody, VerifyWithoutAbsence,
+            LostMark, MissesNobody, NeverRepairs, OvertakenDelete, OwnSteadyTime, OwnTime,
+            RemovalComesAlone, SendsNoHealthStatuses, TellsOfNobody, VerifyWithoutAbsence,
         };
         match (self, message) {
-            (OwnTime, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat { time: 0, ..heartbeat })),
-            (MissesNobody, Message::Heartbeat(heartbeat)) => {
-                Some(Message::Heartbeat(Heartbeat { missed: Vec::new(), ..heartbeat }))
-            }
-            (TellsOfNobody, Message::Heartbeat(heartbeat)) => {
-                Some(Message::Heartbeat(Heartbeat { lacks: Vec::new(), known: Vec::new(), ..heartbeat }))
-            }
-            (OwnSteadyTime, Message::Heartbeat(heartbeat)) => {
-                Some(Message::Heartbeat(Heartbeat { steady: SteadyTime(0), ..heartbeat }))
-            }
+            (OwnTime, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat {
+                time: 0,
+                ..heartbeat
+            })),
+            (MissesNobody, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat {
+                missed: Vec::new(),
+                ..heartbeat
+            })),
+            (TellsOfNobody, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat {
+                lacks: Vec::new(),
+                known: Vec::new(),
+                ..heartbeat
+            })),
+            (OwnSteadyTime, Message::Heartbeat(heartbeat)) => Some(Message::Heartbeat(Heartbeat {
+                steady: SteadyTime(0),
+                ..heartbeat
+            })),
             (RemovalComesAlone, Message::Sync { number, states }) => {
-                let is_carried = |at: &usize| states.get(at + 1).is_some_and(|next| next.successor.is_some());
-                let states = (0..states.len()).filter(|at| !is_carried(at)).map(|at| states[at].clone()).collect();
+                let is_carried = |at: &usize| {
+                    states
+                        .get(at + 1)
+                        .is_some_and(|next| next.successor.is_some())
+                };
+                let states = (0..states.len())
+                    .filter(|at| !is_carried(at))
+                    .map(|at| states[at].clone())
+                    .collect();
                 Some(Message::Sync { number, states })
             }
             (SendsNoHealthStatuses, Message::HealthStatuses(_)) => None,
             (NeverRepairs | LostMark, Message::Contents { .. } | Message::Want { .. }) => None,
             (VerifyWithoutAbsence | OvertakenDelete, Message::Contents { buckets, .. }) => {
-                Some(Message::Contents { at: HybridTime(0), buckets })
+                Some(Message::Contents {
+                    at: HybridTime(0),
+                    buckets,
+                })
             }
             (VerifyWithoutAbsence, Message::Sync { number, states }) => {
-                let states = states.into_iter().filter(|state| state.publication.is_some()).collect();
+                let states = states
+                    .into_iter()
+                    .filter(|state| state.publication.is_some())
+                    .collect();
                 Some(Message::Sync { number, states })
             }
-            (OvertakenDelete, Message::Sync { number, states }) => {
-                Some(Message::Sync { number, states: overtake(states, told) })
-            }
+            (OvertakenDelete, Message::Sync { number, states }) => Some(Message::Sync {
+                number,
+                states: overtake(states, told),
+            }),
             (_, message) => Some(message),
         }
     }
 
     /// What the node gets before this input.
     pub fn precedes(self, input: &Input) -> Vec<Input> {
-        let Input::Disconnect(client, reason) = input else { return Vec::new() };
+        let Input::Disconnect(client, reason) = input else {
+            return Vec::new();
+        };
         match (self, reason) {
             (Self::TrustsClosedConnections, _) => {
                 // The first input lets the node notice its pause.
-                let answer = Input::DetectionAnswered { client: client.clone(), sent: Tick(u64::MAX) };
+                let answer = Input::DetectionAnswered {
+                    client: client.clone(),
+                    sent: Tick(u64::MAX),
+                };
                 vec![Input::Disconnect("nobody".into(), *reason), answer]
             }
-            (Self::IgnoresProxies, CloseReason::ProxiedTransportBroke) | (Self::ForgetsResets, CloseReason::Moved) => {
-                vec![Input::Disconnect(client.clone(), CloseReason::TransportBroke)]
+            (Self::IgnoresProxies, CloseReason::ProxiedTransportBroke)
+            | (Self::ForgetsResets, CloseReason::Moved) => {
+                vec![Input::Disconnect(
+                    client.clone(),
+                    CloseReason::TransportBroke,
+                )]
             }
             _ => Vec::new(),
         }
@@ -160,7 +194,10 @@ fn overtake(states: Vec<Arc<PublicationState>>, told: &mut Told) -> Vec<Arc<Publ
         } else if let Some(before) = told.remove(&state.id) {
             // The versions are removed, so the last message counts.
             let version = state.version.silent(state.version.node);
-            all.push(Arc::new(PublicationState { version, ..(*before).clone() }));
+            all.push(Arc::new(PublicationState {
+                version,
+                ..(*before).clone()
+            }));
         }
     }
     all

@@ -4,7 +4,9 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use roster_engine::{health::ProbeId, node::Input, push::PushNo};
-use roster_model::{CloseReason, Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick};
+use roster_model::{
+    CloseReason, Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick,
+};
 use roster_wire::peer::Message;
 
 /// Simulated time since the start, in microseconds.
@@ -204,11 +206,26 @@ pub enum Timer {
 /// The requests of clients, by service.
 #[derive(Clone, Debug)]
 pub enum Request {
-    Publish { service: u8, revision: u32, ports: Vec<u16>, shared: bool, batch: bool },
-    Withdraw { service: u8, revision: u32 },
-    Subscribe { service: u8 },
-    Unsubscribe { service: u8 },
-    Beat { service: u8 },
+    Publish {
+        service: u8,
+        revision: u32,
+        ports: Vec<u16>,
+        shared: bool,
+        batch: bool,
+    },
+    Withdraw {
+        service: u8,
+        revision: u32,
+    },
+    Subscribe {
+        service: u8,
+    },
+    Unsubscribe {
+        service: u8,
+    },
+    Beat {
+        service: u8,
+    },
 }
 
 #[derive(Clone, Debug)]

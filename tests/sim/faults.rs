@@ -43,8 +43,9 @@ impl World {
             Fault::Stop { host } => self.stop(host),
             Fault::ProxyRestart => {
                 properties::proxy_restarts(self);
-                (0..self.clients.len())
-                    .for_each(|client| self.end_connection(client, CloseReason::ProxiedTransportBroke));
+                (0..self.clients.len()).for_each(|client| {
+                    self.end_connection(client, CloseReason::ProxiedTransportBroke)
+                });
             }
             Fault::Cut { from, to } => self.cut(from, to),
             Fault::Split { set } => self.over_split(set, Self::cut),
@@ -62,13 +63,19 @@ impl World {
     }
 
     pub fn end(&mut self, action: usize) {
-        let Deed::Fault { fault, .. } = self.plan.actions[action].deed.clone() else { return };
+        let Deed::Fault { fault, .. } = self.plan.actions[action].deed.clone() else {
+            return;
+        };
         self.note(|| format!("{fault:?} ends"));
         match fault {
             Fault::Crash { host } | Fault::Wipe { host } => self.revive(host),
             Fault::Stop { host } => {
                 // Whoever stops a process kills it after a while.
-                if self.hosts[host].process.as_ref().is_some_and(|process| process.stopping) {
+                if self.hosts[host]
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.stopping)
+                {
                     self.kill(host);
                 }
                 self.revive(host);
@@ -114,7 +121,9 @@ impl World {
 
     /// The process dies without a message to anybody.
     pub fn kill(&mut self, host: usize) {
-        let Some(process) = self.hosts[host].process.take() else { return };
+        let Some(process) = self.hosts[host].process.take() else {
+            return;
+        };
         self.hosts[host].inbox.clear();
         self.oracle.killed_at = self.now;
         properties::host_lost(self);
@@ -123,8 +132,16 @@ impl World {
             self.orphan(host, connection, &session);
             // The whole machine may be gone, and then the connections are not reset.
             let reset = self.clients[session.client].delay() % 10 < 7;
-            let what = if reset { AtClient::Lost { connection } } else { self.given_up(session.client, connection) };
-            let after = if reset { MILLI } else { self.clients[session.client].silence_timeout() };
+            let what = if reset {
+                AtClient::Lost { connection }
+            } else {
+                self.given_up(session.client, connection)
+            };
+            let after = if reset {
+                MILLI
+            } else {
+                self.clients[session.client].silence_timeout()
+            };
             self.later_at_client(after, session.client, what);
         }
         for from in (0..self.hosts.len()).filter(|from| *from != host) {
@@ -138,12 +155,21 @@ impl World {
 
     /// A node dies or leaves, and had not noticed the end of this connection.
     pub fn orphan(&mut self, host: usize, connection: u64, session: &Session) {
-        // The members already treated it so when its node was removed. If it was just added again, some may know that.
+        // The members already treated it so when its node was removed. If it was just added again,
+        // some may know that.
         let at = self.oracle.removed_at(host, self.now).unwrap_or(self.now);
-        self.oracle.orphaned(&session.id, if self.hosts[host].away > 0 { at } else { self.now });
+        self.oracle.orphaned(
+            &session.id,
+            if self.hosts[host].away > 0 {
+                at
+            } else {
+                self.now
+            },
+        );
         self.note_twins(&session.id);
         let left = &mut self.clients[session.client];
-        // The node may also have held a connection that the client has left, or one of a program that died.
+        // The node may also have held a connection that the client has left, or one of a program
+        // that died.
         left.orphaned = left.orphaned.max(Some((connection, at)));
         if left.connection() == Some(connection) && left.all_confirmed() {
             left.bereft_at = Some(at);
@@ -163,10 +189,18 @@ impl World {
         for from in (0..self.hosts.len()).filter(|from| *from != host) {
             self.watch(from, host);
         }
-        let sessions = self.hosts[host].process.iter().flat_map(|process| &process.sessions);
-        let sessions: Vec<_> = sessions.map(|(connection, session)| (*connection, session.client)).collect();
+        let sessions = self.hosts[host]
+            .process
+            .iter()
+            .flat_map(|process| &process.sessions);
+        let sessions: Vec<_> = sessions
+            .map(|(connection, session)| (*connection, session.client))
+            .collect();
         for (connection, client) in sessions {
-            let (what, after) = (self.given_up(client, connection), self.clients[client].silence_timeout());
+            let (what, after) = (
+                self.given_up(client, connection),
+                self.clients[client].silence_timeout(),
+            );
             self.later_at_client(after, client, what);
         }
     }
@@ -179,7 +213,10 @@ impl World {
         }
         if self.now - resumed.paused_at > 2 * SECOND {
             let tick = resumed.now(self.now).tick;
-            let sessions = resumed.process.iter_mut().flat_map(|process| process.sessions.values_mut());
+            let sessions = resumed
+                .process
+                .iter_mut()
+                .flat_map(|process| process.sessions.values_mut());
             sessions.for_each(|session| session.unanswered = Some(tick));
         }
         // Requests, the dispatcher and the disk continue in any order.
@@ -197,7 +234,9 @@ impl World {
         self.hosts[host].down += 1;
         let stopped = &mut self.hosts[host];
         let incarnation = stopped.incarnation;
-        let Some(process) = stopped.process.as_mut().filter(|process| !process.stopping) else { return };
+        let Some(process) = stopped.process.as_mut().filter(|process| !process.stopping) else {
+            return;
+        };
         process.stopping = true;
         self.at_host(host, AtHost::Terminate { incarnation });
     }

@@ -12,7 +12,8 @@ use roster_engine::{
     timeline::NodeEvents,
 };
 use roster_model::{
-    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Sdk, Tick, WatchedName,
+    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Sdk,
+    Tick, WatchedName,
 };
 use roster_wire::peer::{JournalTime, Phase};
 
@@ -49,7 +50,8 @@ pub struct Host {
     pub paused_at: Micros,
     /// The number of faults that keep it down.
     pub down: u32,
-    /// The number of faults that keep it out of the cluster, and whether it knows that it is not a member.
+    /// The number of faults that keep it out of the cluster, and whether it knows that it is not a
+    /// member.
     pub away: u32,
     pub dismissed: bool,
     /// The last list of other members that it received, if any.
@@ -114,7 +116,11 @@ pub struct Session {
 
 impl Host {
     pub fn all(plan: &Plan) -> Vec<Self> {
-        plan.skews.iter().enumerate().map(|(number, skew)| Self::new(number, *skew)).collect()
+        plan.skews
+            .iter()
+            .enumerate()
+            .map(|(number, skew)| Self::new(number, *skew))
+            .collect()
     }
 
     fn new(number: usize, skew: i64) -> Self {
@@ -141,7 +147,11 @@ impl Host {
     }
 
     pub fn witness(&self) -> NodeEvents {
-        NodeEvents { node: self.disk.node, address: self.address.clone(), events: self.recorded.clone() }
+        NodeEvents {
+            node: self.disk.node,
+            address: self.address.clone(),
+            events: self.recorded.clone(),
+        }
     }
 
     pub fn wipe(&mut self, number: usize) {
@@ -152,7 +162,10 @@ impl Host {
 
     pub fn now(&self, now: Micros) -> Now {
         let millis = now / MILLI;
-        Now { tick: Tick(millis - self.ticks_from), wall: (EPOCH + millis).saturating_add_signed(self.skew) }
+        Now {
+            tick: Tick(millis - self.ticks_from),
+            wall: (EPOCH + millis).saturating_add_signed(self.skew),
+        }
     }
 
     /// When the monotonic clock reaches `tick`.
@@ -166,8 +179,16 @@ impl Host {
             self.disk.ceiling = 0;
         }
         self.ticks_from = now / MILLI;
-        let membership = Membership { this: self.disk.node, address: self.address.clone(), peers, joins: false };
-        let mut settings = NodeSettings { trace: true, ..NodeSettings::DEFAULT };
+        let membership = Membership {
+            this: self.disk.node,
+            address: self.address.clone(),
+            peers,
+            joins: false,
+        };
+        let mut settings = NodeSettings {
+            trace: true,
+            ..NodeSettings::DEFAULT
+        };
         if bug == Some(DeliberateBug::ShortLease) {
             settings.leases.node = settings.leases.node.with(Sdk::Java, 15_000);
         }
@@ -186,11 +207,23 @@ impl Host {
             restless: (0, 0),
         });
         self.raise_ceiling(now, 0);
-        let at = self.process.as_ref().map_or(0, |process| process.node.time(self.now(now)));
+        let at = self
+            .process
+            .as_ref()
+            .map_or(0, |process| process.node.time(self.now(now)));
         let kind = EventKind::Started;
-        self.recorded.push(Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind });
+        self.recorded.push(Event {
+            at: HybridTime::at(at),
+            ahead: 0,
+            service: None,
+            address: None,
+            kind,
+        });
         self.take(now, databases::registered());
-        let input = Input::Restore { at: self.disk.kept_at, states: self.disk.entries.values().cloned().collect() };
+        let input = Input::Restore {
+            at: self.disk.kept_at,
+            states: self.disk.entries.values().cloned().collect(),
+        };
         if !self.disk.entries.is_empty() && !bug.is_some_and(|bug| bug.withholds(&input)) {
             self.take(now, input);
         }
@@ -198,7 +231,9 @@ impl Host {
 
     /// The reader for queries. `None` if no process runs.
     pub fn reader(&self) -> Option<&Reader> {
-        self.process.as_ref().map(|process| &**process.node.reader())
+        self.process
+            .as_ref()
+            .map(|process| &**process.node.reader())
     }
 
     /// Passes an input to the node. `None` if no process runs.
@@ -211,29 +246,44 @@ impl Host {
 
     /// Has the flight recorder write what happened.
     fn record(&mut self) {
-        let Some(process) = self.process.as_mut().filter(|process| process.node.has_trace()) else { return };
+        let Some(process) = self
+            .process
+            .as_mut()
+            .filter(|process| process.node.has_trace())
+        else {
+            return;
+        };
         let mut entries = Vec::new();
         assert_eq!(process.node.take_trace(&mut entries), 0, "nothing is lost");
         self.changes += entries.len();
-        entries.into_iter().for_each(|entry| entry.describe(|event| self.recorded.push(event)));
+        entries
+            .into_iter()
+            .for_each(|entry| entry.describe(|event| self.recorded.push(event)));
     }
 
     pub fn poll(&mut self, now: Micros, outputs: &mut Vec<Output>) {
         let at = self.now(now);
-        let Some(process) = &mut self.process else { return };
+        let Some(process) = &mut self.process else {
+            return;
+        };
         let before = outputs.len();
         process.node.poll(at, outputs);
         if before < outputs.len() || process.restless.0 != at.tick.0 {
             process.restless = (at.tick.0, 0);
         }
         process.restless.1 += 1;
-        assert!(process.restless.1 < RESTLESS, "a node that never comes to rest");
+        assert!(
+            process.restless.1 < RESTLESS,
+            "a node that never comes to rest"
+        );
         self.record();
     }
 
     /// Whether it runs without other members.
     pub fn is_alone(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.node.cluster().peers.is_empty())
+        self.process
+            .as_ref()
+            .is_some_and(|process| process.node.cluster().peers.is_empty())
     }
 
     pub fn serves(&self) -> bool {
@@ -249,8 +299,12 @@ impl Host {
     /// Stores a clock ceiling above `asked`, and above all timestamps until it is stored again.
     pub fn raise_ceiling(&mut self, now: Micros, asked: Millis) {
         let at = self.now(now);
-        let Some(process) = &mut self.process else { return };
-        process.ceiling = process.ceiling.max(process.node.time(at).max(asked) + CEILING_AHEAD);
+        let Some(process) = &mut self.process else {
+            return;
+        };
+        process.ceiling = process
+            .ceiling
+            .max(process.node.time(at).max(asked) + CEILING_AHEAD);
         self.disk.ceiling = process.ceiling;
         let ceiling = process.ceiling;
         self.take(now, Input::CeilingStored(ceiling));
@@ -262,7 +316,9 @@ impl Host {
         while let Some(Ok(Reply::JournalBatch(some))) = self.take(now, Input::ReadJournal { all }) {
             if all {
                 self.disk.entries.clear();
-                self.process.iter_mut().for_each(|process| process.keeps = true);
+                self.process
+                    .iter_mut()
+                    .for_each(|process| process.keeps = true);
             }
             for (number, state) in some.entries {
                 self.disk.entries.remove(&number);
@@ -278,15 +334,25 @@ impl Host {
 
     /// The databases by port, and whether readers see them as healthy.
     pub fn databases(&self) -> Vec<(u16, bool)> {
-        let found = self.reader().and_then(|reader| reader.service(&databases::service()).ok().flatten());
-        let Some((_, view)) = found else { return Vec::new() };
-        view.visible().map(|(_, instance)| (instance.port, instance.healthy)).collect()
+        let found = self
+            .reader()
+            .and_then(|reader| reader.service(&databases::service()).ok().flatten());
+        let Some((_, view)) = found else {
+            return Vec::new();
+        };
+        view.visible()
+            .map(|(_, instance)| (instance.port, instance.healthy))
+            .collect()
     }
 
     /// The instances of a service for readers, with their owners and revisions.
     pub fn view(&self, of: u8) -> Vec<Entry> {
-        let Some(reader) = self.reader() else { return Vec::new() };
-        let Ok(Some((_, view))) = reader.service(&service(of)) else { return Vec::new() };
+        let Some(reader) = self.reader() else {
+            return Vec::new();
+        };
+        let Ok(Some((_, view))) = reader.service(&service(of)) else {
+            return Vec::new();
+        };
         let entry = |(client, instance): (&ClientId, Cow<'_, Instance>)| Entry {
             client: client.clone(),
             address: (instance.ip.clone(), instance.port),
@@ -308,8 +374,15 @@ pub struct Entry {
 impl Disk {
     fn empty(number: usize, incarnation: u32) -> Self {
         // The order of the node ids differs from the order of the hosts.
-        let node =
-            NodeId((0x9E37_79B9_7F4A_7C15 * (1 + number as u128 + 100 * u128::from(incarnation))).rotate_left(61));
-        Self { node, ceiling: 0, entries: BTreeMap::new(), kept_at: JournalTime::default() }
+        let node = NodeId(
+            (0x9E37_79B9_7F4A_7C15 * (1 + number as u128 + 100 * u128::from(incarnation)))
+                .rotate_left(61),
+        );
+        Self {
+            node,
+            ceiling: 0,
+            entries: BTreeMap::new(),
+            kept_at: JournalTime::default(),
+        }
     }
 }

@@ -15,7 +15,9 @@ const FIRST: Micros = SECOND;
 impl Host {
     /// Whether this host knows another one as a member.
     pub fn knows(&self, other: usize) -> bool {
-        self.members.as_ref().is_some_and(|members| members.contains(&other))
+        self.members
+            .as_ref()
+            .is_some_and(|members| members.contains(&other))
     }
 }
 
@@ -24,23 +26,35 @@ impl World {
     pub fn server_behind(&self, server: usize) -> usize {
         let hosts = self.hosts.len();
         let others = (1..=hosts).map(|step| (server + step) % hosts);
-        others.into_iter().find(|host| self.hosts[*host].away == 0).unwrap_or(server)
+        others
+            .into_iter()
+            .find(|host| self.hosts[*host].away == 0)
+            .unwrap_or(server)
     }
 
     /// All other members.
     fn others(&self, host: usize) -> Vec<usize> {
         let is_one = |other: &usize| *other != host && self.hosts[*other].away == 0;
         let others = (0..self.hosts.len()).filter(is_one);
-        if self.hosts[host].away == 0 { others.collect() } else { Vec::new() }
+        if self.hosts[host].away == 0 {
+            others.collect()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Whether a host can start. A new host needs a serving member that lets it join.
     pub fn may_begin(&self, host: usize) -> bool {
         let lets_in = |other: &usize| {
             let member = &self.hosts[*other];
-            member.serves() && member.paused == 0 && member.knows(host) && !self.network.is_cut(host, *other)
+            member.serves()
+                && member.paused == 0
+                && member.knows(host)
+                && !self.network.is_cut(host, *other)
         };
-        self.hosts[host].members.is_some() || self.now < FIRST || self.others(host).iter().any(lets_in)
+        self.hosts[host].members.is_some()
+            || self.now < FIRST
+            || self.others(host).iter().any(lets_in)
     }
 
     /// The members that a process knows at its start: the last list of the host, or the first one.
@@ -84,7 +98,12 @@ impl World {
 
     /// Tells the node of a host which `others` are members, and who votes.
     pub fn feed_members(&mut self, host: usize, others: &[usize]) {
-        let entry = |member: &usize| (self.hosts[*member].address.clone(), self.plan.suffrage(*member));
+        let entry = |member: &usize| {
+            (
+                self.hosts[*member].address.clone(),
+                self.plan.suffrage(*member),
+            )
+        };
         let members = others.iter().chain([&host]).map(entry).collect();
         self.feed(host, Input::Membership { members });
     }

@@ -13,7 +13,13 @@ use crate::{event::AtHost, host::Host, world::World};
 
 /// The names that the host shows.
 pub fn shown(host: &Host) -> Option<BTreeSet<WatchedName>> {
-    Some(host.reader()?.complete().ok()?.matching(&pattern()).collect())
+    Some(
+        host.reader()?
+            .complete()
+            .ok()?
+            .matching(&pattern())
+            .collect(),
+    )
 }
 
 fn pattern() -> NamePattern {
@@ -32,13 +38,27 @@ impl World {
         };
         self.feed(host, watch);
         let names = shown(&self.hosts[host]).into_iter().flatten().collect();
-        self.feed(host, Input::FuzzySync { client: client.clone(), pattern, names, last: true });
+        self.feed(
+            host,
+            Input::FuzzySync {
+                client: client.clone(),
+                pattern,
+                names,
+                last: true,
+            },
+        );
     }
 
     /// The client learns from a message, and answers it.
     pub fn tell_names(&mut self, host: usize, client: &ClientId, push: PushNo, news: &FuzzyUpdate) {
-        let Some(process) = &mut self.hosts[host].process else { return };
-        let Some((connection, session)) = process.sessions.iter_mut().find(|(_, one)| one.id == *client) else {
+        let Some(process) = &mut self.hosts[host].process else {
+            return;
+        };
+        let Some((connection, session)) = process
+            .sessions
+            .iter_mut()
+            .find(|(_, one)| one.id == *client)
+        else {
             return;
         };
         let client = &mut self.clients[session.client];
@@ -48,10 +68,21 @@ impl World {
         match news {
             FuzzyUpdate::Exist { names, .. } => session.names.extend(names.iter().cloned()),
             FuzzyUpdate::Changed { name, exists: true } => drop(session.names.insert(name.clone())),
-            FuzzyUpdate::Changed { name, exists: false } => drop(session.names.remove(name)),
+            FuzzyUpdate::Changed {
+                name,
+                exists: false,
+            } => drop(session.names.remove(name)),
             FuzzyUpdate::Complete(_) => {}
         }
         let (after, connection) = (client.delay(), *connection);
-        self.later_at_host(after, host, AtHost::Ack { connection, push, success: true });
+        self.later_at_host(
+            after,
+            host,
+            AtHost::Ack {
+                connection,
+                push,
+                success: true,
+            },
+        );
     }
 }

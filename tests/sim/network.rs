@@ -1,8 +1,9 @@
 //! The network: paths with delays and interruptions, and streams. It knows nothing about nodes.
 //!
-//! A stream delivers messages in order. While a path is cut, messages wait, as with TCP. When the path works again they are
-//! delivered. If a host notices the cut first, the stream ends and they are lost. A wild network also loses, repeats and reorders
-//! single messages. TCP never does this, but nodes must tolerate it.
+//! A stream delivers messages in order. While a path is cut, messages wait, as with TCP. When the
+//! path works again they are delivered. If a host notices the cut first, the stream ends and they
+//! are lost. A wild network also loses, repeats and reorders single messages. TCP never does this,
+//! but nodes must tolerate it.
 
 use roster_model::{Incarnation, NodeId};
 use roster_wire::peer::Message;
@@ -71,7 +72,11 @@ impl Network {
             // Both directions have the same delay.
             let mut pair = Chance::new(seed, 1_000 + (a.min(b) * hosts + a.max(b)) as u64);
             let far = pair.percent(10);
-            let base = if far { pair.within(50 * MILLI, 300 * MILLI) } else { pair.within(100, 3 * MILLI) };
+            let base = if far {
+                pair.within(50 * MILLI, 300 * MILLI)
+            } else {
+                pair.within(100, 3 * MILLI)
+            };
             let chance = Chance::new(seed, 2_000 + link as u64);
             Link {
                 chance,
@@ -86,7 +91,13 @@ impl Network {
                 held: Vec::new(),
             }
         });
-        Self { hosts, wild, links: links.collect(), chance: Chance::new(seed, 3_000), sent: 0 }
+        Self {
+            hosts,
+            wild,
+            links: links.collect(),
+            chance: Chance::new(seed, 3_000),
+            sent: 0,
+        }
     }
 
     /// Random numbers that belong to no link.
@@ -121,7 +132,10 @@ impl Network {
             from != to && members[from] && members[to]
         };
         let there = |link: &Link| matches!(link.stream, Stream::Open { .. });
-        self.links.iter().enumerate().all(|(index, link)| wanted(index) == there(link))
+        self.links
+            .iter()
+            .enumerate()
+            .all(|(index, link)| wanted(index) == there(link))
     }
 
     /// Decides what happens to a message on the stream between two hosts.
@@ -167,7 +181,11 @@ impl Link {
     pub fn delay(&mut self) -> Micros {
         let spread = self.base / 2 + 100;
         // Seldom much longer, as after a lost packet.
-        let rare = if self.chance.percent(1) { self.chance.below(200 * MILLI) } else { 0 };
+        let rare = if self.chance.percent(1) {
+            self.chance.below(200 * MILLI)
+        } else {
+            0
+        };
         self.base + self.chance.below(spread) + rare + self.slowed
     }
 
@@ -181,7 +199,9 @@ impl Link {
 
     /// When a delayed message arrives after the path works again.
     pub fn released(&mut self, now: Micros) -> Micros {
-        self.last_arrival = self.last_arrival.max(now + self.chance.within(50 * MILLI, SECOND));
+        self.last_arrival = self
+            .last_arrival
+            .max(now + self.chance.within(50 * MILLI, SECOND));
         self.last_arrival
     }
 

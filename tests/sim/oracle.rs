@@ -1,5 +1,5 @@
-//! The facts of a run, without the state of nodes: when clients were connected and how that ended, and when two hosts could not
-//! work together.
+//! The facts of a run, without the state of nodes: when clients were connected and how that ended,
+//! and when two hosts could not work together.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,12 @@ use roster_model::{ClientId, Incarnation};
 
 use crate::event::{Micros, SECOND};
 
-/// How long two hosts may need to reconnect when the path works again: a hanging attempt, a pause, and another attempt.
+/// How long two hosts may need to reconnect when the path works again: a hanging attempt, a pause,
+/// and another attempt.
 pub const RECOVERY: Micros = 7 * SECOND;
 
-/// How long a host may need to get a new list of members, and how much later another one may get it.
+/// How long a host may need to get a new list of members, and how much later another one may get
+/// it.
 pub const TOLD: Micros = 3 * SECOND;
 
 #[derive(Debug)]
@@ -74,7 +76,14 @@ impl Oracle {
             voters,
             members: vec![true; hosts],
             removals: vec![None; hosts],
-            pairs: vec![Pair { troubled_since: Some(0), well_since: 0, trouble_from: 0 }; hosts * hosts],
+            pairs: vec![
+                Pair {
+                    troubled_since: Some(0),
+                    well_since: 0,
+                    trouble_from: 0
+                };
+                hosts * hosts
+            ],
             unreachable: vec![0; hosts * hosts],
             disturbed_at: 0,
             outage_witnesses: Vec::new(),
@@ -88,8 +97,17 @@ impl Oracle {
     }
 
     pub fn opened(&mut self, id: ClientId, client: usize, (host, owner): (usize, Incarnation)) {
-        self.connections
-            .insert(id, Connection { client, host, owner, ended: None, orphaned: None, twin_services: Vec::new() });
+        self.connections.insert(
+            id,
+            Connection {
+                client,
+                host,
+                owner,
+                ended: None,
+                orphaned: None,
+                twin_services: Vec::new(),
+            },
+        );
     }
 
     pub fn ended(&mut self, id: &ClientId, now: Micros) {
@@ -104,12 +122,24 @@ impl Oracle {
         }
     }
 
-    /// Other connections between the same client and node. They ended while that node had trouble with all others.
-    pub fn unreported_twins(&self, of: &Connection, now: Micros) -> impl Iterator<Item = &ClientId> {
+    /// Other connections between the same client and node. They ended while that node had trouble
+    /// with all others.
+    pub fn unreported_twins(
+        &self,
+        of: &Connection,
+        now: Micros,
+    ) -> impl Iterator<Item = &ClientId> {
         let others = (0..self.hosts).filter(|other| *other != of.host);
-        let alone = others.map(|other| self.trouble(other, of.host, now).unwrap_or(0)).min().unwrap_or(0);
-        let same = self.connections.iter().filter(|(_, other)| (other.client, other.owner) == (of.client, of.owner));
-        same.filter(move |(_, other)| other.ended.is_some_and(|at| now - at < alone)).map(|(id, _)| id)
+        let alone = others
+            .map(|other| self.trouble(other, of.host, now).unwrap_or(0))
+            .min()
+            .unwrap_or(0);
+        let same = self
+            .connections
+            .iter()
+            .filter(|(_, other)| (other.client, other.owner) == (of.client, of.owner));
+        same.filter(move |(_, other)| other.ended.is_some_and(|at| now - at < alone))
+            .map(|(id, _)| id)
     }
 
     pub fn beaten(&mut self, client: usize, now: Micros) {
@@ -138,7 +168,9 @@ impl Oracle {
     /// When a host was removed. `None` again when all members had the time to reconnect to it.
     pub fn removed_at(&self, host: usize, now: Micros) -> Option<Micros> {
         let (at, until) = self.removals[host]?;
-        until.is_none_or(|until| now < until + TOLD + RECOVERY).then_some(at)
+        until
+            .is_none_or(|until| now < until + TOLD + RECOVERY)
+            .then_some(at)
     }
 
     /// Stores which hosts are unreachable now.
@@ -185,7 +217,11 @@ impl Oracle {
     /// The duration of the last fault of a pair, if it ended after `moment`.
     pub fn trouble_past(&self, a: usize, b: usize, moment: Micros, now: Micros) -> Option<Micros> {
         let pair = self.pairs[a * self.hosts + b];
-        let end = if pair.troubled_since.is_some() { now } else { pair.well_since };
+        let end = if pair.troubled_since.is_some() {
+            now
+        } else {
+            pair.well_since
+        };
         (end > moment).then(|| end - pair.trouble_from)
     }
 
@@ -211,7 +247,9 @@ impl Oracle {
     /// For how long a pair has worked together, or had before the current fault.
     pub fn was_well(&self, a: usize, b: usize, now: Micros) -> Micros {
         let pair = self.pairs[a * self.hosts + b];
-        pair.troubled_since.unwrap_or(now).saturating_sub(pair.well_since)
+        pair.troubled_since
+            .unwrap_or(now)
+            .saturating_sub(pair.well_since)
     }
 
     /// The members that vote.
@@ -219,11 +257,18 @@ impl Oracle {
         (0..self.voters).filter(|host| self.members[*host])
     }
 
-    /// Whether a majority of the voters works with this host. Voters that started after `gone` do not count,
-    /// because they never knew the host that was gone by then.
+    /// Whether a majority of the voters works with this host. Voters that started after `gone` do
+    /// not count, because they never knew the host that was gone by then.
     pub fn has_majority(&self, host: usize, gone: Micros) -> bool {
-        let works = |other: &usize| self.pairs[host * self.hosts + other].troubled_since.is_none();
-        let with = self.voters().filter(works).filter(|other| self.began[*other] < gone);
+        let works = |other: &usize| {
+            self.pairs[host * self.hosts + other]
+                .troubled_since
+                .is_none()
+        };
+        let with = self
+            .voters()
+            .filter(works)
+            .filter(|other| self.began[*other] < gone);
         self.members[host] && with.count() * 2 > self.voters().count()
     }
 }

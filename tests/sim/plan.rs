@@ -1,4 +1,5 @@
-//! The plan of a run. It is created from the seed before the run starts, so it can be shortened and repeated.
+//! The plan of a run. It is created from the seed before the run starts, so it can be shortened and
+//! repeated.
 
 use std::fmt;
 
@@ -84,8 +85,8 @@ pub enum Fault {
         from: usize,
         to: usize,
     },
-    /// The host is removed from the members, and added again when the fault ends. It keeps running. `told` is whether it learns
-    /// this.
+    /// The host is removed from the members, and added again when the fault ends. It keeps running.
+    /// `told` is whether it learns this.
     Away {
         host: usize,
         told: bool,
@@ -151,14 +152,16 @@ pub enum Theme {
     Clocks,
     /// Very long pauses.
     Sleep,
-    /// As in `roster chaos`: nodes fail while others are cut off, and busy clients move between them.
+    /// As in `roster chaos`: nodes fail while others are cut off, and busy clients move between
+    /// them.
     Handover,
-    /// One fault at a time, with the measured SDKs. No instance may vanish, whatever the leases are.
+    /// One fault at a time, with the measured SDKs. No instance may vanish, whatever the leases
+    /// are.
     Everyday,
 }
 
-/// How long the cluster may need to reach the right state after all faults: confirmation of dead nodes, the longest lease, the
-/// slowest new registration, missing heartbeats, and a margin.
+/// How long the cluster may need to reach the right state after all faults: confirmation of dead
+/// nodes, the longest lease, the slowest new registration, missing heartbeats, and a margin.
 pub const SETTLES: Micros = (5 + 55 + 30 + 30 + 20) * SECOND;
 
 impl Plan {
@@ -167,7 +170,8 @@ impl Plan {
         Self::sized(seed, |drawn| number("HOSTS", drawn) as usize)
     }
 
-    /// The plan of a seed for another number of hosts. `size` gets the number that the seed has drawn.
+    /// The plan of a seed for another number of hosts. `size` gets the number that the seed has
+    /// drawn.
     pub fn sized(seed: u64, size: impl FnOnce(u64) -> usize) -> Self {
         let mut chance = Chance::new(seed, 1);
         let theme = match chance.below(100) {
@@ -192,13 +196,22 @@ impl Plan {
             _ => 5,
         };
         let hosts = size(hosts);
-        assert!(hosts < u32::BITS as usize, "the hosts of a split are the bits of a number");
-        let voters = hosts.min(if Chance::new(seed, 10).percent(50) { 3 } else { 5 });
+        assert!(
+            hosts < u32::BITS as usize,
+            "the hosts of a split are the bits of a number"
+        );
+        let voters = hosts.min(if Chance::new(seed, 10).percent(50) {
+            3
+        } else {
+            5
+        });
         let furthest = match theme {
             Theme::Clocks => [40_000, 2 * DAY_MILLIS][chance.index(2)],
             _ => [50, 2_000, 20_000][chance.index(3)],
         };
-        let skews = (0..hosts).map(|_| chance.below(furthest) as i64 - furthest as i64 / 2).collect();
+        let skews = (0..hosts)
+            .map(|_| chance.below(furthest) as i64 - furthest as i64 / 2)
+            .collect();
         // Most hosts of a large cluster have a client too.
         let count = chance.within(4, 9) + hosts.saturating_sub(5) as u64 / 2;
         let kind = |_| match theme {
@@ -232,22 +245,47 @@ impl Plan {
 
     /// The same plan with other actions.
     pub fn with(&self, actions: Vec<Action>) -> Self {
-        Self { actions, ..self.clone() }
+        Self {
+            actions,
+            ..self.clone()
+        }
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, theme, skews, voters, clients, services, wild, .. } = self;
-        writeln!(out, "seed {seed}: {theme:?}, {} hosts with clocks off by {skews:?} ms, wild: {wild}", skews.len())?;
-        writeln!(out, "{voters} voters, {services} services, clients {clients:?}")?;
+        let Self {
+            seed,
+            theme,
+            skews,
+            voters,
+            clients,
+            services,
+            wild,
+            ..
+        } = self;
+        writeln!(
+            out,
+            "seed {seed}: {theme:?}, {} hosts with clocks off by {skews:?} ms, wild: {wild}",
+            skews.len()
+        )?;
+        writeln!(
+            out,
+            "{voters} voters, {services} services, clients {clients:?}"
+        )?;
         for Action { at, deed } in &self.actions {
             write!(out, "  {:>9.3} s  ", *at as f64 / SECOND as f64)?;
             match deed {
                 Deed::Act { client, act } => writeln!(out, "client {client}: {act:?}")?,
-                Deed::Fault { lasts, fault } => writeln!(out, "{fault:?} for {:.1} s", *lasts as f64 / SECOND as f64)?,
+                Deed::Fault { lasts, fault } => {
+                    writeln!(out, "{fault:?} for {:.1} s", *lasts as f64 / SECOND as f64)?
+                }
             }
         }
-        write!(out, "  {:>9.3} s  faults end", self.heal_at as f64 / SECOND as f64)
+        write!(
+            out,
+            "  {:>9.3} s  faults end",
+            self.heal_at as f64 / SECOND as f64
+        )
     }
 }

@@ -1,8 +1,9 @@
 //! Shrunk plans that once broke a promise. Each fails without the rule that its name states.
 //!
-//! The plans are written out, so that they do not change with the generator. Times are in microseconds. The seed chooses
-//! only the delays of messages and the nodes of clients. Rules that need no exact timing have their scenarios in the
-//! engine: `merge_test.rs` and `regressions_test.rs`.
+//! The plans are written out, so that they do not change with the generator. Times are in
+//! microseconds. The seed chooses only the delays of messages and the nodes of clients. Rules that
+//! need no exact timing have their scenarios in the engine: `merge_test.rs` and
+//! `regressions_test.rs`.
 
 use crate::{
     client::Kind::{self, CSharp, Eager, Go, Java, Node, Python, Rust},
@@ -13,7 +14,14 @@ use crate::{
 };
 
 /// A plan without actions, for hosts whose clocks are off by `skews` milliseconds.
-fn empty_plan(seed: u64, theme: Theme, skews: &[i64], clients: &[Kind], services: u8, heal_at: Micros) -> Plan {
+fn empty_plan(
+    seed: u64,
+    theme: Theme,
+    skews: &[i64],
+    clients: &[Kind],
+    services: u8,
+    heal_at: Micros,
+) -> Plan {
     Plan {
         seed,
         theme,
@@ -29,22 +37,55 @@ fn empty_plan(seed: u64, theme: Theme, skews: &[i64], clients: &[Kind], services
     }
 }
 
-/// The node had taken over all HTTP clients, whose heartbeats went to the others. Unless it restarts their timeouts, it
-/// expires living instances.
+/// The node had taken over all HTTP clients, whose heartbeats went to the others. Unless it
+/// restarts their timeouts, it expires living instances.
 #[test]
 fn a_node_that_was_alone_restarts_its_heartbeat_timeouts() {
-    let plan =
-        &mut empty_plan(1_104_778, Theme::Cuts, &[-3163, 9845, -3408], &[Node, Rust, Rust, Java], 4, 125_000_000);
+    let plan = &mut empty_plan(
+        1_104_778,
+        Theme::Cuts,
+        &[-3163, 9845, -3408],
+        &[Node, Rust, Rust, Java],
+        4,
+        125_000_000,
+    );
     act(plan, 5_526_528, 0, Act::Begin);
-    act(plan, 6_479_989, 0, Act::Publish { service: 3, ports: vec![80], shared: false });
+    act(
+        plan,
+        6_479_989,
+        0,
+        Act::Publish {
+            service: 3,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     act(plan, 12_895_463, 1, Act::Begin);
-    act(plan, 13_026_959, 1, Act::Publish { service: 0, ports: vec![80], shared: false });
-    fault(plan, 25_513_795, 12_300_918, Fault::Away { host: 0, told: true });
+    act(
+        plan,
+        13_026_959,
+        1,
+        Act::Publish {
+            service: 0,
+            ports: vec![80],
+            shared: false,
+        },
+    );
+    fault(
+        plan,
+        25_513_795,
+        12_300_918,
+        Fault::Away {
+            host: 0,
+            told: true,
+        },
+    );
     fault(plan, 36_675_273, 88_324_727, Fault::Split { set: 5 });
     assert_eq!(run::run(plan).failure, None);
 }
 
-/// Those digests are outdated. If the node trusts them, it ends a lease before it knows the successor.
+/// Those digests are outdated. If the node trusts them, it ends a lease before it knows the
+/// successor.
 #[test]
 fn a_paused_node_distrusts_the_digests_that_waited_for_it() {
     let plan = &mut empty_plan(
@@ -56,7 +97,16 @@ fn a_paused_node_distrusts_the_digests_that_waited_for_it() {
         236_435_904,
     );
     act(plan, 17_034_773, 2, Act::Begin);
-    act(plan, 17_114_380, 2, Act::Publish { service: 2, ports: vec![80], shared: false });
+    act(
+        plan,
+        17_114_380,
+        2,
+        Act::Publish {
+            service: 2,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     fault(plan, 87_213_427, 44_243_436, Fault::Pause { host: 1 });
     assert_eq!(run::run(plan).failure, None);
 }
@@ -73,11 +123,47 @@ fn a_node_that_stops_while_loading_keeps_its_journal() {
         122_000_000,
     );
     act(plan, 5_173_632, 2, Act::Begin);
-    act(plan, 5_503_823, 2, Act::Publish { service: 0, ports: vec![80], shared: true });
-    act(plan, 6_130_628, 2, Act::Publish { service: 1, ports: vec![80], shared: false });
+    act(
+        plan,
+        5_503_823,
+        2,
+        Act::Publish {
+            service: 0,
+            ports: vec![80],
+            shared: true,
+        },
+    );
+    act(
+        plan,
+        6_130_628,
+        2,
+        Act::Publish {
+            service: 1,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     act(plan, 6_653_561, 0, Act::Begin);
-    act(plan, 6_933_964, 0, Act::Publish { service: 2, ports: vec![80], shared: false });
-    act(plan, 7_308_435, 0, Act::Publish { service: 0, ports: vec![80, 82], shared: false });
+    act(
+        plan,
+        6_933_964,
+        0,
+        Act::Publish {
+            service: 2,
+            ports: vec![80],
+            shared: false,
+        },
+    );
+    act(
+        plan,
+        7_308_435,
+        0,
+        Act::Publish {
+            service: 0,
+            ports: vec![80, 82],
+            shared: false,
+        },
+    );
     fault(plan, 20_322_929, 2_347_320, Fault::Crash { host: 1 });
     fault(plan, 20_322_929, 2_347_320, Fault::Crash { host: 2 });
     fault(plan, 20_322_929, 2_347_320, Fault::Crash { host: 0 });
@@ -90,9 +176,24 @@ fn a_node_that_stops_while_loading_keeps_its_journal() {
 /// With two ids for one member, no majority confirms its death, and nobody takes over its probes.
 #[test]
 fn the_new_id_of_a_member_reaches_a_node_that_is_cut_off_from_it() {
-    let plan = &mut empty_plan(1_017_029, Theme::Storm, &[-7, -21, 12], &[Rust, Python, Python, Node], 4, 143_000_000);
+    let plan = &mut empty_plan(
+        1_017_029,
+        Theme::Storm,
+        &[-7, -21, 12],
+        &[Rust, Python, Python, Node],
+        4,
+        143_000_000,
+    );
     fault(plan, 24_959_995, 17_181_207, Fault::Crash { host: 0 });
-    fault(plan, 41_614_975, 31_156_009, Fault::Away { host: 2, told: false });
+    fault(
+        plan,
+        41_614_975,
+        31_156_009,
+        Fault::Away {
+            host: 2,
+            told: false,
+        },
+    );
     fault(plan, 44_748_999, 6_799_380, Fault::Wipe { host: 1 });
     fault(plan, 56_075_753, 57_106_075, Fault::Cut { from: 1, to: 2 });
     fault(plan, 56_457_467, 2_138_289, Fault::Wipe { host: 0 });
@@ -100,8 +201,8 @@ fn the_new_id_of_a_member_reaches_a_node_that_is_cut_off_from_it() {
     assert_eq!(run::run(plan).failure, None);
 }
 
-/// Without streams no heartbeat is overdue. Unless the node has a deadline of its own, it misses the pause, and takes
-/// the clients that have moved for dead.
+/// Without streams no heartbeat is overdue. Unless the node has a deadline of its own, it misses
+/// the pause, and takes the clients that have moved for dead.
 #[test]
 fn a_node_without_streams_notices_its_pause() {
     let plan = &mut empty_plan(
@@ -113,7 +214,16 @@ fn a_node_without_streams_notices_its_pause() {
         78_000_000,
     );
     act(plan, 13_305_373, 4, Act::Begin);
-    act(plan, 13_488_470, 4, Act::Publish { service: 0, ports: vec![80], shared: false });
+    act(
+        plan,
+        13_488_470,
+        4,
+        Act::Publish {
+            service: 0,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     fault(plan, 21_066_157, 9_946_603, Fault::Cut { from: 1, to: 0 });
     fault(plan, 21_066_157, 9_946_603, Fault::Cut { from: 1, to: 2 });
     fault(plan, 27_988_147, 5_251_990, Fault::Pause { host: 1 });
@@ -123,7 +233,14 @@ fn a_node_without_streams_notices_its_pause() {
 /// The previous responsible node may be another one than the dead node, and may just have probed.
 #[test]
 fn a_death_does_not_shorten_the_wait_before_a_first_probe() {
-    let plan = &mut empty_plan(67_845, Theme::Clocks, &[18_198, 2551, 14_688], &[Go, Rust, Go, Node], 2, 158_000_000);
+    let plan = &mut empty_plan(
+        67_845,
+        Theme::Clocks,
+        &[18_198, 2551, 14_688],
+        &[Go, Rust, Go, Node],
+        2,
+        158_000_000,
+    );
     fault(plan, 27_329_865, 24_056_640, Fault::Crash { host: 1 });
     fault(plan, 51_118_625, 18_670_136, Fault::Crash { host: 0 });
     assert_eq!(run::run(plan).failure, None);
@@ -158,20 +275,82 @@ fn a_forwarded_write_is_not_repeated_when_its_answer_is_overtaken() {
         123_000_000,
     );
     act(plan, 8_063_375, 0, Act::Begin);
-    act(plan, 8_085_787, 0, Act::Publish { service: 0, ports: vec![80], shared: false });
-    act(plan, 8_376_583, 0, Act::Publish { service: 1, ports: vec![80, 82], shared: false });
-    act(plan, 8_513_886, 0, Act::Publish { service: 1, ports: vec![80], shared: false });
+    act(
+        plan,
+        8_085_787,
+        0,
+        Act::Publish {
+            service: 0,
+            ports: vec![80],
+            shared: false,
+        },
+    );
+    act(
+        plan,
+        8_376_583,
+        0,
+        Act::Publish {
+            service: 1,
+            ports: vec![80, 82],
+            shared: false,
+        },
+    );
+    act(
+        plan,
+        8_513_886,
+        0,
+        Act::Publish {
+            service: 1,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     act(plan, 9_023_770, 1, Act::Begin);
     act(plan, 9_240_092, 1, Act::Subscribe { service: 0 });
-    act(plan, 9_772_461, 1, Act::Publish { service: 0, ports: vec![80], shared: false });
+    act(
+        plan,
+        9_772_461,
+        1,
+        Act::Publish {
+            service: 0,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     act(plan, 14_226_956, 2, Act::Begin);
-    act(plan, 14_571_799, 2, Act::Publish { service: 0, ports: vec![80, 82], shared: false });
-    act(plan, 14_947_767, 2, Act::Publish { service: 1, ports: vec![80], shared: false });
+    act(
+        plan,
+        14_571_799,
+        2,
+        Act::Publish {
+            service: 0,
+            ports: vec![80, 82],
+            shared: false,
+        },
+    );
+    act(
+        plan,
+        14_947_767,
+        2,
+        Act::Publish {
+            service: 1,
+            ports: vec![80],
+            shared: false,
+        },
+    );
     act(plan, 15_083_688, 2, Act::Subscribe { service: 0 });
     act(plan, 20_000_000, 0, Act::KeepUpdating);
     act(plan, 20_000_000, 1, Act::KeepUpdating);
     act(plan, 20_000_000, 2, Act::KeepUpdating);
-    fault(plan, 21_399_321, 2_344_255, Fault::Jump { host: 0, by: -288_837 });
+    fault(
+        plan,
+        21_399_321,
+        2_344_255,
+        Fault::Jump {
+            host: 0,
+            by: -288_837,
+        },
+    );
     act(plan, 21_601_706, 1, Act::Unsubscribe { service: 0 });
     fault(plan, 23_973_092, 8_197_888, Fault::Cut { from: 3, to: 1 });
     fault(plan, 23_973_092, 8_197_888, Fault::Cut { from: 3, to: 2 });

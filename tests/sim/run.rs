@@ -12,7 +12,8 @@ use std::{
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::{
-    deliberate_bug::DeliberateBug, event::SECOND, plan::Plan, properties::Moves, shrink::shrink, world::World,
+    deliberate_bug::DeliberateBug, event::SECOND, plan::Plan, properties::Moves, shrink::shrink,
+    world::World,
 };
 
 pub struct Outcome {
@@ -43,7 +44,10 @@ pub fn run_with(plan: &Plan, bug: DeliberateBug) -> Outcome {
 pub fn notices(bug: DeliberateBug, seeds: u64) -> Option<(u64, String)> {
     let noticed = |seed: u64| {
         let plan = Plan::new(seed);
-        run_with(&plan, bug).failure.filter(|_| run(&plan).failure.is_none()).map(|failure| (seed, failure))
+        run_with(&plan, bug)
+            .failure
+            .filter(|_| run(&plan).failure.is_none())
+            .map(|failure| (seed, failure))
     };
     quietly(|| (1..=seeds).find_map(noticed))
 }
@@ -52,8 +56,13 @@ fn run_world(plan: &Plan, mut world: World) -> Outcome {
     let panicked = panic::catch_unwind(AssertUnwindSafe(|| world.run())).err();
     let panicked = panicked.map(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no text");
-        format!("panic, at {:.3} s: {text}", world.now as f64 / SECOND as f64)
+        let text = text
+            .or(panic.downcast_ref::<&str>().copied())
+            .unwrap_or("no text");
+        format!(
+            "panic, at {:.3} s: {text}",
+            world.now as f64 / SECOND as f64
+        )
     });
     let simulated = world.now.min(plan.ends_at) / SECOND;
     Outcome {
@@ -75,8 +84,14 @@ pub struct Summary {
 /// Runs `count` seeds, starting with `from`. Failures are printed while there are few.
 pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     let bar = ProgressBar::new(count);
-    bar.set_style(ProgressStyle::with_template("{wide_bar} {pos}/{len} {msg}").expect("a template"));
-    let (next, seconds, failures) = (AtomicU64::new(from), AtomicU64::new(0), Mutex::new(Vec::new()));
+    bar.set_style(
+        ProgressStyle::with_template("{wide_bar} {pos}/{len} {msg}").expect("a template"),
+    );
+    let (next, seconds, failures) = (
+        AtomicU64::new(from),
+        AtomicU64::new(0),
+        Mutex::new(Vec::new()),
+    );
     let moves = Mutex::new(Moves::default());
     let threads = thread::available_parallelism().map_or(2, usize::from);
     quietly(|| {
@@ -92,7 +107,10 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
                         seconds.fetch_add(outcome.cluster_seconds, Ordering::Relaxed);
                         moves.lock().expect("nobody panics here").add(outcome.moves);
                         if let Some(failure) = outcome.failure {
-                            failures.lock().expect("nobody panics here").push((seed, failure));
+                            failures
+                                .lock()
+                                .expect("nobody panics here")
+                                .push((seed, failure));
                         }
                         bar.inc(1);
                     }
@@ -105,19 +123,35 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     bar.finish_and_clear();
     let (seconds, real) = (seconds.into_inner(), bar.elapsed().as_secs_f64().max(0.001));
     let (rate, failed) = (seconds as f64 / real, failures.len());
-    let text =
-        format!("sim: {count} seeds, {seconds} simulated cluster-seconds, {rate:.0} per real second, {failed} failed");
-    Summary { failures, text, moves: moves.into_inner().expect("nobody panics here") }
+    let text = format!(
+        "sim: {count} seeds, {seconds} simulated cluster-seconds, {rate:.0} per real second, \
+         {failed} failed"
+    );
+    Summary {
+        failures,
+        text,
+        moves: moves.into_inner().expect("nobody panics here"),
+    }
 }
 
 /// Shortens the plan of a failing seed, and says how to run it again.
 pub fn explain(plan: &Plan) -> String {
-    let (seed, origins) = (plan.seed, if plan.origins.is_some() { " SIM_ORIGINS=1" } else { "" });
-    let Some(failure) = quietly(|| run(plan).failure) else { return format!("seed {seed} does not fail") };
+    let (seed, origins) = (
+        plan.seed,
+        if plan.origins.is_some() {
+            " SIM_ORIGINS=1"
+        } else {
+            ""
+        },
+    );
+    let Some(failure) = quietly(|| run(plan).failure) else {
+        return format!("seed {seed} does not fail");
+    };
     let (plan, failure) = quietly(|| shrink(plan, &failure));
     let hosts = plan.skews.len();
     format!(
-        "{plan}\n{failure}\nagain: HOSTS={hosts} SIM_SEED={seed}{origins} cargo test -p roster-sim replay -- --nocapture\n"
+        "{plan}\n{failure}\nagain: HOSTS={hosts} SIM_SEED={seed}{origins} cargo test -p \
+         roster-sim replay -- --nocapture\n"
     )
 }
 

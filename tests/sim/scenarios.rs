@@ -1,4 +1,5 @@
-//! Short plans that once broke a promise. The first four are windows of failed runs of `roster chaos`, with hosts counted from 0.
+//! Short plans that once broke a promise. The first four are windows of failed runs of
+//! `roster chaos`, with hosts counted from 0.
 
 use roster_engine::node::NodeSettings;
 
@@ -42,7 +43,9 @@ fn check(hosts: usize, clients: &[Kind], write: impl Fn(&mut Plan)) {
     let failure = |seed| {
         let mut plan = short_plan(seed, hosts, clients);
         write(&mut plan);
-        run::run(&plan).failure.map(|failure| format!("timing {seed}: {failure}\n"))
+        run::run(&plan)
+            .failure
+            .map(|failure| format!("timing {seed}: {failure}\n"))
     };
     // The seeds choose the delays of messages, and the first node of each client.
     let failures: String = (1..=number("SIM_TIMINGS", 8)).filter_map(failure).collect();
@@ -53,14 +56,24 @@ fn check(hosts: usize, clients: &[Kind], write: impl Fn(&mut Plan)) {
 fn check_busy(hosts: usize, kind: Kind, faults: impl Fn(&mut Plan)) {
     check(hosts, &[kind; 6], |plan| {
         for client in 0..plan.clients.len() {
-            act(plan, at(0) - 3 * SECOND, client, Act::Publish { service: 0, ports: vec![80], shared: false });
+            act(
+                plan,
+                at(0) - 3 * SECOND,
+                client,
+                Act::Publish {
+                    service: 0,
+                    ports: vec![80],
+                    shared: false,
+                },
+            );
             act(plan, at(0) - SECOND, client, Act::KeepUpdating);
         }
         faults(plan);
     });
 }
 
-/// The restarted node said that the old registrations were replaced, and the node with the new ones was dead.
+/// The restarted node said that the old registrations were replaced, and the node with the new ones
+/// was dead.
 #[test]
 fn a_returning_node_hears_of_a_replacement_from_a_third_node() {
     check_busy(3, Kind::Eager, |plan| {
@@ -74,9 +87,23 @@ fn a_returning_node_hears_of_a_replacement_from_a_third_node() {
 #[test]
 fn clients_move_to_a_node_whose_clock_stood_still() {
     check_busy(3, Kind::Eager, |plan| {
-        // The hybrid clock is ahead of all wall clocks, so it cannot pass its ceiling during the pause.
-        fault(plan, 7 * SECOND, 0, Fault::Jump { host: 0, by: 300_000 });
-        fault(plan, at(0) - 6_400 * MILLI, 8 * SECOND, Fault::Pause { host: 2 });
+        // The hybrid clock is ahead of all wall clocks, so it cannot pass its ceiling during the
+        // pause.
+        fault(
+            plan,
+            7 * SECOND,
+            0,
+            Fault::Jump {
+                host: 0,
+                by: 300_000,
+            },
+        );
+        fault(
+            plan,
+            at(0) - 6_400 * MILLI,
+            8 * SECOND,
+            Fault::Pause { host: 2 },
+        );
         one_way(plan, at(0), CUT, 2);
         (0..2).for_each(|host| fault(plan, at(5_200), 500 * MILLI, Fault::Crash { host }));
     });
@@ -115,7 +142,15 @@ fn http_clients_write_on_both_sides_of_a_cut() {
     check_busy(3, Kind::Node, |plan| {
         (0..plan.clients.len()).for_each(|client| act(plan, at(0), client, Act::Roam(true)));
         fault(plan, at(0), CUT, Fault::Split { set: 1 << 1 });
-        fault(plan, at(100), 0, Fault::Jump { host: 0, by: 60_000 });
+        fault(
+            plan,
+            at(100),
+            0,
+            Fault::Jump {
+                host: 0,
+                by: 60_000,
+            },
+        );
     });
 }
 
@@ -123,20 +158,55 @@ fn http_clients_write_on_both_sides_of_a_cut() {
 #[test]
 fn one_of_two_clients_with_the_same_address_deregisters() {
     check(3, &[Kind::Python, Kind::Go], |plan| {
-        act(plan, at(0) - 3 * SECOND, 0, Act::Publish { service: 0, ports: vec![80], shared: true });
-        act(plan, at(0) - SECOND, 1, Act::Publish { service: 0, ports: vec![80], shared: true });
-        fault(plan, at(0), 10 * SECOND, Fault::Crash { host: plan.seed as usize % 3 });
+        act(
+            plan,
+            at(0) - 3 * SECOND,
+            0,
+            Act::Publish {
+                service: 0,
+                ports: vec![80],
+                shared: true,
+            },
+        );
+        act(
+            plan,
+            at(0) - SECOND,
+            1,
+            Act::Publish {
+                service: 0,
+                ports: vec![80],
+                shared: true,
+            },
+        );
+        fault(
+            plan,
+            at(0),
+            10 * SECOND,
+            Fault::Crash {
+                host: plan.seed as usize % 3,
+            },
+        );
         act(plan, at(6_000), 1, Act::Withdraw { service: 0 });
     });
 }
 
-/// Without the relay, the node waits for `loading_limit` and then serves incomplete lists. A shorter cut hides that.
+/// Without the relay, the node waits for `loading_limit` and then serves incomplete lists. A
+/// shorter cut hides that.
 #[test]
 fn a_node_that_restarts_during_a_long_cut_gets_the_instances_from_a_third_node() {
     let cut_for = |lasts: Micros| {
         let mut plan = short_plan(1, 3, &[Kind::Java; 6]);
         for client in 0..plan.clients.len() {
-            act(&mut plan, at(0) - 3 * SECOND, client, Act::Publish { service: 0, ports: vec![80], shared: false });
+            act(
+                &mut plan,
+                at(0) - 3 * SECOND,
+                client,
+                Act::Publish {
+                    service: 0,
+                    ports: vec![80],
+                    shared: false,
+                },
+            );
         }
         fault(&mut plan, at(20_000), 2 * SECOND, Fault::Crash { host: 0 });
         fault(&mut plan, at(21_000), lasts, Fault::Cut { from: 0, to: 1 });
@@ -148,7 +218,15 @@ fn a_node_that_restarts_during_a_long_cut_gets_the_instances_from_a_third_node()
     let limit = NodeSettings::DEFAULT.loading_limit * MILLI;
     let (short, long) = (cut_for(limit - 10 * SECOND), cut_for(limit + 10 * SECOND));
     assert_eq!(run::run(&long).failure, None);
-    assert_eq!(run::run_with(&short, DeliberateBug::TellsOfNobody).failure, None);
+    assert_eq!(
+        run::run_with(&short, DeliberateBug::TellsOfNobody).failure,
+        None
+    );
     let failure = run::run_with(&long, DeliberateBug::TellsOfNobody).failure;
-    assert!(failure.as_ref().is_some_and(|failure| failure.contains("another could tell")), "{failure:?}");
+    assert!(
+        failure
+            .as_ref()
+            .is_some_and(|failure| failure.contains("another could tell")),
+        "{failure:?}"
+    );
 }

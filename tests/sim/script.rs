@@ -42,7 +42,12 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
             act(plan, begins + chance.below(SECOND), client, publish);
         }
         if chance.percent(50) {
-            act(plan, begins + chance.below(SECOND), client, Act::Subscribe { service });
+            act(
+                plan,
+                begins + chance.below(SECOND),
+                client,
+                Act::Subscribe { service },
+            );
         }
     }
     if plan.theme == Theme::Handover && chance.percent(70) {
@@ -80,15 +85,25 @@ fn publish(service: u8, chance: &mut Chance) -> Act {
         1 => vec![80, 82],
         _ => vec![80],
     };
-    Act::Publish { service, ports, shared: chance.percent(10) }
+    Act::Publish {
+        service,
+        ports,
+        shared: chance.percent(10),
+    }
 }
 
 pub fn act(plan: &mut Plan, at: Micros, client: usize, act: Act) {
-    plan.actions.push(Action { at, deed: Deed::Act { client, act } });
+    plan.actions.push(Action {
+        at,
+        deed: Deed::Act { client, act },
+    });
 }
 
 pub fn fault(plan: &mut Plan, at: Micros, lasts: Micros, fault: Fault) {
-    plan.actions.push(Action { at, deed: Deed::Fault { lasts, fault } });
+    plan.actions.push(Action {
+        at,
+        deed: Deed::Fault { lasts, fault },
+    });
 }
 
 /// Restarts the hosts one after the other, sometimes in several rounds.
@@ -96,7 +111,14 @@ fn write_rolling(plan: &mut Plan, chance: &mut Chance) {
     let mut at = FAULTS_FROM;
     for turn in 0..plan.skews.len() * chance.within(1, 2) as usize {
         let lasts = chance.within(4 * SECOND, 12 * SECOND);
-        fault(plan, at, lasts, Fault::Stop { host: turn % plan.skews.len() });
+        fault(
+            plan,
+            at,
+            lasts,
+            Fault::Stop {
+                host: turn % plan.skews.len(),
+            },
+        );
         at += lasts + chance.within(8 * SECOND, 20 * SECOND);
     }
     plan.heal_at = plan.heal_at.max(at);
@@ -106,7 +128,10 @@ fn write_rolling(plan: &mut Plan, chance: &mut Chance) {
 fn write_everyday(plan: &mut Plan, chance: &mut Chance) {
     let mut at = FAULTS_FROM + chance.below(5 * SECOND);
     for _ in 0..3 {
-        let (host, lasts) = (chance.index(plan.skews.len()), chance.within(2 * SECOND, 70 * SECOND));
+        let (host, lasts) = (
+            chance.index(plan.skews.len()),
+            chance.within(2 * SECOND, 70 * SECOND),
+        );
         match chance.below(6) {
             0 | 1 => fault(plan, at, lasts, Fault::Pause { host }),
             2 => fault(plan, at, lasts, Fault::Crash { host }),
@@ -125,8 +150,15 @@ fn write_reconnects(plan: &mut Plan, chance: &mut Chance) {
         return;
     }
     for _ in 0..chance.below(4) {
-        let (at, client) = (chance.within(FAULTS_FROM, plan.heal_at), chance.index(plan.clients.len()));
-        if chance.percent(30) { fault(plan, at, 0, Fault::ProxyRestart) } else { act(plan, at, client, Act::Move) }
+        let (at, client) = (
+            chance.within(FAULTS_FROM, plan.heal_at),
+            chance.index(plan.clients.len()),
+        );
+        if chance.percent(30) {
+            fault(plan, at, 0, Fault::ProxyRestart)
+        } else {
+            act(plan, at, client, Act::Move)
+        }
     }
 }
 
@@ -134,8 +166,20 @@ fn write_blackout(plan: &mut Plan, chance: &mut Chance) {
     let orderly = chance.percent(40);
     let at = chance.within(FAULTS_FROM + 7 * SECOND, plan.heal_at - 10 * SECOND);
     for host in 0..plan.skews.len() {
-        let (at, lasts) = (at + chance.below(500 * MILLI), chance.within(4 * SECOND, 10 * SECOND));
-        fault(plan, at, lasts, if orderly { Fault::Stop { host } } else { Fault::Crash { host } });
+        let (at, lasts) = (
+            at + chance.below(500 * MILLI),
+            chance.within(4 * SECOND, 10 * SECOND),
+        );
+        fault(
+            plan,
+            at,
+            lasts,
+            if orderly {
+                Fault::Stop { host }
+            } else {
+                Fault::Crash { host }
+            },
+        );
     }
 }
 
@@ -161,7 +205,14 @@ fn write_handover(plan: &mut Plan, chance: &mut Chance) {
         let (host, lasts) = (chance.index(hosts), chance.within(3 * SECOND, 10 * SECOND));
         match chance.below(5) {
             0 | 1 => fault(plan, at, lasts, Fault::Split { set: 1 << host }),
-            2 => fault(plan, at, lasts, Fault::Split { set: 1 << host | 1 << ((host + 1) % hosts) }),
+            2 => fault(
+                plan,
+                at,
+                lasts,
+                Fault::Split {
+                    set: 1 << host | 1 << ((host + 1) % hosts),
+                },
+            ),
             _ => one_way(plan, at, lasts, host),
         }
         at += lasts + chance.within(SECOND, 15 * SECOND);
@@ -169,17 +220,34 @@ fn write_handover(plan: &mut Plan, chance: &mut Chance) {
     let mut at = FAULTS_FROM + chance.below(5 * SECOND);
     while at < latest {
         let (host, short) = (chance.index(hosts), chance.within(500 * MILLI, 3 * SECOND));
-        let crash = |count| (0..count).map(|step| Fault::Crash { host: (host + step) % hosts }).collect();
+        let crash = |count| {
+            (0..count)
+                .map(|step| Fault::Crash {
+                    host: (host + step) % hosts,
+                })
+                .collect()
+        };
         let (lasts, faults) = match chance.below(12) {
             0..4 => (short, crash(1)),
             4 => (short, crash(hosts / 2 + 1)),
             5 => (short, crash(hosts)),
             6 => (short, vec![Fault::Wipe { host }]),
             7 => (2 * SECOND + short, vec![Fault::Stop { host }]),
-            8 => (short, vec![Fault::Jump { host, by: chance.below(1_200_000) as i64 - 600_000 }]),
-            _ => (chance.within(4 * SECOND, 12 * SECOND), vec![Fault::Pause { host }]),
+            8 => (
+                short,
+                vec![Fault::Jump {
+                    host,
+                    by: chance.below(1_200_000) as i64 - 600_000,
+                }],
+            ),
+            _ => (
+                chance.within(4 * SECOND, 12 * SECOND),
+                vec![Fault::Pause { host }],
+            ),
         };
-        faults.into_iter().for_each(|what| fault(plan, at, lasts, what));
+        faults
+            .into_iter()
+            .for_each(|what| fault(plan, at, lasts, what));
         at += lasts + chance.within(2 * SECOND, 8 * SECOND);
     }
 }
@@ -198,8 +266,15 @@ fn write_faults(plan: &mut Plan, chance: &mut Chance) {
     }
     if plan.theme == Theme::Clocks && chance.percent(50) {
         // The host whose clock is furthest ahead dies, and does not return before the end.
-        let fastest = (0..plan.skews.len()).max_by_key(|host| plan.skews[*host]).expect("there are hosts");
-        fault(plan, FAULTS_FROM, plan.heal_at - FAULTS_FROM, Fault::Crash { host: fastest });
+        let fastest = (0..plan.skews.len())
+            .max_by_key(|host| plan.skews[*host])
+            .expect("there are hosts");
+        fault(
+            plan,
+            FAULTS_FROM,
+            plan.heal_at - FAULTS_FROM,
+            Fault::Crash { host: fastest },
+        );
     }
 }
 
@@ -217,13 +292,32 @@ fn draw(plan: &Plan, chance: &mut Chance) -> Fault {
         18..24 => Fault::Wipe { host },
         24..38 => Fault::Pause { host },
         38..50 => Fault::Stop { host },
-        50..62 if hosts > 1 => Fault::Cut { from: host, to: other },
-        62..78 if hosts > 1 => Fault::Split { set: chance.within(1, (1 << hosts) - 2) as u32 },
-        78..84 if hosts > 1 => Fault::Slow { a: host, b: other, by: chance.within(20 * MILLI, 600 * MILLI) },
-        84..90 if hosts > 1 => Fault::Break { from: host, to: other },
+        50..62 if hosts > 1 => Fault::Cut {
+            from: host,
+            to: other,
+        },
+        62..78 if hosts > 1 => Fault::Split {
+            set: chance.within(1, (1 << hosts) - 2) as u32,
+        },
+        78..84 if hosts > 1 => Fault::Slow {
+            a: host,
+            b: other,
+            by: chance.within(20 * MILLI, 600 * MILLI),
+        },
+        84..90 if hosts > 1 => Fault::Break {
+            from: host,
+            to: other,
+        },
         _ => {
-            let furthest = if plan.theme == Theme::Clocks { [25_000, DAY_MILLIS][chance.index(2)] } else { 5_000 };
-            Fault::Jump { host, by: chance.below(2 * furthest) as i64 - furthest as i64 }
+            let furthest = if plan.theme == Theme::Clocks {
+                [25_000, DAY_MILLIS][chance.index(2)]
+            } else {
+                5_000
+            };
+            Fault::Jump {
+                host,
+                by: chance.below(2 * furthest) as i64 - furthest as i64,
+            }
         }
     }
 }
@@ -239,11 +333,21 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
     let gone = chance.within(FAULTS_FROM, plan.heal_at - 20 * SECOND);
     let lasts = chance.within(2 * SECOND, 8 * SECOND);
     let ends = gone + lasts;
-    fault(plan, gone, lasts, if chance.percent(50) { Fault::Crash { host } } else { Fault::Stop { host } });
+    fault(
+        plan,
+        gone,
+        lasts,
+        if chance.percent(50) {
+            Fault::Crash { host }
+        } else {
+            Fault::Stop { host }
+        },
+    );
     // Before the host ends, or while it is down.
     let cut = gone + chance.below(lasts) - chance.below(10 * SECOND);
     let mut until = (ends + chance.within(SECOND, 60 * SECOND)).min(plan.heal_at);
-    // A node that gets no relay still waits for `loading_limit`. Only a longer cut shows that it then serves without the data.
+    // A node that gets no relay still waits for `loading_limit`. Only a longer cut shows that it
+    // then serves without the data.
     if Chance::new(plan.seed, 9).percent(30) {
         until = ends + NodeSettings::DEFAULT.loading_limit * MILLI + 10 * SECOND;
         plan.heal_at = plan.heal_at.max(until);
@@ -252,16 +356,40 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
         0 | 1 => fault(plan, cut, until - cut, Fault::Split { set: 1 << host }),
         2 => fault(plan, cut, until - cut, Fault::Split { set: 1 << other }),
         3 => fault(plan, cut, until - cut, Fault::Pause { host: other }),
-        4 => fault(plan, cut, until - cut, Fault::Cut { from: other, to: host }),
+        4 => fault(
+            plan,
+            cut,
+            until - cut,
+            Fault::Cut {
+                from: other,
+                to: host,
+            },
+        ),
         _ => {
-            fault(plan, cut, until - cut, Fault::Cut { from: host, to: other });
-            fault(plan, cut, until - cut, Fault::Cut { from: other, to: host });
+            fault(
+                plan,
+                cut,
+                until - cut,
+                Fault::Cut {
+                    from: host,
+                    to: other,
+                },
+            );
+            fault(
+                plan,
+                cut,
+                until - cut,
+                Fault::Cut {
+                    from: other,
+                    to: host,
+                },
+            );
         }
     }
 }
 
-/// Some hosts are not members for a while: from the start until they join, or from some moment to the end. Other faults may hit
-/// them meanwhile.
+/// Some hosts are not members for a while: from the start until they join, or from some moment to
+/// the end. Other faults may hit them meanwhile.
 fn write_membership(plan: &mut Plan, chance: &mut Chance) {
     let hosts = plan.skews.len();
     if hosts < 2 || matches!(plan.theme, Theme::Handover | Theme::Everyday) || !chance.percent(25) {
@@ -293,17 +421,40 @@ fn write_away(plan: &mut Plan, host: usize, chance: &mut Chance) {
         1 => {
             fault(plan, gone, until(runs, gone), Fault::Stop { host });
             let removed = gone + 2 * SECOND + after;
-            fault(plan, removed, until(back.max(removed), removed), Fault::Away { host, told });
+            fault(
+                plan,
+                removed,
+                until(back.max(removed), removed),
+                Fault::Away { host, told },
+            );
         }
         2 => {
-            let what = if chance.percent(50) { Fault::Crash { host } } else { Fault::Wipe { host } };
+            let what = if chance.percent(50) {
+                Fault::Crash { host }
+            } else {
+                Fault::Wipe { host }
+            };
             fault(plan, gone, until(runs, gone), what);
-            fault(plan, gone + after, until(back.max(gone + after), gone + after), Fault::Away { host, told });
+            fault(
+                plan,
+                gone + after,
+                until(back.max(gone + after), gone + after),
+                Fault::Away { host, told },
+            );
         }
         3 => {
             fault(plan, gone, until(back, gone), Fault::Away { host, told });
-            let what = if chance.percent(50) { Fault::Crash { host } } else { Fault::Stop { host } };
-            fault(plan, gone + after, until(runs.max(gone + after), gone + after), what);
+            let what = if chance.percent(50) {
+                Fault::Crash { host }
+            } else {
+                Fault::Stop { host }
+            };
+            fault(
+                plan,
+                gone + after,
+                until(runs.max(gone + after), gone + after),
+                what,
+            );
         }
         _ => fault(plan, gone, back - gone, Fault::Away { host, told }),
     }

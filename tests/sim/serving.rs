@@ -1,4 +1,5 @@
-//! The tasks of a process beside its node: connections, requests, pushes, the disk, and the shutdown.
+//! The tasks of a process beside its node: connections, requests, pushes, the disk, and the
+//! shutdown.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +28,13 @@ const PROXY_IP: &str = "10.0.2.1";
 impl World {
     pub fn at_host(&mut self, host: usize, mut what: AtHost) {
         if self.hosts[host].paused > 0 {
-            if let AtHost::Arrive { from, stream, buffered, .. } = &mut what {
+            if let AtHost::Arrive {
+                from,
+                stream,
+                buffered,
+                ..
+            } = &mut what
+            {
                 *buffered |= self.network.link(*from, host).number == *stream;
             }
             self.hosts[host].inbox.push(what);
@@ -47,14 +54,31 @@ impl World {
             }
             AtHost::Terminate { incarnation } if runs && incarnation == current => {
                 self.feed(host, Input::Leave);
-                self.later_at_host(SECOND, host, AtHost::Drain { incarnation, slice: 0 });
+                self.later_at_host(
+                    SECOND,
+                    host,
+                    AtHost::Drain {
+                        incarnation,
+                        slice: 0,
+                    },
+                );
             }
-            AtHost::Drain { incarnation, slice } if runs && incarnation == current => self.drain(host, slice),
-            AtHost::Members { incarnation } if runs && incarnation == current => self.told_members(host),
-            AtHost::Probed { incarnation, probe, result } if runs && incarnation == current => {
+            AtHost::Drain { incarnation, slice } if runs && incarnation == current => {
+                self.drain(host, slice)
+            }
+            AtHost::Members { incarnation } if runs && incarnation == current => {
+                self.told_members(host)
+            }
+            AtHost::Probed {
+                incarnation,
+                probe,
+                result,
+            } if runs && incarnation == current => {
                 self.feed(host, Input::Probed { probe, result });
             }
-            AtHost::Encoded { incarnation, input } if runs && incarnation == current => drop(self.feed(host, *input)),
+            AtHost::Encoded { incarnation, input } if runs && incarnation == current => {
+                drop(self.feed(host, *input))
+            }
             AtHost::Probed { .. }
             | AtHost::Encoded { .. }
             | AtHost::Alarm { .. }
@@ -69,18 +93,39 @@ impl World {
             what @ AtHost::Arrive { .. } => self.arrive(host, what),
             AtHost::Open { client, connection } => self.open(host, client, connection),
             AtHost::Close { connection, reason } => self.close(host, connection, reason),
-            AtHost::Ask { connection, request } => self.asked(host, connection, &request),
-            AtHost::Ack { connection, push, success } => {
-                if let Some(client) = self.session(host, connection).map(|session| session.id.clone()) {
-                    self.feed(host, Input::Acked { client, push: Some(push), success });
+            AtHost::Ask {
+                connection,
+                request,
+            } => self.asked(host, connection, &request),
+            AtHost::Ack {
+                connection,
+                push,
+                success,
+            } => {
+                if let Some(client) = self
+                    .session(host, connection)
+                    .map(|session| session.id.clone())
+                {
+                    self.feed(
+                        host,
+                        Input::Acked {
+                            client,
+                            push: Some(push),
+                            success,
+                        },
+                    );
                 }
             }
             AtHost::DetectionAnswered { connection, sent } => {
-                let Some(session) = self.session(host, connection) else { return };
+                let Some(session) = self.session(host, connection) else {
+                    return;
+                };
                 session.unanswered = session.unanswered.filter(|resumed| sent < *resumed);
                 let (client, waiting) = (session.id.clone(), std::mem::take(&mut session.waiting));
                 self.feed(host, Input::DetectionAnswered { client, sent });
-                waiting.iter().for_each(|request| self.asked(host, connection, request));
+                waiting
+                    .iter()
+                    .for_each(|request| self.asked(host, connection, request));
             }
             what => self.at_http(host, what),
         }
@@ -96,7 +141,11 @@ impl World {
     }
 
     fn session(&mut self, host: usize, connection: u64) -> Option<&mut Session> {
-        self.hosts[host].process.as_mut()?.sessions.get_mut(&connection)
+        self.hosts[host]
+            .process
+            .as_mut()?
+            .sessions
+            .get_mut(&connection)
     }
 
     fn open(&mut self, host: usize, client: usize, connection: u64) {
@@ -113,26 +162,53 @@ impl World {
             self.hosts[host].now(self.now).wall,
             address,
         );
-        let attributes: Attributes = self.clients[client].kind.attributes().on_host(&client_ip(client));
+        let attributes: Attributes = self.clients[client]
+            .kind
+            .attributes()
+            .on_host(&client_ip(client));
         self.feed(host, Input::Connect(id.clone(), attributes));
-        let incarnation = self.hosts[host].process.as_ref().expect("it serves").node.cluster().this;
+        let incarnation = self.hosts[host]
+            .process
+            .as_ref()
+            .expect("it serves")
+            .node
+            .cluster()
+            .this;
         self.oracle.opened(id.clone(), client, (host, incarnation));
         let (sent, names, watcher) = (BTreeMap::new(), BTreeSet::new(), id.clone());
-        let session =
-            Session { client, id, last_arrival: self.now + after, sent, names, unanswered: None, waiting: Vec::new() };
-        self.hosts[host].process.as_mut().expect("it serves").sessions.insert(connection, session);
+        let session = Session {
+            client,
+            id,
+            last_arrival: self.now + after,
+            sent,
+            names,
+            unanswered: None,
+            waiting: Vec::new(),
+        };
+        self.hosts[host]
+            .process
+            .as_mut()
+            .expect("it serves")
+            .sessions
+            .insert(connection, session);
         self.fuzzy_watch(host, &watcher);
         self.later_at_client(after, client, AtClient::Opened { connection });
     }
 
     /// The host notices the end of a connection.
     fn close(&mut self, host: usize, connection: u64, reason: CloseReason) {
-        let Some(process) = &mut self.hosts[host].process else { return };
-        let Some(session) = process.sessions.remove(&connection) else { return };
+        let Some(process) = &mut self.hosts[host].process else {
+            return;
+        };
+        let Some(session) = process.sessions.remove(&connection) else {
+            return;
+        };
         match session.unanswered {
             // A client that ended during the pause looks exactly like one that moved.
             Some(_) => self.oracle.orphaned(&session.id, self.now),
-            None if reason != CloseReason::TransportEnded => self.oracle.orphaned(&session.id, self.now),
+            None if reason != CloseReason::TransportEnded => {
+                self.oracle.orphaned(&session.id, self.now)
+            }
             None => self.oracle.ended(&session.id, self.now),
         }
         properties::closing(self, host, reason, &session);
@@ -140,14 +216,18 @@ impl World {
     }
 
     fn asked(&mut self, host: usize, connection: u64, request: &Request) {
-        let Some((client, id)) = self.session(host, connection).map(|session| (session.client, session.id.clone()))
+        let Some((client, id)) = self
+            .session(host, connection)
+            .map(|session| (session.client, session.id.clone()))
         else {
             return;
         };
         let input = session_input(id.clone(), client, request);
         let answer = match self.feed(host, input) {
             Some(Ok(Reply::InDoubt(_))) => {
-                self.session(host, connection).into_iter().for_each(|session| session.waiting.push(request.clone()));
+                self.session(host, connection)
+                    .into_iter()
+                    .for_each(|session| session.waiting.push(request.clone()));
                 return;
             }
             Some(Ok(reply)) => self.answer(host, request, reply),
@@ -159,7 +239,10 @@ impl World {
             Answer::Published { .. } => properties::written(self, host, &id, request),
             _ => {}
         }
-        self.tell(host, connection, |connection| AtClient::Answered { connection, answer });
+        self.tell(host, connection, |connection| AtClient::Answered {
+            connection,
+            answer,
+        });
     }
 
     pub fn rejected(&mut self, host: usize, request: &Request, rejection: &NodeError) -> Answer {
@@ -169,9 +252,13 @@ impl World {
 
     /// Sends a message to a client. It arrives after the earlier ones.
     fn tell(&mut self, host: usize, connection: u64, what: impl FnOnce(u64) -> AtClient) {
-        let Some(client) = self.session(host, connection).map(|session| session.client) else { return };
+        let Some(client) = self.session(host, connection).map(|session| session.client) else {
+            return;
+        };
         let at = self.now + self.clients[client].delay();
-        let Some(session) = self.session(host, connection) else { return };
+        let Some(session) = self.session(host, connection) else {
+            return;
+        };
         session.last_arrival = session.last_arrival.max(at);
         let after = session.last_arrival - self.now;
         self.later_at_client(after, client, what(connection));
@@ -179,32 +266,60 @@ impl World {
 
     pub fn detect_all(&mut self, host: usize) {
         let sent = self.hosts[host].now(self.now).tick;
-        let connections: Vec<u64> =
-            self.hosts[host].process.iter().flat_map(|one| one.sessions.keys()).copied().collect();
+        let connections: Vec<u64> = self.hosts[host]
+            .process
+            .iter()
+            .flat_map(|one| one.sessions.keys())
+            .copied()
+            .collect();
         for connection in connections {
-            self.tell(host, connection, |connection| AtClient::Probed { connection, sent });
+            self.tell(host, connection, |connection| AtClient::Probed {
+                connection,
+                sent,
+            });
         }
     }
 
     pub fn push(&mut self, host: usize, client: &ClientId, push: PushNo, list: List) {
-        let sessions = self.hosts[host].process.iter().flat_map(|process| &process.sessions);
+        let sessions = self.hosts[host]
+            .process
+            .iter()
+            .flat_map(|process| &process.sessions);
         // The client may have closed the connection just now.
-        let Some(connection) = sessions.into_iter().find(|(_, one)| one.id == *client).map(|(number, _)| *number)
+        let Some(connection) = sessions
+            .into_iter()
+            .find(|(_, one)| one.id == *client)
+            .map(|(number, _)| *number)
         else {
             return;
         };
         self.leaves(host, connection, &list);
-        self.tell(host, connection, |connection| AtClient::Pushed { connection, push, list });
+        self.tell(host, connection, |connection| AtClient::Pushed {
+            connection,
+            push,
+            list,
+        });
     }
 
-    /// Checks a list that is sent: its timestamp is later than that of the last one, unless it is the same list.
+    /// Checks a list that is sent: its timestamp is later than that of the last one, unless it is
+    /// the same list.
     fn leaves(&mut self, host: usize, connection: u64, list: &List) {
-        let Some(session) = self.session(host, connection) else { return };
-        let (before, client) = (session.sent.insert(list.service, (list.stamp, list.hosts.clone())), session.client);
+        let Some(session) = self.session(host, connection) else {
+            return;
+        };
+        let (before, client) = (
+            session
+                .sent
+                .insert(list.service, (list.stamp, list.hosts.clone())),
+            session.client,
+        );
         let again = |(stamp, hosts): &(_, _)| *stamp == list.stamp && *hosts == list.hosts;
         let back = before.filter(|before| before.0 >= list.stamp && !again(before));
         if let Some((before, _)) = back {
-            let what = format!("host {host} sends client {client} a list stamped {} after {before}", list.stamp);
+            let what = format!(
+                "host {host} sends client {client} a list stamped {} after {before}",
+                list.stamp
+            );
             self.fail("stamps", what);
         }
     }
@@ -215,18 +330,31 @@ impl World {
         if slice == 0 && std::mem::replace(&mut process.draining, true) {
             return;
         }
-        let share = process.sessions.len().div_ceil((SLICES - slice.min(SLICES - 1)) as usize);
+        let share = process
+            .sessions
+            .len()
+            .div_ceil((SLICES - slice.min(SLICES - 1)) as usize);
         let leaving: Vec<u64> = process.sessions.keys().take(share).copied().collect();
         for connection in leaving {
             let process = self.hosts[host].process.as_mut().expect("it runs");
             let session = process.sessions.remove(&connection).expect("just listed");
             self.orphan(host, connection, &session);
-            self.feed(host, Input::Disconnect(session.id, CloseReason::TransportEnded));
+            self.feed(
+                host,
+                Input::Disconnect(session.id, CloseReason::TransportEnded),
+            );
             self.later_at_client(MILLI, session.client, AtClient::Lost { connection });
         }
         let incarnation = self.hosts[host].incarnation;
         if slice < SLICES {
-            self.later_at_host(SECOND / u64::from(SLICES), host, AtHost::Drain { incarnation, slice: slice + 1 });
+            self.later_at_host(
+                SECOND / u64::from(SLICES),
+                host,
+                AtHost::Drain {
+                    incarnation,
+                    slice: slice + 1,
+                },
+            );
             return;
         }
         self.hosts[host].keep_entries(self.now);
@@ -236,9 +364,24 @@ impl World {
 }
 
 /// The instances that `client` publishes. Their weight is the revision, so that readers can see it.
-pub fn content(client: usize, revision: u32, ports: &[u16], shared: bool, batch: bool) -> Published {
-    let ip = if shared { SHARED_IP.into() } else { client_ip(client).into() };
-    let one = |port: &u16| Instance { ip, port: *port, weight: revision.into(), ..Instance::default() };
+pub fn content(
+    client: usize,
+    revision: u32,
+    ports: &[u16],
+    shared: bool,
+    batch: bool,
+) -> Published {
+    let ip = if shared {
+        SHARED_IP.into()
+    } else {
+        client_ip(client).into()
+    };
+    let one = |port: &u16| Instance {
+        ip,
+        port: *port,
+        weight: revision.into(),
+        ..Instance::default()
+    };
     if batch {
         let instances = ports.iter().map(|port| one.clone()(port));
         return Published::Batch(instances.collect());
@@ -248,11 +391,19 @@ pub fn content(client: usize, revision: u32, ports: &[u16], shared: bool, batch:
 
 fn session_input(id: ClientId, client: usize, request: &Request) -> Input {
     match request {
-        Request::Publish { service: to, revision, ports, shared, batch } => {
+        Request::Publish {
+            service: to,
+            revision,
+            ports,
+            shared,
+            batch,
+        } => {
             let content = content(client, *revision, ports, *shared, *batch);
             Input::write(id, service(*to), WriteOperation::Register(content))
         }
-        Request::Withdraw { service: of, .. } => Input::write(id, service(*of), WriteOperation::Deregister),
+        Request::Withdraw { service: of, .. } => {
+            Input::write(id, service(*of), WriteOperation::Deregister)
+        }
         Request::Subscribe { service: to } => Input::Subscribe {
             client: id,
             service: service(*to),
@@ -260,9 +411,11 @@ fn session_input(id: ClientId, client: usize, request: &Request) -> Input {
             app: "".into(),
             compression: Default::default(),
         },
-        Request::Unsubscribe { service: from } => {
-            Input::Unsubscribe { client: id, service: service(*from), clusters: "".into() }
-        }
+        Request::Unsubscribe { service: from } => Input::Unsubscribe {
+            client: id,
+            service: service(*from),
+            clusters: "".into(),
+        },
         Request::Beat { service: of } => Input::write(id, service(*of), WriteOperation::Beat(None)),
     }
 }
@@ -271,16 +424,34 @@ impl World {
     /// The response to a request of a connected client.
     fn answer(&self, host: usize, request: &Request, reply: Reply) -> Answer {
         match (request, reply) {
-            (Request::Publish { service, revision, .. }, _) => {
-                Answer::Published { service: *service, revision: *revision }
-            }
-            (Request::Withdraw { service, revision }, _) => {
-                Answer::Withdrawn { service: *service, revision: *revision }
-            }
+            (
+                Request::Publish {
+                    service, revision, ..
+                },
+                _,
+            ) => Answer::Published {
+                service: *service,
+                revision: *revision,
+            },
+            (Request::Withdraw { service, revision }, _) => Answer::Withdrawn {
+                service: *service,
+                revision: *revision,
+            },
             (Request::Subscribe { service }, Reply::Snapshot(snapshot)) => {
-                let (now, reader) = (self.hosts[host].now(self.now), self.hosts[host].reader().expect("it answered"));
-                let list = reader.list(now.tick, &snapshot, usize::MAX).expect("a short list");
-                Answer::Subscribed { list: List { service: *service, stamp: list.stamp, hosts: list.hosts } }
+                let (now, reader) = (
+                    self.hosts[host].now(self.now),
+                    self.hosts[host].reader().expect("it answered"),
+                );
+                let list = reader
+                    .list(now.tick, &snapshot, usize::MAX)
+                    .expect("a short list");
+                Answer::Subscribed {
+                    list: List {
+                        service: *service,
+                        stamp: list.stamp,
+                        hosts: list.hosts,
+                    },
+                }
             }
             (Request::Unsubscribe { service }, _) => Answer::Unsubscribed { service: *service },
             _ => Answer::Failed,

@@ -18,7 +18,10 @@ pub fn shrink(plan: &Plan, failure: &str) -> (Plan, String) {
         while from < best.0.actions.len() && tries < TRIES {
             tries += 1;
             let shorter = best.0.with(without(&best.0.actions, from, part));
-            match run::run(&shorter).failure.filter(|now| property(now) == property(failure)) {
+            match run::run(&shorter)
+                .failure
+                .filter(|now| property(now) == property(failure))
+            {
                 Some(failure) => best = (shorter, failure),
                 None => from += part,
             }
@@ -34,5 +37,10 @@ fn property(failure: &str) -> &str {
 
 fn without(actions: &[Action], from: usize, length: usize) -> Vec<Action> {
     let outside = |(index, _): &(usize, &Action)| *index < from || *index >= from + length;
-    actions.iter().enumerate().filter(outside).map(|(_, action)| action.clone()).collect()
+    actions
+        .iter()
+        .enumerate()
+        .filter(outside)
+        .map(|(_, action)| action.clone())
+        .collect()
 }

@@ -1,8 +1,9 @@
 //! Simulates a cluster from a seed: nodes without Raft, the network, clocks, disks and clients.
 //!
-//! `cargo test -p roster-sim` runs some seeds, and `make sim SEEDS=1000 FROM=1` runs more. A failing seed is shortened and printed.
-//! `SIM_SEED=17 cargo test -p roster-sim replay -- --nocapture` prints all events of a seed. With `SIM_SHORT=1` it first shortens
-//! the plan.
+//! `cargo test -p roster-sim` runs some seeds, and `make sim SEEDS=1000 FROM=1` runs more. A
+//! failing seed is shortened and printed.
+//! `SIM_SEED=17 cargo test -p roster-sim replay -- --nocapture` prints all events of a seed. With
+//! `SIM_SHORT=1` it first shortens the plan.
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
@@ -60,11 +61,17 @@ fn service(number: u8) -> ServiceKey {
 
 /// The id of a client's publication for a service.
 fn publication(client: &ClientId, of: u8) -> PublicationId {
-    PublicationId { client: client.clone(), service: Arc::new(service(of)) }
+    PublicationId {
+        client: client.clone(),
+        service: Arc::new(service(of)),
+    }
 }
 
 fn service_number(service: &ServiceKey) -> u8 {
-    SERVICES.iter().position(|name| service.name == **name).expect("one of ours") as u8
+    SERVICES
+        .iter()
+        .position(|name| service.name == **name)
+        .expect("one of ours") as u8
 }
 
 fn number(name: &str, otherwise: u64) -> u64 {
@@ -75,7 +82,10 @@ fn number(name: &str, otherwise: u64) -> u64 {
 fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
     let summary = run::run_many(plan, from, count);
     for (seed, failure) in &summary.failures {
-        println!("seed {seed}: {}", failure.chars().take(300).collect::<String>());
+        println!(
+            "seed {seed}: {}",
+            failure.chars().take(300).collect::<String>()
+        );
     }
     for (seed, _) in summary.failures.iter().take(EXPLAINED) {
         println!("\n{}", run::explain(&plan(*seed)));
@@ -83,8 +93,15 @@ fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
     println!("{}", summary.text);
     let Moves { all, anew } = summary.moves;
     println!("watchers went to another node {all} times, and had to begin anew {anew} times");
-    assert!(anew * 4 < all, "most watchers go on at another node with what they have");
-    assert!(summary.failures.is_empty(), "{} of {count} seeds fail", summary.failures.len());
+    assert!(
+        anew * 4 < all,
+        "most watchers go on at another node with what they have"
+    );
+    assert!(
+        summary.failures.is_empty(),
+        "{} of {count} seeds fail",
+        summary.failures.len()
+    );
 }
 
 #[test]
@@ -111,8 +128,12 @@ fn the_same_seed_gives_the_same_run() {
 fn notice(bugs: &[DeliberateBug], seeds: u64) {
     for bug in bugs {
         let noticed = run::notices(*bug, seeds);
-        let told =
-            noticed.map(|(seed, failure)| format!("seed {seed}, {}", failure.chars().take(80).collect::<String>()));
+        let told = noticed.map(|(seed, failure)| {
+            format!(
+                "seed {seed}, {}",
+                failure.chars().take(80).collect::<String>()
+            )
+        });
         println!("{bug:?}: {told:?}");
         assert!(told.is_some(), "{bug:?} is not found in {seeds} seeds");
     }
@@ -133,9 +154,15 @@ fn all_bugs_are_found() {
 /// Prints all events of the seed in `SIM_SEED`.
 #[test]
 fn replay() {
-    let Ok(seed) = env::var("SIM_SEED") else { return };
+    let Ok(seed) = env::var("SIM_SEED") else {
+        return;
+    };
     let seed = seed.parse().expect("a number");
-    let mut plan = if env::var("SIM_ORIGINS").is_ok() { origins::plan(seed) } else { Plan::new(seed) };
+    let mut plan = if env::var("SIM_ORIGINS").is_ok() {
+        origins::plan(seed)
+    } else {
+        Plan::new(seed)
+    };
     if env::var("SIM_SHORT").is_ok()
         && let Some(failure) = run::run(&plan).failure
     {

@@ -15,21 +15,54 @@ impl World {
     /// A node sends a message to another one.
     pub fn send(&mut self, from: usize, to: NodeId, message: Message) {
         // Without a stream the message is lost, and the node knows that.
-        let Some((to, incarnation)) = self.network.leads_to(from, to) else { return };
+        let Some((to, incarnation)) = self.network.leads_to(from, to) else {
+            return;
+        };
         let message = match self.bug {
             Some(bug) => bug.carry(message, &mut self.told),
             None => Some(message),
         };
         let Some(message) = message else { return };
         self.take_for_taken(from, to, &message);
-        let sender = self.hosts[from].process.as_ref().expect("it speaks").node.cluster().this;
+        let sender = self.hosts[from]
+            .process
+            .as_ref()
+            .expect("it speaks")
+            .node
+            .cluster()
+            .this;
         let stream = self.network.link(from, to).number;
-        let arrives = |message| AtHost::Arrive { from, stream, incarnation, sender, message, buffered: false };
+        let arrives = |message| AtHost::Arrive {
+            from,
+            stream,
+            incarnation,
+            sender,
+            message,
+            buffered: false,
+        };
         match self.network.send(self.now, from, to) {
-            Fate::Arrives(at) => self.at(at, Event::Host { host: to, what: arrives(message) }),
+            Fate::Arrives(at) => self.at(
+                at,
+                Event::Host {
+                    host: to,
+                    what: arrives(message),
+                },
+            ),
             Fate::Twice(first, second) => {
-                self.at(first, Event::Host { host: to, what: arrives(message.clone()) });
-                self.at(second, Event::Host { host: to, what: arrives(message) });
+                self.at(
+                    first,
+                    Event::Host {
+                        host: to,
+                        what: arrives(message.clone()),
+                    },
+                );
+                self.at(
+                    second,
+                    Event::Host {
+                        host: to,
+                        what: arrives(message),
+                    },
+                );
             }
             Fate::Held => self.network.link_mut(from, to).held.push((sender, message)),
             Fate::Lost => self.note(|| format!("lost {from} to {to}")),
@@ -39,10 +72,25 @@ impl World {
 
     /// A deliberate bug: the sender believes that its publications have arrived.
     fn take_for_taken(&mut self, from: usize, to: usize, message: &Message) {
-        let (Some(DeliberateBug::LostMark), Message::Sync { number, .. }) = (self.bug, message) else { return };
-        let Stream::Open { peer, .. } = self.network.link(from, to).stream else { return };
-        let (address, message) = (self.hosts[to].address.clone(), Message::SyncTaken { number: *number });
-        self.feed(from, Input::Peer { address, from: peer, message });
+        let (Some(DeliberateBug::LostMark), Message::Sync { number, .. }) = (self.bug, message)
+        else {
+            return;
+        };
+        let Stream::Open { peer, .. } = self.network.link(from, to).stream else {
+            return;
+        };
+        let (address, message) = (
+            self.hosts[to].address.clone(),
+            Message::SyncTaken { number: *number },
+        );
+        self.feed(
+            from,
+            Input::Peer {
+                address,
+                from: peer,
+                message,
+            },
+        );
     }
 
     /// A deliberate bug: a node replaces its own publications by what another one knows about them.
@@ -50,14 +98,23 @@ impl World {
         if self.bug != Some(DeliberateBug::SnapshotOverNative) {
             return;
         }
-        let Some(process) = self.hosts[to].process.as_ref() else { return };
-        let natives: Vec<ClientId> = process.sessions.values().map(|session| session.id.clone()).collect();
+        let Some(process) = self.hosts[to].process.as_ref() else {
+            return;
+        };
+        let natives: Vec<ClientId> = process
+            .sessions
+            .values()
+            .map(|session| session.id.clone())
+            .collect();
         for id in natives {
             let snapshot = self.services_of(from, &id);
             let Some(snapshot) = snapshot else { continue };
             for service in self.services_of(to, &id).unwrap_or_default() {
                 if !snapshot.contains(&service) {
-                    self.feed(to, Input::write(id.clone(), service, WriteOperation::Deregister));
+                    self.feed(
+                        to,
+                        Input::write(id.clone(), service, WriteOperation::Deregister),
+                    );
                 }
             }
         }
@@ -67,11 +124,27 @@ impl World {
     fn services_of(&mut self, host: usize, id: &ClientId) -> Option<Vec<ServiceKey>> {
         let now = self.hosts[host].now(self.now);
         let (detail, _) = self.hosts[host].reader()?.client(now, id).ok()??;
-        Some(detail.publishes.into_iter().map(|(service, _)| ServiceKey::clone(&service)).collect())
+        Some(
+            detail
+                .publishes
+                .into_iter()
+                .map(|(service, _)| ServiceKey::clone(&service))
+                .collect(),
+        )
     }
 
     pub fn arrive(&mut self, host: usize, what: AtHost) {
-        let AtHost::Arrive { from, stream, incarnation, sender, message, buffered } = what else { return };
+        let AtHost::Arrive {
+            from,
+            stream,
+            incarnation,
+            sender,
+            message,
+            buffered,
+        } = what
+        else {
+            return;
+        };
         let link = self.network.link_mut(from, host);
         let current = link.number == stream;
         if current {
@@ -82,7 +155,14 @@ impl World {
             return;
         }
         let address = self.hosts[from].address.clone();
-        self.feed(host, Input::Peer { address, from: sender, message });
+        self.feed(
+            host,
+            Input::Peer {
+                address,
+                from: sender,
+                message,
+            },
+        );
     }
 
     pub fn dial(&mut self, host: usize, incarnation: u32, to: usize) {
@@ -103,10 +183,26 @@ impl World {
             target if !target.knows(host) => (trip, None),
             target => {
                 vacant = target.process.is_none();
-                (trip, target.process.as_ref().map(|process| (target.incarnation, process.node.cluster().this)))
+                (
+                    trip,
+                    target
+                        .process
+                        .as_ref()
+                        .map(|process| (target.incarnation, process.node.cluster().this)),
+                )
             }
         };
-        self.later_at_host(after, host, AtHost::Dialled { incarnation, to, stream, outcome, vacant });
+        self.later_at_host(
+            after,
+            host,
+            AtHost::Dialled {
+                incarnation,
+                to,
+                stream,
+                outcome,
+                vacant,
+            },
+        );
     }
 
     /// An attempt to connect that hung during a cut may succeed as soon as the path works.
@@ -114,13 +210,31 @@ impl World {
         let hangs = matches!(self.network.link(host, to).stream, Stream::Dialling);
         if hangs && !self.network.is_cut(host, to) && self.network.chance().percent(70) {
             self.network.link_mut(host, to).close();
-            self.later_at_host(MILLI, host, AtHost::Dial { incarnation: self.hosts[host].incarnation, to });
+            self.later_at_host(
+                MILLI,
+                host,
+                AtHost::Dial {
+                    incarnation: self.hosts[host].incarnation,
+                    to,
+                },
+            );
         }
     }
 
     pub fn dialled(&mut self, host: usize, what: &AtHost) {
-        let &AtHost::Dialled { incarnation, to, stream, outcome, vacant } = what else { return };
-        if self.hosts[host].incarnation != incarnation || self.network.link(host, to).number != stream {
+        let &AtHost::Dialled {
+            incarnation,
+            to,
+            stream,
+            outcome,
+            vacant,
+        } = what
+        else {
+            return;
+        };
+        if self.hosts[host].incarnation != incarnation
+            || self.network.link(host, to).number != stream
+        {
             return;
         }
         let target = &self.hosts[to];
@@ -132,7 +246,10 @@ impl World {
             return;
         };
         let link = self.network.link_mut(host, to);
-        link.stream = Stream::Open { peer, incarnation: peer_incarnation };
+        link.stream = Stream::Open {
+            peer,
+            incarnation: peer_incarnation,
+        };
         link.failures = 0;
         let address = self.hosts[to].address.clone();
         self.feed(host, Input::Linked { address, peer });
@@ -177,7 +294,9 @@ impl World {
         let target = &self.hosts[to];
         // This is another process, which does not know the stream.
         let other = match self.network.link(from, to).stream {
-            Stream::Open { incarnation, .. } => target.process.is_none() || target.incarnation != incarnation,
+            Stream::Open { incarnation, .. } => {
+                target.process.is_none() || target.incarnation != incarnation
+            }
             Stream::Closed | Stream::Dialling => false,
         };
         let dead = other || self.network.is_cut(from, to) || target.paused > 0;
@@ -189,11 +308,20 @@ impl World {
     /// Delivers the messages that waited for the path.
     pub fn release(&mut self, from: usize, to: usize) {
         let link = self.network.link_mut(from, to);
-        let (stream, Stream::Open { incarnation, .. }) = (link.number, &link.stream) else { return };
+        let (stream, Stream::Open { incarnation, .. }) = (link.number, &link.stream) else {
+            return;
+        };
         let incarnation = *incarnation;
         for (sender, message) in std::mem::take(&mut link.held) {
             let at = self.network.link_mut(from, to).released(self.now);
-            let what = AtHost::Arrive { from, stream, incarnation, sender, message, buffered: false };
+            let what = AtHost::Arrive {
+                from,
+                stream,
+                incarnation,
+                sender,
+                message,
+                buffered: false,
+            };
             self.at(at, Event::Host { host: to, what });
         }
     }

@@ -26,23 +26,38 @@ pub struct Watched {
 }
 
 fn address(instance: &Instance) -> Address {
-    Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() }
+    Address {
+        ip: instance.ip.clone(),
+        port: instance.port,
+        cluster: instance.cluster.clone(),
+    }
 }
 
 fn known(view: &ServiceView) -> Known {
-    let instances = view.visible().map(|(_, instance)| (address(&instance), instance.into_owned()));
+    let instances = view
+        .visible()
+        .map(|(_, instance)| (address(&instance), instance.into_owned()));
     let detail = view.detail();
-    Known { ephemeral: detail.ephemeral, metadata: detail.metadata, instances: instances.collect() }
+    Known {
+        ephemeral: detail.ephemeral,
+        metadata: detail.metadata,
+        instances: instances.collect(),
+    }
 }
 
 impl Watched {
     /// Begins to watch.
     pub fn new(scope: WatchScope) -> Self {
-        Self { watcher: Watcher::new(scope), services: BTreeMap::new(), state: None, resets: 0 }
+        Self {
+            watcher: Watcher::new(scope),
+            services: BTreeMap::new(),
+            state: None,
+            resets: 0,
+        }
     }
 
-    /// Loses its connection, and goes on at any node from the last state that it had exactly. As a real client it keeps what it
-    /// was told since, and does not know that this is newer.
+    /// Loses its connection, and goes on at any node from the last state that it had exactly. As a
+    /// real client it keeps what it was told since, and does not know that this is newer.
     pub fn resume(&mut self, views: &Views) {
         let scope = self.watcher.scope().clone();
         self.watcher = match self.state {
@@ -51,8 +66,8 @@ impl Watched {
         };
     }
 
-    /// Takes the next events. Whenever the watcher knows a state exactly, that is what a query shows. Returns whether there may
-    /// be more.
+    /// Takes the next events. Whenever the watcher knows a state exactly, that is what a query
+    /// shows. Returns whether there may be more.
     pub fn read(&mut self, views: &Views) -> bool {
         let news = self.watcher.next(views);
         let more = !news.events.is_empty();
@@ -72,9 +87,19 @@ impl Watched {
                 self.resets += usize::from(self.state.is_some());
                 self.services.clear();
             }
-            WatchEvent::Service(service, view) => drop(self.services.insert(service.key.clone(), known(&view))),
-            WatchEvent::Changed { service, view, settings, instances } => {
-                let known = self.services.get_mut(&service.key).expect("a service is told before its changes");
+            WatchEvent::Service(service, view) => {
+                drop(self.services.insert(service.key.clone(), known(&view)))
+            }
+            WatchEvent::Changed {
+                service,
+                view,
+                settings,
+                instances,
+            } => {
+                let known = self
+                    .services
+                    .get_mut(&service.key)
+                    .expect("a service is told before its changes");
                 if settings {
                     known.metadata = view.detail().metadata;
                 }
@@ -90,8 +115,12 @@ impl Watched {
     }
 
     fn check(&self, views: &Views) {
-        let all = views.services(None).filter(|service| self.watcher.scope().matches(&service.key));
-        let listed = all.map(|service| (service.key.clone(), service.view())).filter(|(_, view)| view.listed);
+        let all = views
+            .services(None)
+            .filter(|service| self.watcher.scope().matches(&service.key));
+        let listed = all
+            .map(|service| (service.key.clone(), service.view()))
+            .filter(|(_, view)| view.listed);
         let shown: BTreeMap<_, _> = listed.map(|(key, view)| (key, known(&view))).collect();
         assert_eq!(self.services, shown, "a watcher knows what a query shows");
     }

@@ -1,5 +1,5 @@
-//! A run: its hosts, network and clients, and the queue of events. It stops at the end of the plan, or when a property is
-//! violated.
+//! A run: its hosts, network and clients, and the queue of events. It stops at the end of the plan,
+//! or when a property is violated.
 
 use std::{cmp::Reverse, collections::BinaryHeap, fmt::Display};
 
@@ -85,7 +85,9 @@ impl World {
             queue: Queue::default(),
             hosts: Host::all(plan),
             network: Network::new(plan.seed, hosts, plan.wild),
-            clients: clients.map(|(number, kind)| Client::new(plan.seed, number, *kind)).collect(),
+            clients: clients
+                .map(|(number, kind)| Client::new(plan.seed, number, *kind))
+                .collect(),
             oracle: Oracle::new(hosts, plan.voters),
             properties: Properties::default(),
             databases: Databases::new(plan),
@@ -165,7 +167,11 @@ impl World {
     /// Adds an event to the trace.
     pub fn note(&mut self, text: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
-            trace.push(format!("{:>11.6} {}", self.now as f64 / SECOND as f64, text()));
+            trace.push(format!(
+                "{:>11.6} {}",
+                self.now as f64 / SECOND as f64,
+                text()
+            ));
         }
     }
 
@@ -173,7 +179,8 @@ impl World {
     pub fn fail(&mut self, property: &str, what: impl Display) {
         self.note(|| format!("FAILED {property}: {what}"));
         let at = self.now as f64 / SECOND as f64;
-        self.failure.get_or_insert_with(|| format!("{property}, at {at:.3} s: {what}"));
+        self.failure
+            .get_or_insert_with(|| format!("{property}, at {at:.3} s: {what}"));
     }
 
     pub fn start(&mut self, host: usize) {
@@ -186,11 +193,16 @@ impl World {
             return;
         }
         let members = self.members_at_start(host);
-        let peers: Vec<_> = members.iter().map(|other| self.hosts[*other].address.clone()).collect();
+        let peers: Vec<_> = members
+            .iter()
+            .map(|other| self.hosts[*other].address.clone())
+            .collect();
         let started = &mut self.hosts[host];
         started.start(self.now, peers, self.bug);
         let (incarnation, entries) = (started.incarnation, started.disk.entries.len());
-        self.note(|| format!("host {host} starts, incarnation {incarnation}, with {entries} entries"));
+        self.note(|| {
+            format!("host {host} starts, incarnation {incarnation}, with {entries} entries")
+        });
         self.oracle.started(host, self.now);
         for to in (0..self.hosts.len()).filter(|to| *to != host) {
             self.network.link_mut(host, to).close();
@@ -239,13 +251,27 @@ impl World {
     fn arm(&mut self, host: usize) {
         let now = self.now;
         let armed = &mut self.hosts[host];
-        let Some(deadline) = armed.process.as_ref().and_then(|process| process.node.next_deadline()) else { return };
+        let Some(deadline) = armed
+            .process
+            .as_ref()
+            .and_then(|process| process.node.next_deadline())
+        else {
+            return;
+        };
         let at = armed.reaches(deadline).max(now);
         let incarnation = armed.incarnation;
-        let Some(process) = &mut armed.process else { return };
+        let Some(process) = &mut armed.process else {
+            return;
+        };
         if process.alarm.is_none_or(|alarm| at < alarm) {
             process.alarm = Some(at);
-            self.at(at, Event::Host { host, what: AtHost::Alarm { incarnation } });
+            self.at(
+                at,
+                Event::Host {
+                    host,
+                    what: AtHost::Alarm { incarnation },
+                },
+            );
         }
     }
 
@@ -272,22 +298,42 @@ impl World {
         }
         match output {
             Output::Encode(task) => {
-                let (incarnation, tick) = (self.hosts[host].incarnation, self.hosts[host].now(self.now).tick);
-                let Some(input) = self.hosts[host].reader().map(|reader| reader.encode(tick, task)) else { return };
+                let (incarnation, tick) = (
+                    self.hosts[host].incarnation,
+                    self.hosts[host].now(self.now).tick,
+                );
+                let Some(input) = self.hosts[host]
+                    .reader()
+                    .map(|reader| reader.encode(tick, task))
+                else {
+                    return;
+                };
                 if self.plan.seed.is_multiple_of(3) {
                     // As long as for a large service. Results overtake each other.
                     self.later_at_host(
                         self.now % 23 * MILLI,
                         host,
-                        AtHost::Encoded { incarnation, input: Box::new(input) },
+                        AtHost::Encoded {
+                            incarnation,
+                            input: Box::new(input),
+                        },
                     );
                 } else {
                     self.feed(host, input);
                 }
             }
-            Output::Push(Push { client, number, content, .. }) => match content {
+            Output::Push(Push {
+                client,
+                number,
+                content,
+                ..
+            }) => match content {
                 PushContent::List { service, list, .. } => {
-                    let list = List { service: service_number(&service), stamp: list.stamp, hosts: list.hosts };
+                    let list = List {
+                        service: service_number(&service),
+                        stamp: list.stamp,
+                        hosts: list.hosts,
+                    };
                     self.push(host, &client, number, list);
                 }
                 PushContent::Names(news) => self.tell_names(host, &client, number, &news),
@@ -296,7 +342,11 @@ impl World {
             Output::Peer { to, message } => self.send(host, to, message),
             Output::Ceiling(asked) => {
                 let incarnation = self.hosts[host].incarnation;
-                self.later_at_host(DISK_SYNC, host, AtHost::CeilingStored { incarnation, asked });
+                self.later_at_host(
+                    DISK_SYNC,
+                    host,
+                    AtHost::CeilingStored { incarnation, asked },
+                );
             }
             Output::Resumed(_) => self.detect_all(host),
             Output::Loaded => {
@@ -305,7 +355,14 @@ impl World {
             }
             Output::Left => {
                 let incarnation = self.hosts[host].incarnation;
-                self.later_at_host(0, host, AtHost::Drain { incarnation, slice: 0 });
+                self.later_at_host(
+                    0,
+                    host,
+                    AtHost::Drain {
+                        incarnation,
+                        slice: 0,
+                    },
+                );
             }
             Output::Probe(_) | Output::HealthChanged(_) => self.carry_out_probe(host, &output),
             Output::ServiceChanged(_) | Output::ConfigChanged(_) => {
@@ -325,6 +382,8 @@ impl World {
             let slow = network.link(a, b).slowed.max(network.link(b, a).slowed) > SECOND;
             !works(a) || !works(b) || strange(a, b) || (a != b && (network.is_cut(a, b) || slow))
         });
-        self.oracle.observe_paths(self.now, |a, b| !works(a) || strange(a, b) || (a != b && network.is_cut(a, b)));
+        self.oracle.observe_paths(self.now, |a, b| {
+            !works(a) || strange(a, b) || (a != b && network.is_cut(a, b))
+        });
     }
 }

@@ -29,26 +29,44 @@ impl Handlers {
     /// Starts a node with default settings. `group` creates its Raft group.
     pub fn start(group: impl FnOnce(&Arc<Runtime>) -> Arc<dyn Consensus>) -> (Self, Arc<Runtime>) {
         let data = tempfile::tempdir().expect("a directory");
-        let raw = RawSettings { data: Some(data.path().join("node")), ..RawSettings::default() };
+        let raw = RawSettings {
+            data: Some(data.path().join("node")),
+            ..RawSettings::default()
+        };
         let settings = raw.load(None).expect("valid settings");
         let directory = DataDir::open(&settings.data).expect("a new directory");
         let membership = Membership::alone(NodeId(1), "127.0.0.1:8848");
         let runtime = Runtime::start(settings.node, membership, &directory).expect("a node");
 
         let group = group(&runtime);
-        let authorizer =
-            Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data).expect("random numbers");
+        let authorizer = Authorizer::new(
+            settings.auth,
+            runtime.clone(),
+            group.clone(),
+            &settings.data,
+        )
+        .expect("random numbers");
         let metrics = Metrics::install().expect("metrics");
         let router = http::router(&Api::new(
             Connections::new(runtime.clone(), metrics.clone(), settings.connection),
             metrics,
             Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members"),
             group,
-            Process { stopping: Default::default(), log: None, recorder: None },
+            Process {
+                stopping: Default::default(),
+                log: None,
+                recorder: None,
+            },
             settings.http,
             Arc::new(authorizer),
         ));
-        (Self { router, _data: data }, runtime)
+        (
+            Self {
+                router,
+                _data: data,
+            },
+            runtime,
+        )
     }
 }
 
@@ -60,7 +78,10 @@ pub struct InstantConsensus {
 
 impl InstantConsensus {
     pub fn new(runtime: Arc<Runtime>) -> Arc<Self> {
-        Arc::new(Self { runtime, machine: Mutex::default() })
+        Arc::new(Self {
+            runtime,
+            machine: Mutex::default(),
+        })
     }
 
     /// Removes unused settings every 5 s, as the leader of a real group does.
@@ -69,11 +90,21 @@ impl InstantConsensus {
         loop {
             tokio::time::sleep(Duration::from_secs(5)).await;
             let asked = self.runtime.handle(Input::FindExpired { after: None });
-            let Ok(Reply::Expired(keys, _)) = asked else { unreachable!("the reply to `Forgettable`") };
-            let was = |key| self.machine.lock().0.fingerprint(&key).map(|was| ExpiredValue { key, was });
+            let Ok(Reply::Expired(keys, _)) = asked else {
+                unreachable!("the reply to `Forgettable`")
+            };
+            let was = |key| {
+                self.machine
+                    .lock()
+                    .0
+                    .fingerprint(&key)
+                    .map(|was| ExpiredValue { key, was })
+            };
             let things: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
             if !things.is_empty() {
-                self.propose(Proposal::Forget(things)).await.expect("never refused");
+                self.propose(Proposal::Forget(things))
+                    .await
+                    .expect("never refused");
             }
         }
     }
@@ -82,13 +113,19 @@ impl InstantConsensus {
 #[tonic::async_trait]
 impl Consensus for InstantConsensus {
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
-        let Reply::Validated(Some(proposal)) = self.runtime.handle(Input::Validate(Box::new(proposal)))? else {
+        let Reply::Validated(Some(proposal)) =
+            self.runtime.handle(Input::Validate(Box::new(proposal)))?
+        else {
             return Ok(Reply::Done);
         };
         let applied = {
             let (state, number) = &mut *self.machine.lock();
             *number += 1;
-            let id = ProposalId { origin: 1, number: *number, oldest: *number };
+            let id = ProposalId {
+                origin: 1,
+                number: *number,
+                oldest: *number,
+            };
             state.apply(&id, *proposal)
         };
         self.runtime.handle(Input::Committed(applied.changes))?;

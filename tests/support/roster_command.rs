@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-/// The program, without settings from the environment. `ROSTER_TEST_BINARY` names another build of it.
+/// The program, without settings from the environment. `ROSTER_TEST_BINARY` names another build of
+/// it.
 ///
 /// Tests make up the addresses of instances, so its nodes check only those on this machine.
 pub fn roster() -> Command {

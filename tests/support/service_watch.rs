@@ -23,34 +23,56 @@ pub struct Watch {
 
 impl Watch {
     pub async fn open(port: u16, query: &str, token: &str) -> Self {
-        Self::at(port, &format!("/roster/v1/watch?{query}"), token).await.expect("a watch")
+        Self::at(port, &format!("/roster/v1/watch?{query}"), token)
+            .await
+            .expect("a watch")
     }
 
     /// The error is the status of a refusal.
     pub async fn at(port: u16, target: &str, token: &str) -> Result<Self, u16> {
         let client = plaintext_client_builder().build().expect("a client");
-        let request = client.get(format!("http://127.0.0.1:{port}{target}")).header("accessToken", token);
+        let request = client
+            .get(format!("http://127.0.0.1:{port}{target}"))
+            .header("accessToken", token);
         let answer = request.send().await.expect("answered");
         if answer.status() != 200 {
             return Err(answer.status().as_u16());
         }
         assert_eq!(answer.headers()["content-type"], "text/event-stream");
         let (known, resets) = (BTreeMap::new(), Vec::new());
-        Ok(Self { response: answer, text: String::new(), known, revision: String::new(), resets, bytes: 0 })
+        Ok(Self {
+            response: answer,
+            text: String::new(),
+            known,
+            revision: String::new(),
+            resets,
+            bytes: 0,
+        })
     }
 
     /// The next event with its data. None at the end, also if the node died.
     pub async fn next(&mut self) -> Option<(String, Value)> {
         loop {
             if let Some((event, rest)) = self.text.split_once("\n\n") {
-                let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name)).map(str::to_owned);
+                let field = |name: &str| {
+                    event
+                        .lines()
+                        .find_map(|line| line.strip_prefix(name))
+                        .map(str::to_owned)
+                };
                 let (kind, data) = (field("event: "), field("data: "));
                 self.bytes += event.len();
                 self.text = rest.to_owned();
                 let Some(kind) = kind else { continue };
-                return Some((kind, serde_json::from_str(&data.expect("data")).expect("JSON")));
+                return Some((
+                    kind,
+                    serde_json::from_str(&data.expect("data")).expect("JSON"),
+                ));
             }
-            let chunk = timeout(PATIENCE, self.response.chunk()).await.expect("in time").ok()??;
+            let chunk = timeout(PATIENCE, self.response.chunk())
+                .await
+                .expect("in time")
+                .ok()??;
             self.text += std::str::from_utf8(&chunk).expect("text");
         }
     }
@@ -63,7 +85,8 @@ impl Watch {
             let name = data["service"].as_str().unwrap_or_default().to_owned();
             match kind.as_str() {
                 "reset" => {
-                    self.resets.push(data["reason"].as_str().expect("a reason").to_owned());
+                    self.resets
+                        .push(data["reason"].as_str().expect("a reason").to_owned());
                     self.known.clear();
                 }
                 "service" => {
@@ -72,8 +95,11 @@ impl Watch {
                         ports.clear();
                     }
                     let port = |one: &Value| one["port"].as_u64().expect("a port");
-                    let [hosts, removed] = ["hosts", "removed"].map(|list| data[list].as_array().expect("a list"));
-                    ports.retain(|known| !hosts.iter().chain(removed).any(|one| port(one) == *known));
+                    let [hosts, removed] =
+                        ["hosts", "removed"].map(|list| data[list].as_array().expect("a list"));
+                    ports.retain(|known| {
+                        !hosts.iter().chain(removed).any(|one| port(one) == *known)
+                    });
                     ports.extend(hosts.iter().map(port));
                     ports.sort_unstable();
                 }
@@ -89,7 +115,13 @@ impl Watch {
 
     /// Follows until it knows these ports of a service.
     pub async fn until(&mut self, service: &str, ports: &[u64]) {
-        while self.known.get(service).map(Vec::as_slice).unwrap_or_default() != ports {
+        while self
+            .known
+            .get(service)
+            .map(Vec::as_slice)
+            .unwrap_or_default()
+            != ports
+        {
             self.follow().await;
         }
     }

@@ -1,5 +1,5 @@
-//! Encoded answers. The records of a service are encoded once. For each query they are copied behind its header and its
-//! name, which has the same length in any case.
+//! Encoded answers. The records of a service are encoded once. For each query they are copied
+//! behind its header and its name, which has the same length in any case.
 
 use std::net::IpAddr;
 
@@ -23,7 +23,8 @@ use crate::dns::{
 const ASKED: [u8; 2] = pointer(HEADER);
 /// Pointers reach this far into a message.
 const POINTED: usize = 0x4000;
-/// Bytes of an SRV record before the name of its target: pointer, type, class, TTL, length, priority, weight and port.
+/// Bytes of an SRV record before the name of its target: pointer, type, class, TTL, length,
+/// priority, weight and port.
 const BEFORE_TARGET: usize = 18;
 /// Length of an A record, and of an AAAA record.
 const A_BYTES: usize = 16;
@@ -59,14 +60,26 @@ pub(super) struct EncodedAnswer {
 }
 
 impl EncodedAnswer {
-    /// An answer that has only the response code `rcode`, and no records. The other constructors start from it.
+    /// An answer that has only the response code `rcode`, and no records. The other constructors
+    /// start from it.
     pub(super) fn error(rcode: Rcode) -> Self {
-        Self { rcode, records: Vec::new(), ends: Vec::new(), authority: 0, additional: 0, is_cut: false }
+        Self {
+            rcode,
+            records: Vec::new(),
+            ends: Vec::new(),
+            authority: 0,
+            additional: 0,
+            is_cut: false,
+        }
     }
 
-    /// An answer without records of the wanted type. Its SOA record tells caches how long they may keep it.
+    /// An answer without records of the wanted type. Its SOA record tells caches how long they may
+    /// keep it.
     pub(super) fn negative(query: &DnsQuery<'_>, zone: &Zone, rcode: Rcode) -> Self {
-        let mut answer = Self { authority: 1, ..Self::error(rcode) };
+        let mut answer = Self {
+            authority: 1,
+            ..Self::error(rcode)
+        };
         answer.push_soa(query, zone);
         answer
     }
@@ -79,8 +92,9 @@ impl EncodedAnswer {
         answer
     }
 
-    /// Encodes the answer about these instances, which must be sorted by address: their A, AAAA or SRV records, as the
-    /// query asks. If that gives no records, the answer is negative with the code NOERROR, because the name exists.
+    /// Encodes the answer about these instances, which must be sorted by address: their A, AAAA or
+    /// SRV records, as the query asks. If that gives no records, the answer is negative with the
+    /// code NOERROR, because the name exists.
     pub(super) fn of(query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) -> Self {
         let is_wanted = |ip: &IpAddr| match query.rtype {
             Rtype::A => ip.is_ipv4(),
@@ -91,14 +105,25 @@ impl EncodedAnswer {
         if query.rtype == Rtype::SRV {
             answer.push_srv(query, zone, endpoints);
         } else {
-            let mut ips: Vec<IpAddr> = endpoints.iter().filter_map(|one| one.host.ip()).filter(is_wanted).collect();
+            let mut ips: Vec<IpAddr> = endpoints
+                .iter()
+                .filter_map(|one| one.host.ip())
+                .filter(is_wanted)
+                .collect();
             ips.dedup();
-            answer.push_all(query, &ips, |records, ip| push_address(records, &ASKED, zone.ttl, *ip));
+            answer.push_all(query, &ips, |records, ip| {
+                push_address(records, &ASKED, zone.ttl, *ip)
+            });
         }
-        if answer.ends.is_empty() { Self::negative(query, zone, Rcode::NOERROR) } else { answer }
+        if answer.ends.is_empty() {
+            Self::negative(query, zone, Rcode::NOERROR)
+        } else {
+            answer
+        }
     }
 
-    /// Appends the SOA record of the zone. Its owner name points to the zone's part of the queried name.
+    /// Appends the SOA record of the zone. Its owner name points to the zone's part of the queried
+    /// name.
     fn push_soa(&mut self, query: &DnsQuery<'_>, zone: &Zone) {
         let apex = HEADER + query.name().len() - zone.name.len();
         let administrator = [b"\x0ahostmaster", zone.name.as_slice()].concat();
@@ -108,13 +133,14 @@ impl EncodedAnswer {
         push(&mut self.records, &pointer(apex), zone.ttl, &data);
     }
 
-    /// Adds a record for each item to the answer section. Items that do not fit into the longest TCP message are left
-    /// out, and `is_cut` is set.
+    /// Adds a record for each item to the answer section. Items that do not fit into the longest
+    /// TCP message are left out, and `is_cut` is set.
     fn push_all<T>(&mut self, query: &DnsQuery<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
         for item in items {
             write(&mut self.records, item);
             if query.start() + self.records.len() + OPT > TCP_BYTES {
-                self.records.truncate(self.ends.last().copied().unwrap_or_default().into());
+                self.records
+                    .truncate(self.ends.last().copied().unwrap_or_default().into());
                 self.is_cut = true;
                 return;
             }
@@ -134,7 +160,11 @@ impl EncodedAnswer {
             let at = query.start() + start + BEFORE_TARGET;
             start = usize::from(*end);
             let Some(ip) = one.host.ip() else { continue };
-            let owner = if at < POINTED { pointer(at).to_vec() } else { self.far_owner(query, one, ip) };
+            let owner = if at < POINTED {
+                pointer(at).to_vec()
+            } else {
+                self.far_owner(query, one, ip)
+            };
             push_address(&mut self.records, &owner, zone.ttl, ip);
             self.additional += 1;
             if query.start() + self.records.len() + OPT > TCP_BYTES {
@@ -145,8 +175,9 @@ impl EncodedAnswer {
         }
     }
 
-    /// Encodes the name of an SRV target that lies beyond the reach of compression pointers: its own label, and a
-    /// pointer to the rest of the first target. The first target is no host name, because host names sort last.
+    /// Encodes the name of an SRV target that lies beyond the reach of compression pointers: its
+    /// own label, and a pointer to the rest of the first target. The first target is no host name,
+    /// because host names sort last.
     fn far_owner(&self, query: &DnsQuery<'_>, one: &DnsEndpoint, ip: IpAddr) -> Vec<u8> {
         let label = instance_label(ip, one.port);
         let first = usize::from(self.records[BEFORE_TARGET]);
@@ -154,8 +185,9 @@ impl EncodedAnswer {
         [&[label.len() as u8], label.as_bytes(), &parent].concat()
     }
 
-    /// Writes the whole response into `out`, cut to the size that the client accepts, with addresses shuffled to spread
-    /// the load. Returns whether records of the answer section were cut.
+    /// Writes the whole response into `out`, cut to the size that the client accepts, with
+    /// addresses shuffled to spread the load. Returns whether records of the answer section were
+    /// cut.
     pub(super) fn write(&self, query: &DnsQuery<'_>, rng: &mut Rng, out: &mut Vec<u8>) -> bool {
         let room = query.max_bytes.saturating_sub(query.start());
         let all = self.ends.last().copied().unwrap_or_default();
@@ -168,7 +200,9 @@ impl EncodedAnswer {
         }
         if end > room {
             answers = self.ends.partition_point(|end| usize::from(*end) <= room);
-            end = answers.checked_sub(1).map_or(0, |last| self.ends[last].into());
+            end = answers
+                .checked_sub(1)
+                .map_or(0, |last| self.ends[last].into());
         }
         let is_cut = answers < self.ends.len();
         let mut header = query.reply();
@@ -176,7 +210,12 @@ impl EncodedAnswer {
         header.set_tc(is_cut);
         header.set_rcode(self.rcode);
         let with_opt = additional + u16::from(query.edns != Edns::None);
-        let counts = [u16::from(!query.bytes.is_empty()), answers as u16, self.authority, with_opt];
+        let counts = [
+            u16::from(!query.bytes.is_empty()),
+            answers as u16,
+            self.authority,
+            with_opt,
+        ];
         out.clear();
         out.extend_from_slice(header.as_slice());
         for count in &counts {
@@ -223,7 +262,8 @@ fn push_address(records: &mut Vec<u8>, owner: &[u8], ttl: u32, ip: IpAddr) {
     }
 }
 
-/// Appends the OPT record if the query used EDNS. It announces this node's UDP size limit and EDNS version 0.
+/// Appends the OPT record if the query used EDNS. It announces this node's UDP size limit and EDNS
+/// version 0.
 fn push_opt(query: &DnsQuery<'_>, out: &mut Vec<u8>) {
     if query.edns == Edns::None {
         return;
@@ -234,7 +274,8 @@ fn push_opt(query: &DnsQuery<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0, OPT_TYPE, high, low, extended, 0, 0, 0, 0, 0]);
 }
 
-/// The target of an instance's SRV record: its host name, or a name in the zone such as `10-0-0-1-8080.i.nacos`.
+/// The target of an instance's SRV record: its host name, or a name in the zone such as
+/// `10-0-0-1-8080.i.nacos`.
 fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
     let mut name = Vec::with_capacity(64);
     let mut push = |label: &str| {

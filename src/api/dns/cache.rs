@@ -1,4 +1,5 @@
-//! A bounded cache by name, in two generations: when the newer one is full, the older one is dropped.
+//! A bounded cache by name, in two generations: when the newer one is full, the older one is
+//! dropped.
 
 use std::{collections::HashMap, mem, sync::Arc};
 
@@ -16,10 +17,16 @@ pub(super) struct NameCache<T> {
 impl<T> NameCache<T> {
     /// A cache of `budget` bytes.
     pub(super) fn new(budget: usize) -> Self {
-        Self { newer: HashMap::new(), older: HashMap::new(), bytes: 0, max_bytes: budget / 2 }
+        Self {
+            newer: HashMap::new(),
+            older: HashMap::new(),
+            bytes: 0,
+            max_bytes: budget / 2,
+        }
     }
 
-    /// Finds a value, and moves it into the newer generation so that it stays. `bytes` returns the value's memory size.
+    /// Finds a value, and moves it into the newer generation so that it stays. `bytes` returns the
+    /// value's memory size.
     pub(super) fn get(&mut self, name: &[u8], bytes: impl FnOnce(&T) -> usize) -> Option<Arc<T>> {
         if let Some(found) = self.newer.get(name) {
             return Some(found.clone());
@@ -30,8 +37,8 @@ impl<T> NameCache<T> {
         Some(found)
     }
 
-    /// Caches a value that takes `bytes` bytes, unless it exceeds half of the budget. If the newer generation is full,
-    /// it first replaces the older one, whose entries are evicted.
+    /// Caches a value that takes `bytes` bytes, unless it exceeds half of the budget. If the newer
+    /// generation is full, it first replaces the older one, whose entries are evicted.
     pub(super) fn insert(&mut self, name: Box<[u8]>, value: Arc<T>, bytes: usize) {
         let bytes = bytes + name.len();
         if bytes > self.max_bytes {
@@ -57,7 +64,11 @@ mod tests {
         let mut cache = NameCache::new(2_000);
         for number in 0..10_000_u32 {
             cache.insert(number.to_be_bytes().into(), Arc::new(number), 96);
-            assert_eq!(cache.get(&0_u32.to_be_bytes(), |_| 96).as_deref(), Some(&0), "after {number}");
+            assert_eq!(
+                cache.get(&0_u32.to_be_bytes(), |_| 96).as_deref(),
+                Some(&0),
+                "after {number}"
+            );
             assert!(cache.newer.len() + cache.older.len() <= 20);
         }
         assert!(cache.get(&5_000_u32.to_be_bytes(), |_| 96).is_none());

@@ -4,10 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use roster_engine::registry::ServiceView;
 
-/// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with less it would not
-/// see any difference between small weights.
+/// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with
+/// less it would not see any difference between small weights.
 const SCALE: f64 = 256.0;
-/// Above this weight the scaled one would be too large. Then all weights of the service become smaller.
+/// Above this weight the scaled one would be too large. Then all weights of the service become
+/// smaller.
 const LARGEST: f64 = 255.0;
 
 /// Where an instance is. The order is that of SRV records.
@@ -28,7 +29,8 @@ pub(super) struct DnsEndpoint {
 }
 
 impl EndpointHost {
-    /// Parses the address of an instance. `None` if it is neither an IP address nor a legal host name.
+    /// Parses the address of an instance. `None` if it is neither an IP address nor a legal host
+    /// name.
     fn of(address: &str) -> Option<Self> {
         match address.parse() {
             Ok(ip) => Some(Self::Ip(ip)),
@@ -47,30 +49,42 @@ impl EndpointHost {
 impl DnsEndpoint {
     /// The endpoint at an address, with weight 1, for answers about a single instance.
     pub(super) fn at(address: SocketAddr) -> Self {
-        Self { host: EndpointHost::Ip(address.ip()), port: address.port(), weight: 1 }
+        Self {
+            host: EndpointHost::Ip(address.ip()),
+            port: address.port(),
+            weight: 1,
+        }
     }
 }
 
-/// Whether the host name of an instance can be the target of an SRV record: it has at most 253 bytes, and each label
-/// has 1 to 63 letters, digits, `-` or `_`.
+/// Whether the host name of an instance can be the target of an SRV record: it has at most 253
+/// bytes, and each label has 1 to 63 letters, digits, `-` or `_`.
 fn is_host_name(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_legal);
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-/// The callable instances of a service, or of one `cluster`, sorted by address and port, with weights scaled for SRV
-/// records. Illegal host names are left out. Of instances with the same address and port only the heaviest stays,
-/// because many consumers would send that address twice the requests.
+/// The callable instances of a service, or of one `cluster`, sorted by address and port, with
+/// weights scaled for SRV records. Illegal host names are left out. Of instances with the same
+/// address and port only the heaviest stays, because many consumers would send that address twice
+/// the requests.
 pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEndpoint> {
     let callable = view.callable();
-    let wanted = callable.iter().filter(|one| cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&one.cluster)));
-    let mut all: Vec<(EndpointHost, u16, f64)> =
-        wanted.filter_map(|one| Some((EndpointHost::of(&one.ip)?, one.port, one.weight))).collect();
+    let wanted = callable
+        .iter()
+        .filter(|one| cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&one.cluster)));
+    let mut all: Vec<(EndpointHost, u16, f64)> = wanted
+        .filter_map(|one| Some((EndpointHost::of(&one.ip)?, one.port, one.weight)))
+        .collect();
     all.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)).then(b.2.total_cmp(&a.2)));
     all.dedup_by(|a, b| (&a.0, a.1) == (&b.0, b.1));
     let largest = all.iter().map(|(_, _, weight)| *weight).fold(0.0, f64::max);
-    let scale = if largest > LARGEST { f64::from(u16::MAX) / largest } else { SCALE };
+    let scale = if largest > LARGEST {
+        f64::from(u16::MAX) / largest
+    } else {
+        SCALE
+    };
     let shown = |(host, port, weight): (EndpointHost, u16, f64)| {
         let weight = (weight * scale).round().clamp(1.0, u16::MAX.into()) as u16;
         DnsEndpoint { host, port, weight }

@@ -1,7 +1,8 @@
 //! Answers DNS queries about services, over UDP and TCP on a port of its own.
 //!
-//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and caches the encoded answers,
-//! without sockets. `docs/guides/xds-dns.md` describes all this for users, and what their programs do with it.
+//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and caches the
+//! encoded answers, without sockets. `docs/guides/xds-dns.md` describes all this for users, and
+//! what their programs do with it.
 
 mod answer;
 mod cache;
@@ -76,9 +77,11 @@ impl FromStr for ZoneName {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         // Names of instances and services need the rest of the 255 bytes.
         const LONGEST: usize = 64;
-        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_' || byte == b'.';
+        let is_legal =
+            |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_' || byte == b'.';
         let name = Name::vec_from_str(&text.to_ascii_lowercase()).ok();
-        let name = name.filter(|name| !name.is_root() && text.len() <= LONGEST && text.bytes().all(is_legal));
+        let name = name
+            .filter(|name| !name.is_root() && text.len() <= LONGEST && text.bytes().all(is_legal));
         name.map(Self).ok_or_else(|| ZoneNameError(text.to_owned()))
     }
 }
@@ -91,7 +94,9 @@ impl fmt::Display for ZoneName {
 
 impl<'de> Deserialize<'de> for ZoneName {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        String::deserialize(from)?.parse().map_err(de::Error::custom)
+        String::deserialize(from)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }
 
@@ -102,8 +107,8 @@ pub struct Dns {
 }
 
 impl Dns {
-    /// Opens the sockets. The returned future answers queries until `stop` completes. Queries for services get SERVFAIL
-    /// until [`Dns::begin`] is called.
+    /// Opens the sockets. The returned future answers queries until `stop` completes. Queries for
+    /// services get SERVFAIL until [`Dns::begin`] is called.
     pub fn open<S: Future<Output = ()>>(
         host: IpAddr,
         settings: &DnsSettings,
@@ -117,8 +122,8 @@ impl Dns {
         Ok((Self { address, responder }, serving))
     }
 
-    /// Stops answering SERVFAIL for services. Call it once the node has loaded its persistent instances. Returns the
-    /// address on which UDP and TCP listen.
+    /// Stops answering SERVFAIL for services. Call it once the node has loaded its persistent
+    /// instances. Returns the address on which UDP and TCP listen.
     pub fn begin(&self) -> SocketAddr {
         self.responder.has_begun.store(true, Ordering::Release);
         tracing::info!(address = %self.address, "answers DNS queries");
@@ -126,8 +131,14 @@ impl Dns {
     }
 }
 
-/// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on its panic.
-async fn serve(tcp: TcpListener, udp: Vec<UdpSocket>, responder: Arc<Responder>, stop: impl Future<Output = ()>) {
+/// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on
+/// its panic.
+async fn serve(
+    tcp: TcpListener,
+    udp: Vec<UdpSocket>,
+    responder: Arc<Responder>,
+    stop: impl Future<Output = ()>,
+) {
     let ended = CancellationToken::new();
     let mut sockets = JoinSet::new();
     let mut listener = JoinSet::new();
@@ -144,8 +155,8 @@ async fn serve(tcp: TcpListener, udp: Vec<UdpSocket>, responder: Arc<Responder>,
     while sockets.join_next().await.is_some() {}
 }
 
-/// Opens the TCP listener and the UDP sockets on the same port. With port 0 it tries up to 20 free ports, because a
-/// port that is free for TCP may be in use for UDP.
+/// Opens the TCP listener and the UDP sockets on the same port. With port 0 it tries up to 20 free
+/// ports, because a port that is free for TCP may be in use for UDP.
 fn listen(address: SocketAddr) -> io::Result<(TcpListener, Vec<UdpSocket>)> {
     const ATTEMPTS: usize = 20;
     let open = || {
@@ -186,21 +197,38 @@ impl Responder {
             has_begun: AtomicBool::new(false),
             answers: Resolver::new(settings),
             limit: SourceRateLimit::new(settings.queries_per_ip),
-            outcomes: ["answered", "empty", "unknown_name", "unavailable", "refused", "invalid"].map(count),
+            outcomes: [
+                "answered",
+                "empty",
+                "unknown_name",
+                "unavailable",
+                "refused",
+                "invalid",
+            ]
+            .map(count),
             limited: count("limited"),
             cut: ["udp", "tcp"].map(|transport| counter!(names::DNS_CUT, "transport" => transport)),
         }
     }
 
-    /// Captures the node's reader, phase and time for resolving queries. The phase is `Loading` until [`Dns::begin`].
+    /// Captures the node's reader, phase and time for resolving queries. The phase is `Loading`
+    /// until [`Dns::begin`].
     fn context(&self) -> ResolveContext<'_> {
         let has_begun = self.has_begun.load(Ordering::Acquire);
-        let phase = if has_begun { self.runtime.cluster().phase } else { Phase::Loading };
-        ResolveContext { reader: self.runtime.reader(), phase, now: self.runtime.clock().tick() }
+        let phase = if has_begun {
+            self.runtime.cluster().phase
+        } else {
+            Phase::Loading
+        };
+        ResolveContext {
+            reader: self.runtime.reader(),
+            phase,
+            now: self.runtime.clock().tick(),
+        }
     }
 
-    /// Writes the answer to a DNS message into `out`, and counts it in the metrics. False if nothing must be sent,
-    /// because the message lacks a header or is itself a response.
+    /// Writes the answer to a DNS message into `out`, and counts it in the metrics. False if
+    /// nothing must be sent, because the message lacks a header or is itself a response.
     fn answer(
         &self,
         context: ResolveContext<'_>,
@@ -209,7 +237,10 @@ impl Responder {
         rng: &mut Rng,
         out: &mut Vec<u8>,
     ) -> bool {
-        let Some((outcome, is_cut)) = self.answers.answer(context, message, transport, rng, out) else { return false };
+        let Some((outcome, is_cut)) = self.answers.answer(context, message, transport, rng, out)
+        else {
+            return false;
+        };
         self.outcomes[outcome as usize].increment(1);
         if is_cut {
             self.cut[transport as usize].increment(1);
@@ -224,11 +255,30 @@ mod tests {
 
     #[test]
     fn a_zone_is_a_short_host_name() {
-        for (text, name) in [("nacos", "nacos"), ("Services.Example.com.", "services.example.com")] {
-            assert_eq!(text.parse::<ZoneName>().map(|zone| zone.to_string()), Ok(name.to_owned()));
+        for (text, name) in [
+            ("nacos", "nacos"),
+            ("Services.Example.com.", "services.example.com"),
+        ] {
+            assert_eq!(
+                text.parse::<ZoneName>().map(|zone| zone.to_string()),
+                Ok(name.to_owned())
+            );
         }
-        for text in ["", ".", "a b", "a..b", "ä", "a\\046b", &"a".repeat(65), &"a.".repeat(33)] {
-            assert_eq!(text.parse::<ZoneName>(), Err(ZoneNameError(text.to_owned())), "{text}");
+        for text in [
+            "",
+            ".",
+            "a b",
+            "a..b",
+            "ä",
+            "a\\046b",
+            &"a".repeat(65),
+            &"a.".repeat(33),
+        ] {
+            assert_eq!(
+                text.parse::<ZoneName>(),
+                Err(ZoneNameError(text.to_owned())),
+                "{text}"
+            );
         }
     }
 }

@@ -52,16 +52,21 @@ pub(super) struct ServiceLookup {
     pub(super) cluster: Option<String>,
     /// Whether to answer with one instance instead of all.
     pub(super) one: bool,
-    /// The name to look for in the default group if the group does not exist. Short names with dots are ambiguous.
+    /// The name to look for in the default group if the group does not exist. Short names with dots
+    /// are ambiguous.
     pub(super) otherwise: Option<String>,
-    /// Whether there are other names below this one. So it exists, even if there is no such service.
+    /// Whether there are other names below this one. So it exists, even if there is no such
+    /// service.
     pub(super) is_parent: bool,
 }
 
 impl QueryTarget {
     /// Parses what a name asks for. `labels` are the labels in front of the zone.
     pub(super) fn of(labels: &[&[u8]]) -> Self {
-        let text: Option<Vec<&str>> = labels.iter().map(|label| str::from_utf8(label).ok()).collect();
+        let text: Option<Vec<&str>> = labels
+            .iter()
+            .map(|label| str::from_utf8(label).ok())
+            .collect();
         match text {
             // A dot within a label would look like the end of the label.
             Some(text) if !text.iter().any(|label| label.contains('.')) => Self::of_text(&text),
@@ -69,19 +74,22 @@ impl QueryTarget {
         }
     }
 
-    /// Parses labels as the name of an instance, or else as the long or the short form of a service name.
+    /// Parses labels as the name of an instance, or else as the long or the short form of a service
+    /// name.
     fn of_text(labels: &[&str]) -> Self {
         match labels {
             [] => Self::Parent,
-            [name, parent] if *parent == INSTANCE => instance(name).map_or(Self::Nothing, Self::Instance),
+            [name, parent] if *parent == INSTANCE => {
+                instance(name).map_or(Self::Nothing, Self::Instance)
+            }
             [.., _, parent] if *parent == INSTANCE => Self::Nothing,
             _ => long_form(labels).unwrap_or_else(|| short_form(labels)),
         }
     }
 }
 
-/// Splits the labels `VALUE.KEY` off the end of a name. Returns the rest and the value, or all labels and `None` if
-/// they do not end with a value and `key`.
+/// Splits the labels `VALUE.KEY` off the end of a name. Returns the rest and the value, or all
+/// labels and `None` if they do not end with a value and `key`.
 fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a str>) {
     match labels {
         [rest @ .., value, last] if *last == key => (rest, Some(value)),
@@ -89,38 +97,58 @@ fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a 
     }
 }
 
-/// Parses a name with `service`, `any` or a protocol after the service, such as `orders.service.pay.group`. `None` if
-/// the name does not have this form.
+/// Parses a name with `service`, `any` or a protocol after the service, such as
+/// `orders.service.pay.group`. `None` if the name does not have this form.
 fn long_form(labels: &[&str]) -> Option<QueryTarget> {
     let is_end = |label: &&str| [SERVICE, ANY].contains(label) || PROTOCOLS.contains(label);
     let (rest, namespace) = match labels {
         // A namespace may contain dots. Its last label may be any word.
         [before @ .., _, last] if *last == NAMESPACE => {
-            let end = before.iter().rposition(|label| is_end(label) || [CLUSTER, GROUP].contains(label))?;
-            (&labels[..=end], Some(labels[end + 1..labels.len() - 1].join(".")))
+            let end = before
+                .iter()
+                .rposition(|label| is_end(label) || [CLUSTER, GROUP].contains(label))?;
+            (
+                &labels[..=end],
+                Some(labels[end + 1..labels.len() - 1].join(".")),
+            )
         }
         _ => (labels, None),
     };
     let (rest, group) = match rest {
         // The name of a group may contain dots, too.
         [before @ .., last] if *last == GROUP => {
-            let end = before.iter().rposition(|label| is_end(label) || *label == CLUSTER)?;
+            let end = before
+                .iter()
+                .rposition(|label| is_end(label) || *label == CLUSTER)?;
             let (rest, group) = before.split_at(end + 1);
-            (rest, Some(group.join(".")).filter(|group| !group.is_empty()))
+            (
+                rest,
+                Some(group.join(".")).filter(|group| !group.is_empty()),
+            )
         }
         _ => (rest, None),
     };
     let (rest, cluster) = take(rest, CLUSTER);
     let end = rest.last().filter(|label| is_end(label))?;
-    let name = if PROTOCOLS.contains(end) { rest } else { &rest[..rest.len() - 1] };
+    let name = if PROTOCOLS.contains(end) {
+        rest
+    } else {
+        &rest[..rest.len() - 1]
+    };
     let name = match name {
-        [first, middle @ .., protocol] if PROTOCOLS.contains(protocol) && first.starts_with('_') => {
+        [first, middle @ .., protocol]
+            if PROTOCOLS.contains(protocol) && first.starts_with('_') =>
+        {
             [&[&first[1..]], middle].concat().join(".")
         }
         _ => name.join("."),
     };
     if name.is_empty() || PROTOCOLS.contains(&name.as_str()) {
-        return if labels.len() == 1 { None } else { Some(QueryTarget::Parent) };
+        return if labels.len() == 1 {
+            None
+        } else {
+            Some(QueryTarget::Parent)
+        };
     }
     let (group, name) = grouped(group, name);
     let cluster = cluster.map(str::to_owned);
@@ -136,24 +164,40 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
 
 /// Parses the short forms `orders`, `orders.pay` and `pay@@orders`, where `pay` is the group.
 fn short_form(labels: &[&str]) -> QueryTarget {
-    let parents = [SERVICE, ANY, INSTANCE, NAMESPACE, GROUP, CLUSTER].into_iter().chain(PROTOCOLS);
-    let is_parent = parents.into_iter().any(|parent| labels.last() == Some(&parent));
+    let parents = [SERVICE, ANY, INSTANCE, NAMESPACE, GROUP, CLUSTER]
+        .into_iter()
+        .chain(PROTOCOLS);
+    let is_parent = parents
+        .into_iter()
+        .any(|parent| labels.last() == Some(&parent));
     let all = labels.join(".");
     let wanted = match labels {
         [name @ .., group] if !name.is_empty() && !all.contains(GROUPED) => {
             let name = name.join(".");
             let group = Some((*group).to_owned());
-            ServiceLookup { name, group, otherwise: Some(all), is_parent, ..ServiceLookup::default() }
+            ServiceLookup {
+                name,
+                group,
+                otherwise: Some(all),
+                is_parent,
+                ..ServiceLookup::default()
+            }
         }
         _ => {
             let (group, name) = grouped(None, all);
-            ServiceLookup { name, group, is_parent, ..ServiceLookup::default() }
+            ServiceLookup {
+                name,
+                group,
+                is_parent,
+                ..ServiceLookup::default()
+            }
         }
     };
     QueryTarget::Service(wanted)
 }
 
-/// Returns the group and the service name. A `name` of the form `GROUP@@NAME` is split, and overrides `group`.
+/// Returns the group and the service name. A `name` of the form `GROUP@@NAME` is split, and
+/// overrides `group`.
 fn grouped(group: Option<String>, name: String) -> (Option<String>, String) {
     match name.split_once(GROUPED) {
         Some((group, name)) => (Some(group.to_owned()), name.to_owned()),
@@ -175,7 +219,8 @@ pub(super) fn instance_label(ip: IpAddr, port: u16) -> String {
     label
 }
 
-/// Parses a label that [`instance_label`] wrote. Other spellings give `None`, so each instance has only one name.
+/// Parses a label that [`instance_label`] wrote. Other spellings give `None`, so each instance has
+/// only one name.
 fn instance(label: &str) -> Option<SocketAddr> {
     let (ip, port) = label.rsplit_once('-')?;
     let ip: IpAddr = match u128::from_str_radix(ip, 16) {
@@ -191,15 +236,28 @@ mod tests {
     use super::*;
 
     fn asked(name: &str) -> QueryTarget {
-        let labels: Vec<&[u8]> = name.split('.').filter(|label| !label.is_empty()).map(str::as_bytes).collect();
+        let labels: Vec<&[u8]> = name
+            .split('.')
+            .filter(|label| !label.is_empty())
+            .map(str::as_bytes)
+            .collect();
         QueryTarget::of(&labels)
     }
 
-    /// The service that a name asks for: `name`, `group`, `namespace`, `cluster`. `-` stands for none.
+    /// The service that a name asks for: `name`, `group`, `namespace`, `cluster`. `-` stands for
+    /// none.
     fn service(name: &str) -> String {
-        let QueryTarget::Service(wanted) = asked(name) else { return format!("{:?}", asked(name)) };
-        let parts = [wanted.group, wanted.namespace, wanted.cluster].map(|part| part.unwrap_or_else(|| "-".to_owned()));
-        format!("{} {}{}", wanted.name, parts.join(" "), if wanted.one { " one" } else { "" })
+        let QueryTarget::Service(wanted) = asked(name) else {
+            return format!("{:?}", asked(name));
+        };
+        let parts = [wanted.group, wanted.namespace, wanted.cluster]
+            .map(|part| part.unwrap_or_else(|| "-".to_owned()));
+        format!(
+            "{} {}{}",
+            wanted.name,
+            parts.join(" "),
+            if wanted.one { " one" } else { "" }
+        )
     }
 
     #[test]
@@ -207,10 +265,19 @@ mod tests {
         for (name, wanted) in [
             ("orders.service", "orders - - -"),
             ("com.example.orders.service", "com.example.orders - - -"),
-            ("orders.service.hz.cluster.pay.group.dev.ns", "orders pay dev hz"),
+            (
+                "orders.service.hz.cluster.pay.group.dev.ns",
+                "orders pay dev hz",
+            ),
             ("orders.service.pay.group", "orders pay - -"),
-            ("orders.service.com.example.pay.group.dev.ns", "orders com.example.pay dev -"),
-            ("orders.service.hz.cluster.com.pay.group", "orders com.pay - hz"),
+            (
+                "orders.service.com.example.pay.group.dev.ns",
+                "orders com.example.pay dev -",
+            ),
+            (
+                "orders.service.hz.cluster.com.pay.group",
+                "orders com.pay - hz",
+            ),
             ("orders.service.dev.ns", "orders - dev -"),
             ("a.service.b.service", "a.service.b - - -"),
             ("orders.any", "orders - - - one"),
@@ -225,9 +292,15 @@ mod tests {
     fn names_of_rfc_2782_mean_the_same() {
         for protocol in PROTOCOLS {
             assert_eq!(service(&format!("_orders.{protocol}")), "orders - - -");
-            assert_eq!(service(&format!("_orders.{protocol}.service.pay.group")), "orders pay - -");
+            assert_eq!(
+                service(&format!("_orders.{protocol}.service.pay.group")),
+                "orders pay - -"
+            );
         }
-        assert_eq!(service("_com.example.orders._tcp.service"), "com.example.orders - - -");
+        assert_eq!(
+            service("_com.example.orders._tcp.service"),
+            "com.example.orders - - -"
+        );
         assert_eq!(service("_orders._tcp.pay.group.dev.ns"), "orders pay dev -");
     }
 
@@ -236,18 +309,33 @@ mod tests {
         assert_eq!(service("orders"), "orders - - -");
         assert_eq!(service("orders.pay"), "orders pay - -");
         assert_eq!(service("com.example.orders"), "com.example orders - -");
-        let QueryTarget::Service(wanted) = asked("com.example.orders") else { panic!("a service") };
+        let QueryTarget::Service(wanted) = asked("com.example.orders") else {
+            panic!("a service")
+        };
         assert_eq!(wanted.otherwise.as_deref(), Some("com.example.orders"));
         assert_eq!(service("default_group@@orders"), "orders default_group - -");
-        assert_eq!(service("default_group@@com.example.orders"), "com.example.orders default_group - -");
+        assert_eq!(
+            service("default_group@@com.example.orders"),
+            "com.example.orders default_group - -"
+        );
     }
 
     #[test]
     fn parents_of_names_exist() {
-        for name in ["", "_tcp.service", "service.dev.ns", "any.pay.group", "_tcp.service.pay.group"] {
+        for name in [
+            "",
+            "_tcp.service",
+            "service.dev.ns",
+            "any.pay.group",
+            "_tcp.service.pay.group",
+        ] {
             assert_eq!(asked(name), QueryTarget::Parent, "{name}");
         }
-        assert_eq!(service("service"), "service - - -", "also the short form of a service");
+        assert_eq!(
+            service("service"),
+            "service - - -",
+            "also the short form of a service"
+        );
     }
 
     #[test]
@@ -255,18 +343,40 @@ mod tests {
         for address in ["10.0.0.1:8080", "255.255.255.255:0", "[2001:db8::1]:65535"] {
             let address: SocketAddr = address.parse().expect("an address");
             let label = instance_label(address.ip(), address.port());
-            assert_eq!(asked(&format!("{label}.i")), QueryTarget::Instance(address), "{label}");
+            assert_eq!(
+                asked(&format!("{label}.i")),
+                QueryTarget::Instance(address),
+                "{label}"
+            );
         }
-        let wrong = ["10-0-0-1", "10-0-0-1-65536", "010-0-0-1-80", "10-0-0-1-080", "10-0-0-1-+80", "x-80", "-"];
+        let wrong = [
+            "10-0-0-1",
+            "10-0-0-1-65536",
+            "010-0-0-1-80",
+            "10-0-0-1-080",
+            "10-0-0-1-+80",
+            "x-80",
+            "-",
+        ];
         for label in wrong {
-            assert_eq!(asked(&format!("{label}.i")), QueryTarget::Nothing, "{label}");
+            assert_eq!(
+                asked(&format!("{label}.i")),
+                QueryTarget::Nothing,
+                "{label}"
+            );
         }
         assert_eq!(asked("x.10-0-0-1-80.i"), QueryTarget::Nothing);
     }
 
     #[test]
     fn labels_that_are_no_text_ask_for_nothing() {
-        assert_eq!(QueryTarget::of(&[b"or\xFFders", b"service"]), QueryTarget::Nothing);
-        assert_eq!(QueryTarget::of(&[b"com.example", b"service"]), QueryTarget::Nothing);
+        assert_eq!(
+            QueryTarget::of(&[b"or\xFFders", b"service"]),
+            QueryTarget::Nothing
+        );
+        assert_eq!(
+            QueryTarget::of(&[b"com.example", b"service"]),
+            QueryTarget::Nothing
+        );
     }
 }

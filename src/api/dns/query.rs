@@ -10,7 +10,8 @@ use domain::base::{
 pub(super) const HEADER: usize = 12;
 /// Length of the OPT record that each answer to a query with EDNS has.
 pub(super) const OPT: usize = 11;
-/// The largest answer over UDP, whatever the client takes. Larger datagrams may be lost in fragments.
+/// The largest answer over UDP, whatever the client takes. Larger datagrams may be lost in
+/// fragments.
 pub(super) const UDP_BYTES: usize = 1_232;
 /// The largest answer over UDP for a client that names no size.
 const PLAIN_BYTES: usize = 512;
@@ -53,8 +54,8 @@ pub(super) struct DnsQuery<'a> {
 }
 
 impl<'a> DnsQuery<'a> {
-    /// Parses a message. An invalid query gets a `fault`. `None` if the message must not be answered: it is too short
-    /// for a header, or is itself a response.
+    /// Parses a message. An invalid query gets a `fault`. `None` if the message must not be
+    /// answered: it is too short for a header, or is itself a response.
     pub(super) fn read(bytes: &'a [u8], transport: DnsTransport) -> Option<Self> {
         let message = Message::from_slice(bytes).ok()?;
         let header = message.header();
@@ -71,13 +72,21 @@ impl<'a> DnsQuery<'a> {
             fault: Some(Rcode::FORMERR),
         };
         if header.opcode() != Opcode::QUERY {
-            return Some(Self { fault: Some(Rcode::NOTIMP), ..query });
+            return Some(Self {
+                fault: Some(Rcode::NOTIMP),
+                ..query
+            });
         }
-        let Ok(asked) = message.sole_question() else { return Some(query) };
+        let Ok(asked) = message.sole_question() else {
+            return Some(query);
+        };
         let end = HEADER + usize::from(asked.qname().compose_len()) + 4;
-        // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer does not count as
-        // compressed.
-        let is_in_place = asked.qname().as_flat_slice().is_some_and(|name| bytes[HEADER..].starts_with(name));
+        // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer
+        // does not count as compressed.
+        let is_in_place = asked
+            .qname()
+            .as_flat_slice()
+            .is_some_and(|name| bytes[HEADER..].starts_with(name));
         if !is_in_place || end > bytes.len() {
             return Some(query);
         }
@@ -85,7 +94,9 @@ impl<'a> DnsQuery<'a> {
         query.rtype = asked.qtype();
         query.fault = (!matches!(asked.qclass(), Class::IN | Class::ANY)).then_some(Rcode::REFUSED);
         let opt = message.opt();
-        let size = opt.as_ref().map_or(PLAIN_BYTES, |opt| opt.udp_payload_size().into());
+        let size = opt
+            .as_ref()
+            .map_or(PLAIN_BYTES, |opt| opt.udp_payload_size().into());
         query.edns = match opt {
             None => Edns::None,
             Some(opt) if opt.version() == 0 => Edns::Version0,
@@ -101,19 +112,20 @@ impl<'a> DnsQuery<'a> {
         Some(query)
     }
 
-    /// The queried name as it was sent: in the encoding of DNS, and in its original case. Empty if the query is
-    /// unreadable.
+    /// The queried name as it was sent: in the encoding of DNS, and in its original case. Empty if
+    /// the query is unreadable.
     pub(super) fn name(&self) -> &'a [u8] {
         &self.bytes[..self.bytes.len().saturating_sub(4)]
     }
 
-    /// The byte offset in the response at which its records begin, after the header and the repeated question.
+    /// The byte offset in the response at which its records begin, after the header and the
+    /// repeated question.
     pub(super) fn start(&self) -> usize {
         HEADER + self.bytes.len()
     }
 
-    /// Starts the header of the response. It repeats the query's id, opcode and RD flag, and the caller adds the
-    /// response code.
+    /// Starts the header of the response. It repeats the query's id, opcode and RD flag, and the
+    /// caller adds the response code.
     pub(super) fn reply(&self) -> Header {
         let mut header = Header::new();
         header.set_id(self.header.id());
@@ -148,8 +160,9 @@ impl LowercaseName {
         &self.bytes[..self.length]
     }
 
-    /// Splits the part of this name in front of `zone` into its labels, such as `orders` and `service` for
-    /// `orders.service.nacos`. `zone` is an encoded name in lower case. `None` if this name is not in the zone.
+    /// Splits the part of this name in front of `zone` into its labels, such as `orders` and
+    /// `service` for `orders.service.nacos`. `zone` is an encoded name in lower case. `None` if
+    /// this name is not in the zone.
     pub(super) fn labels_in(&self, zone: &[u8]) -> Option<Vec<&[u8]>> {
         let mut rest = self.as_bytes();
         let mut labels = Vec::new();

@@ -1,7 +1,7 @@
 //! Limits the queries per second of each source address.
 //!
-//! The table has a fixed size. Sources that share a slot also share the limit, which is rare and does no harm below the
-//! limit.
+//! The table has a fixed size. Sources that share a slot also share the limit, which is rare and
+//! does no harm below the limit.
 
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -26,8 +26,14 @@ impl SourceRateLimit {
     /// Allows each source `limit` queries in a second. `None` means no limit.
     pub(super) fn new(limit: Option<u32>) -> Self {
         let slots = if limit.is_some() { SLOTS } else { 0 };
-        let counts = std::iter::repeat_with(AtomicU64::default).take(slots).collect();
-        Self { limit: limit.unwrap_or_default(), counts, hasher: RandomState::new() }
+        let counts = std::iter::repeat_with(AtomicU64::default)
+            .take(slots)
+            .collect();
+        Self {
+            limit: limit.unwrap_or_default(),
+            counts,
+            hasher: RandomState::new(),
+        }
     }
 
     /// Counts a query, and returns whether it may be answered.
@@ -37,8 +43,16 @@ impl SourceRateLimit {
         }
         let slot = &self.counts[self.hasher.hash_one(Source::from(from)) as usize % SLOTS];
         let second = (now.0 / 1_000) << 32;
-        let counted = |count: u64| if count >> 32 == second >> 32 { count + 1 } else { second + 1 };
-        let before = slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| Some(counted(count)));
+        let counted = |count: u64| {
+            if count >> 32 == second >> 32 {
+                count + 1
+            } else {
+                second + 1
+            }
+        };
+        let before = slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| {
+            Some(counted(count))
+        });
         let (Ok(before) | Err(before)) = before;
         counted(before) as u32 <= self.limit
     }
@@ -51,13 +65,25 @@ mod tests {
     #[test]
     fn a_source_over_the_limit_waits_for_the_next_second_and_stops_nobody_else() {
         let limit = SourceRateLimit::new(Some(3));
-        let allowed =
-            |from: &str, now| (0..5).filter(|_| limit.allows(from.parse().expect("an IP"), Tick(now))).count();
+        let allowed = |from: &str, now| {
+            (0..5)
+                .filter(|_| limit.allows(from.parse().expect("an IP"), Tick(now)))
+                .count()
+        };
         assert_eq!(allowed("10.0.0.1", 5_000), 3);
         assert_eq!(allowed("10.0.0.1", 5_999), 0);
         assert_eq!(allowed("::ffff:10.0.0.1", 5_999), 0, "the same address");
         assert_eq!(allowed("10.0.0.1", 6_000), 3);
-        assert_eq!(allowed("2001:db8::1", 6_000) + allowed("2001:db8::2", 6_000), 3, "the same network");
-        assert_eq!((0..100).filter(|_| SourceRateLimit::new(None).allows([10, 0, 0, 1].into(), Tick(0))).count(), 100);
+        assert_eq!(
+            allowed("2001:db8::1", 6_000) + allowed("2001:db8::2", 6_000),
+            3,
+            "the same network"
+        );
+        assert_eq!(
+            (0..100)
+                .filter(|_| SourceRateLimit::new(None).allows([10, 0, 0, 1].into(), Tick(0)))
+                .count(),
+            100
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Answers queries from the registry, without sockets.
 //!
-//! What a name means is looked up again after a second, and the instances of a service are read again only when it has
-//! changed.
+//! What a name means is looked up again after a second, and the instances of a service are read
+//! again only when it has changed.
 
 use std::{
     collections::BTreeSet,
@@ -34,9 +34,11 @@ use crate::dns::{
 
 /// Memory of the cached answers.
 const CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// How long a name means the same service. Then another service may come first, if their names differ only in case.
+/// How long a name means the same service. Then another service may come first, if their names
+/// differ only in case.
 const MEANING_MILLIS: u64 = 1_000;
-/// Services that are remembered so that a warning is logged once for each. When there are more, the memory is cleared.
+/// Services that are remembered so that a warning is logged once for each. When there are more, the
+/// memory is cleared.
 const MAX_WARNED: usize = 1_024;
 
 /// The outcome of a query, as metrics name it.
@@ -97,13 +99,15 @@ impl CachedService {
         view.listed && view.revision == self.revision
     }
 
-    /// An estimate of this entry's memory with all its encoded answers, for the budget of the cache.
+    /// An estimate of this entry's memory with all its encoded answers, for the budget of the
+    /// cache.
     fn bytes(&self) -> usize {
         const EACH: usize = size_of::<DnsEndpoint>() + 128;
         size_of::<Self>() + self.endpoints.len() * EACH
     }
 
-    /// Draws a random instance among those with a record of this type, in proportion to the weights.
+    /// Draws a random instance among those with a record of this type, in proportion to the
+    /// weights.
     fn pick_weighted(&self, rtype: Rtype, rng: &mut Rng) -> Option<&DnsEndpoint> {
         let fits = |one: &&DnsEndpoint| match rtype {
             Rtype::A => matches!(one.host, EndpointHost::Ip(IpAddr::V4(_))),
@@ -128,15 +132,18 @@ impl Resolver {
     /// A resolver for the zone and the namespaces in the settings, with an empty cache.
     pub fn new(settings: &DnsSettings) -> Self {
         Self {
-            zone: Zone { name: settings.zone.0.clone(), ttl: settings.ttl },
+            zone: Zone {
+                name: settings.zone.0.clone(),
+                ttl: settings.ttl,
+            },
             namespaces: settings.namespaces.clone(),
             cache: Mutex::new(NameCache::new(CACHE_BYTES)),
             warned: Mutex::default(),
         }
     }
 
-    /// Writes the answer to a message into `out`. Returns the outcome, and whether records are missing because the
-    /// answer would be too long. `None` if the message needs no answer.
+    /// Writes the answer to a message into `out`. Returns the outcome, and whether records are
+    /// missing because the answer would be too long. `None` if the message needs no answer.
     pub fn answer(
         &self,
         context: ResolveContext<'_>,
@@ -151,7 +158,11 @@ impl Resolver {
             Some((outcome, is_cut))
         };
         if let Some(fault) = query.fault {
-            let outcome = if fault == Rcode::REFUSED { QueryOutcome::Refused } else { QueryOutcome::Invalid };
+            let outcome = if fault == Rcode::REFUSED {
+                QueryOutcome::Refused
+            } else {
+                QueryOutcome::Invalid
+            };
             return write(outcome, &EncodedAnswer::error(fault));
         }
         if query.edns == Edns::Newer {
@@ -168,8 +179,9 @@ impl Resolver {
         self.answer_cached(query, &known, rng, out)
     }
 
-    /// Writes the answer for a resolved service into `out`, reusing its encoded records unless one random instance is
-    /// asked for. Returns the outcome, and whether records were cut. Never `None`.
+    /// Writes the answer for a resolved service into `out`, reusing its encoded records unless one
+    /// random instance is asked for. Returns the outcome, and whether records were cut. Never
+    /// `None`.
     fn answer_cached(
         &self,
         query: &DnsQuery<'_>,
@@ -177,15 +189,17 @@ impl Resolver {
         rng: &mut Rng,
         out: &mut Vec<u8>,
     ) -> Option<(QueryOutcome, bool)> {
-        let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV].into_iter().position(|rtype| rtype == query.rtype);
+        let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV]
+            .into_iter()
+            .position(|rtype| rtype == query.rtype);
         let made;
         let answer = match kind {
-            Some(kind) if !known.one => {
-                known.answers[kind].get_or_init(|| EncodedAnswer::of(query, &self.zone, &known.endpoints))
-            }
+            Some(kind) if !known.one => known.answers[kind]
+                .get_or_init(|| EncodedAnswer::of(query, &self.zone, &known.endpoints)),
             Some(_) => {
                 let drawn = known.pick_weighted(query.rtype, rng);
-                made = EncodedAnswer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
+                made =
+                    EncodedAnswer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
                 &made
             }
             None => {
@@ -193,31 +207,48 @@ impl Resolver {
                 &made
             }
         };
-        let outcome = if answer.has_records() { QueryOutcome::Answered } else { QueryOutcome::Empty };
+        let outcome = if answer.has_records() {
+            QueryOutcome::Answered
+        } else {
+            QueryOutcome::Empty
+        };
         Some((outcome, answer.write(query, rng, out) || answer.is_cut))
     }
 
-    /// When the TTL of an answer given now ends. A drain waits until then, because clients may cache the answer.
+    /// When the TTL of an answer given now ends. A drain waits until then, because clients may
+    /// cache the answer.
     fn expiry(&self, now: Tick) -> Tick {
         now + u64::from(self.zone.ttl) * 1_000
     }
 
-    /// The cached service of a name. `None` if the name must be resolved again: the entry is missing or a second old,
-    /// the service has changed, or the node's data is incomplete. Records the read, so that a drain waits for the TTL.
-    fn cached(&self, context: ResolveContext<'_>, name: &LowercaseName) -> Option<Arc<CachedService>> {
+    /// The cached service of a name. `None` if the name must be resolved again: the entry is
+    /// missing or a second old, the service has changed, or the node's data is incomplete. Records
+    /// the read, so that a drain waits for the TTL.
+    fn cached(
+        &self,
+        context: ResolveContext<'_>,
+        name: &LowercaseName,
+    ) -> Option<Arc<CachedService>> {
         if context.phase == Phase::Loading {
             return None;
         }
-        let known = self.cache.lock().get(name.as_bytes(), CachedService::bytes)?;
+        let known = self
+            .cache
+            .lock()
+            .get(name.as_bytes(), CachedService::bytes)?;
         known.service.note_read(self.expiry(context.now));
         let view = known.service.view();
         let is_certain = context.reader.check_certain(Some(&view)).is_ok();
-        let age = context.now.0.saturating_sub(known.found.load(Ordering::Relaxed));
+        let age = context
+            .now
+            .0
+            .saturating_sub(known.found.load(Ordering::Relaxed));
         (is_certain && age < MEANING_MILLIS && known.is_current(&view)).then_some(known)
     }
 
-    /// Resolves a name in the registry, and caches its service. If the name resolves to no service, `Err` has the
-    /// finished answer: an error, a negative answer, the SOA record, or the record of a single instance.
+    /// Resolves a name in the registry, and caches its service. If the name resolves to no service,
+    /// `Err` has the finished answer: an error, a negative answer, the SOA record, or the record of
+    /// a single instance.
     fn find(
         &self,
         context: ResolveContext<'_>,
@@ -230,13 +261,23 @@ impl Resolver {
         };
         let wanted = match QueryTarget::of(&labels) {
             QueryTarget::Parent if labels.is_empty() && query.rtype == Rtype::SOA => {
-                return Err((QueryOutcome::Answered, EncodedAnswer::soa(query, &self.zone)));
+                return Err((
+                    QueryOutcome::Answered,
+                    EncodedAnswer::soa(query, &self.zone),
+                ));
             }
             QueryTarget::Parent => return Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
             QueryTarget::Nothing => return Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
             QueryTarget::Instance(address) => {
                 let answer = EncodedAnswer::of(query, &self.zone, &[DnsEndpoint::at(address)]);
-                return Err((if answer.has_records() { QueryOutcome::Answered } else { QueryOutcome::Empty }, answer));
+                return Err((
+                    if answer.has_records() {
+                        QueryOutcome::Answered
+                    } else {
+                        QueryOutcome::Empty
+                    },
+                    answer,
+                ));
             }
             QueryTarget::Service(wanted) => wanted,
         };
@@ -248,32 +289,47 @@ impl Resolver {
             Ok(Some(service)) => Ok(self.cache_service(context.now, name, service, &wanted)),
             Ok(None) if wanted.is_parent => Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
             Ok(None) => Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
-            Err(_) => Err((QueryOutcome::Unavailable, EncodedAnswer::error(Rcode::SERVFAIL))),
+            Err(_) => Err((
+                QueryOutcome::Unavailable,
+                EncodedAnswer::error(Rcode::SERVFAIL),
+            )),
         }
     }
 
-    /// Looks up a service in the namespaces that DNS exposes, ignoring case. If the group of a short name does not
-    /// exist, tries the whole name in the default group. `None` if there is no such service, and an error if the node's
-    /// data is too incomplete to tell.
-    fn service(&self, reader: &Reader, wanted: &ServiceLookup) -> Result<Option<Arc<Service>>, NodeError> {
+    /// Looks up a service in the namespaces that DNS exposes, ignoring case. If the group of a
+    /// short name does not exist, tries the whole name in the default group. `None` if there is no
+    /// such service, and an error if the node's data is too incomplete to tell.
+    fn service(
+        &self,
+        reader: &Reader,
+        wanted: &ServiceLookup,
+    ) -> Result<Option<Arc<Service>>, NodeError> {
         let namespace = match &wanted.namespace {
             None => self.namespaces.first(),
-            Some(name) => self.namespaces.iter().find(|namespace| namespace.eq_ignore_ascii_case(name)),
+            Some(name) => self
+                .namespaces
+                .iter()
+                .find(|namespace| namespace.eq_ignore_ascii_case(name)),
         };
-        let Some(namespace) = namespace else { return Ok(None) };
+        let Some(namespace) = namespace else {
+            return Ok(None);
+        };
         let group = wanted.group.as_deref().unwrap_or(DEFAULT_GROUP);
         let mut found = reader.service_in_any_case(namespace, group, &wanted.name)?;
         if let (CaseInsensitiveMatch::NoGroup, Some(name)) = (&found, &wanted.otherwise) {
             found = reader.service_in_any_case(namespace, DEFAULT_GROUP, name)?;
         }
-        let CaseInsensitiveMatch::Service(service, other) = found else { return Ok(None) };
+        let CaseInsensitiveMatch::Service(service, other) = found else {
+            return Ok(None);
+        };
         if let Some(other) = other {
             self.warn_hidden(&service, &other);
         }
         Ok(Some(service))
     }
 
-    /// Logs once that DNS cannot show `hidden`, because its name differs from that of `first` only in case.
+    /// Logs once that DNS cannot show `hidden`, because its name differs from that of `first` only
+    /// in case.
     fn warn_hidden(&self, first: &Service, hidden: &Service) {
         let mut warned = self.warned.lock();
         if warned.len() >= MAX_WARNED {
@@ -284,8 +340,8 @@ impl Resolver {
         }
     }
 
-    /// Caches a service with its endpoints under a name, or renews the entry if the service has not changed. Records
-    /// the read, so that a drain waits for the TTL.
+    /// Caches a service with its endpoints under a name, or renews the entry if the service has not
+    /// changed. Records the read, so that a drain waits for the TTL.
     fn cache_service(
         &self,
         now: Tick,
@@ -310,7 +366,9 @@ impl Resolver {
             answers: Default::default(),
             service,
         });
-        self.cache.lock().insert(name.as_bytes().into(), known.clone(), known.bytes());
+        self.cache
+            .lock()
+            .insert(name.as_bytes().into(), known.clone(), known.bytes());
         known
     }
 }

@@ -1,4 +1,5 @@
-//! The rules for answers, without sockets. `docs/guides/xds-dns.md` says which program needs which of them.
+//! The rules for answers, without sockets. `docs/guides/xds-dns.md` says which program needs which
+//! of them.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -16,7 +17,8 @@ use roster_engine::{
     task::steps,
 };
 use roster_model::{
-    Attributes, Instance, MetadataOperation, NodeId, Now, Proposal, Published, ServiceKey, ServiceMetadata, Tick,
+    Attributes, Instance, MetadataOperation, NodeId, Now, Proposal, Published, ServiceKey,
+    ServiceMetadata, Tick,
 };
 use roster_wire::peer::Phase;
 
@@ -50,12 +52,18 @@ struct DecodedAnswer {
 }
 
 fn instance(ip: &str, port: u16) -> Instance {
-    Instance { ip: ip.into(), port, ..Instance::default() }
+    Instance {
+        ip: ip.into(),
+        port,
+        ..Instance::default()
+    }
 }
 
 /// Instances with different addresses.
 fn many(count: u32) -> Vec<Instance> {
-    (0..count).map(|n| instance(&format!("10.0.{}.{}", n / 250, n % 250), 8_080)).collect()
+    (0..count)
+        .map(|n| instance(&format!("10.0.{}.{}", n / 250, n % 250), 8_080))
+        .collect()
 }
 
 /// A question. `size` is that of EDNS.
@@ -64,7 +72,9 @@ fn question(name: &str, rtype: Rtype, size: Option<u16>) -> Vec<u8> {
     message.header_mut().set_id(4_711);
     message.header_mut().set_rd(true);
     let mut message = message.question();
-    message.push((Name::vec_from_str(name).expect("a name"), rtype)).expect("short");
+    message
+        .push((Name::vec_from_str(name).expect("a name"), rtype))
+        .expect("short");
     let mut message = message.additional();
     if let Some(size) = size {
         message
@@ -80,21 +90,49 @@ fn question(name: &str, rtype: Rtype, size: Option<u16>) -> Vec<u8> {
 fn decode(asked: &[u8], bytes: &[u8], outcome: QueryOutcome) -> DecodedAnswer {
     let message = Message::from_slice(bytes).expect("a header");
     let header = message.header();
-    assert!(header.qr() && !header.ra() && header.id() == 4_711 && header.rd(), "{header:?}");
-    let name_end = bytes.len().min(12 + asked[12..].iter().position(|byte| *byte == 0).expect("a name") + 5);
-    assert_eq!(bytes[12..name_end], asked[12..name_end], "the question is given back byte for byte");
+    assert!(
+        header.qr() && !header.ra() && header.id() == 4_711 && header.rd(),
+        "{header:?}"
+    );
+    let name_end = bytes.len().min(
+        12 + asked[12..]
+            .iter()
+            .position(|byte| *byte == 0)
+            .expect("a name")
+            + 5,
+    );
+    assert_eq!(
+        bytes[12..name_end],
+        asked[12..name_end],
+        "the question is given back byte for byte"
+    );
     let (_, answer, authority, additional) = message.sections().expect("sections");
     let mut records = Vec::new();
     for record in answer {
         let record = record.expect("a record");
         assert_eq!(record.ttl().as_secs(), 1);
         let text = match record.rtype() {
-            Rtype::A => record.to_record::<A>().expect("A").map(|record| record.data().to_string()),
-            Rtype::AAAA => record.to_record::<Aaaa>().expect("AAAA").map(|record| record.data().to_string()),
-            Rtype::SRV => record.to_record::<Srv<ParsedName<_>>>().expect("SRV").map(|record| {
-                let data = record.data();
-                format!("{} {} {} {}", data.priority(), data.weight(), data.port(), data.target())
-            }),
+            Rtype::A => record
+                .to_record::<A>()
+                .expect("A")
+                .map(|record| record.data().to_string()),
+            Rtype::AAAA => record
+                .to_record::<Aaaa>()
+                .expect("AAAA")
+                .map(|record| record.data().to_string()),
+            Rtype::SRV => record
+                .to_record::<Srv<ParsedName<_>>>()
+                .expect("SRV")
+                .map(|record| {
+                    let data = record.data();
+                    format!(
+                        "{} {} {} {}",
+                        data.priority(),
+                        data.weight(),
+                        data.port(),
+                        data.target()
+                    )
+                }),
             _ => Some(record.rtype().to_string()),
         };
         records.push(text.expect("of its type"));
@@ -109,20 +147,43 @@ fn decode(asked: &[u8], bytes: &[u8], outcome: QueryOutcome) -> DecodedAnswer {
         let record = record.expect("a record");
         let name = record.owner().to_string();
         match record.rtype() {
-            Rtype::A => record.to_record::<A>().expect("A").map(|one| (name, one.data().addr().into())),
-            Rtype::AAAA => record.to_record::<Aaaa>().expect("AAAA").map(|one| (name, one.data().addr().into())),
+            Rtype::A => record
+                .to_record::<A>()
+                .expect("A")
+                .map(|one| (name, one.data().addr().into())),
+            Rtype::AAAA => record
+                .to_record::<Aaaa>()
+                .expect("AAAA")
+                .map(|one| (name, one.data().addr().into())),
             _ => None,
         }
     });
     let glue = glue.collect();
-    DecodedAnswer { rcode: header.rcode(), cut: header.tc(), records, soa, glue, outcome, bytes: bytes.to_vec() }
+    DecodedAnswer {
+        rcode: header.rcode(),
+        cut: header.tc(),
+        records,
+        soa,
+        glue,
+        outcome,
+        bytes: bytes.to_vec(),
+    }
 }
 
 impl DnsFixture {
     fn new() -> Self {
-        let now = Now { tick: Tick(0), wall: EPOCH };
-        let mut node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
-        node.handle(now, Input::CeilingStored(EPOCH + 10_000)).expect("never refused");
+        let now = Now {
+            tick: Tick(0),
+            wall: EPOCH,
+        };
+        let mut node = Node::new(
+            NodeSettings::DEFAULT,
+            Membership::alone(NodeId(1), "n1:8848"),
+            now,
+            0,
+        );
+        node.handle(now, Input::CeilingStored(EPOCH + 10_000))
+            .expect("never refused");
         let settings = DnsSettings {
             port: 0,
             namespaces: vec!["public".into(), "dev".into()],
@@ -142,31 +203,53 @@ impl DnsFixture {
     }
 
     fn handle(&mut self, input: Input) {
-        self.node.handle(Now { tick: self.now, wall: EPOCH + self.now.0 }, input).expect("not refused");
+        self.node
+            .handle(
+                Now {
+                    tick: self.now,
+                    wall: EPOCH + self.now.0,
+                },
+                input,
+            )
+            .expect("not refused");
     }
 
     /// Registers all instances of a service, written as `namespace/group/name` or only its name.
     fn register(&mut self, service: &str, instances: Vec<Instance>) {
         let parts: Vec<&str> = service.split('/').collect();
-        let [namespace, group, name] = parts[..] else { return self.register(&format!("//{service}"), instances) };
+        let [namespace, group, name] = parts[..] else {
+            return self.register(&format!("//{service}"), instances);
+        };
         let key = ServiceKey::new(namespace, group, name).expect("legal");
         self.handle(Input::Connect("c1".into(), Attributes::default()));
-        self.handle(Input::write("c1".into(), key, WriteOperation::Register(Published::Batch(instances.into()))));
+        self.handle(Input::write(
+            "c1".into(),
+            key,
+            WriteOperation::Register(Published::Batch(instances.into())),
+        ));
     }
 
     fn send(&mut self, asked: &[u8], transport: DnsTransport) -> Option<DecodedAnswer> {
-        let moment = ResolveContext { reader: self.node.reader(), phase: self.phase, now: self.now };
+        let moment = ResolveContext {
+            reader: self.node.reader(),
+            phase: self.phase,
+            now: self.now,
+        };
         let mut out = Vec::new();
-        let (outcome, _) = self.answers.answer(moment, asked, transport, &mut self.dice, &mut out)?;
+        let (outcome, _) =
+            self.answers
+                .answer(moment, asked, transport, &mut self.dice, &mut out)?;
         Some(decode(asked, &out, outcome))
     }
 
     fn tcp(&mut self, name: &str, rtype: Rtype) -> DecodedAnswer {
-        self.send(&question(name, rtype, None), DnsTransport::Tcp).expect("answered")
+        self.send(&question(name, rtype, None), DnsTransport::Tcp)
+            .expect("answered")
     }
 
     fn udp(&mut self, name: &str, rtype: Rtype, size: Option<u16>) -> DecodedAnswer {
-        self.send(&question(name, rtype, size), DnsTransport::Udp).expect("answered")
+        self.send(&question(name, rtype, size), DnsTransport::Udp)
+            .expect("answered")
     }
 
     fn srv(&mut self, name: &str) -> Vec<String> {
@@ -178,32 +261,60 @@ impl DnsFixture {
 fn instances_on_one_host_have_targets_of_their_own_in_a_fixed_order() {
     let mut scene = DnsFixture::new();
     let ports = [8_083, 8_080, 8_082, 8_081];
-    scene.register("orders", ports.map(|port| instance("10.0.0.1", port)).into());
+    scene.register(
+        "orders",
+        ports.map(|port| instance("10.0.0.1", port)).into(),
+    );
     let wanted = [0, 1, 2, 3].map(|n| format!("0 256 808{n} 10-0-0-1-808{n}.i.nacos"));
     let reply = scene.tcp("orders.service.nacos", Rtype::SRV);
     assert_eq!(reply.records, wanted);
-    assert!((0..20).all(|_| scene.tcp("orders.service.nacos", Rtype::SRV) == reply), "the same bytes each time");
-    assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records, ["10.0.0.1"], "each address once");
+    assert!(
+        (0..20).all(|_| scene.tcp("orders.service.nacos", Rtype::SRV) == reply),
+        "the same bytes each time"
+    );
+    assert_eq!(
+        scene.tcp("orders.service.nacos", Rtype::A).records,
+        ["10.0.0.1"],
+        "each address once"
+    );
 }
 
 #[test]
 fn the_address_of_each_target_is_known() {
     let mut scene = DnsFixture::new();
-    scene.register("orders", vec![instance("10.0.0.1", 80), instance("2001:db8::1", 81)]);
+    scene.register(
+        "orders",
+        vec![instance("10.0.0.1", 80), instance("2001:db8::1", 81)],
+    );
     let reply = scene.tcp("orders.service.nacos", Rtype::SRV);
     assert_eq!(reply.glue.len(), 2);
     for (name, ip) in &reply.glue {
-        assert!(reply.records.iter().any(|record| record.ends_with(name)), "{name}");
+        assert!(
+            reply.records.iter().any(|record| record.ends_with(name)),
+            "{name}"
+        );
         let rtype = if ip.is_ipv4() { Rtype::A } else { Rtype::AAAA };
         assert_eq!(scene.tcp(name, rtype).records, [ip.to_string()]);
     }
     // Also on a node that does not know the instance, and while it loads.
     let mut other = DnsFixture::new();
     other.phase = Phase::Loading;
-    assert_eq!(other.tcp("10-0-0-9-80.i.nacos", Rtype::A).records, ["10.0.0.9"]);
-    assert_eq!(other.tcp("10-0-0-9-80.i.nacos", Rtype::SRV).records, ["0 1 80 10-0-0-9-80.i.nacos"]);
-    assert_eq!(other.tcp("10-0-0-9-80.i.nacos", Rtype::AAAA).rcode, Rcode::NOERROR);
-    assert_eq!(other.tcp("10-0-0-999-80.i.nacos", Rtype::A).rcode, Rcode::NXDOMAIN);
+    assert_eq!(
+        other.tcp("10-0-0-9-80.i.nacos", Rtype::A).records,
+        ["10.0.0.9"]
+    );
+    assert_eq!(
+        other.tcp("10-0-0-9-80.i.nacos", Rtype::SRV).records,
+        ["0 1 80 10-0-0-9-80.i.nacos"]
+    );
+    assert_eq!(
+        other.tcp("10-0-0-9-80.i.nacos", Rtype::AAAA).rcode,
+        Rcode::NOERROR
+    );
+    assert_eq!(
+        other.tcp("10-0-0-999-80.i.nacos", Rtype::A).rcode,
+        Rcode::NXDOMAIN
+    );
 }
 
 #[test]
@@ -211,26 +322,55 @@ fn long_answers_over_udp_lose_glue_first_and_then_the_last_records() {
     let mut scene = DnsFixture::new();
     scene.register("orders", many(100));
     let all = scene.tcp("orders.service.nacos", Rtype::SRV);
-    assert_eq!((all.records.len(), all.glue.len(), all.cut), (100, 100, false));
-    for (size, most) in [(None, 512), (Some(100), 512), (Some(800), 800), (Some(1_232), 1_232), (Some(4_096), 1_232)] {
+    assert_eq!(
+        (all.records.len(), all.glue.len(), all.cut),
+        (100, 100, false)
+    );
+    for (size, most) in [
+        (None, 512),
+        (Some(100), 512),
+        (Some(800), 800),
+        (Some(1_232), 1_232),
+        (Some(4_096), 1_232),
+    ] {
         let reply = scene.udp("orders.service.nacos", Rtype::SRV, size);
-        assert!(reply.cut && reply.glue.is_empty() && reply.bytes.len() <= most, "{size:?}: {reply:?}");
+        assert!(
+            reply.cut && reply.glue.is_empty() && reply.bytes.len() <= most,
+            "{size:?}: {reply:?}"
+        );
         assert!(reply.bytes.len() + 45 > most, "as many records as fit");
         assert_eq!(reply.records, all.records[..reply.records.len()]);
-        assert_eq!(scene.udp("orders.service.nacos", Rtype::SRV, size), reply, "the same bytes each time");
+        assert_eq!(
+            scene.udp("orders.service.nacos", Rtype::SRV, size),
+            reply,
+            "the same bytes each time"
+        );
     }
     scene.register("few", many(11));
     let reply = scene.udp("few.service.nacos", Rtype::SRV, None);
-    assert_eq!((reply.records.len(), reply.glue.len(), reply.cut), (11, 0, false), "without glue it fits");
+    assert_eq!(
+        (reply.records.len(), reply.glue.len(), reply.cut),
+        (11, 0, false),
+        "without glue it fits"
+    );
 }
 
 #[test]
 fn addresses_are_shuffled_and_complete() {
     let mut scene = DnsFixture::new();
     scene.register("orders", many(20));
-    let replies: Vec<DecodedAnswer> = (0..400).map(|_| scene.udp("orders.service.nacos", Rtype::A, None)).collect();
-    let sets: BTreeSet<BTreeSet<&String>> = replies.iter().map(|reply| reply.records.iter().collect()).collect();
-    assert_eq!((sets.len(), sets.first().map(BTreeSet::len)), (1, Some(20)), "always all of them");
+    let replies: Vec<DecodedAnswer> = (0..400)
+        .map(|_| scene.udp("orders.service.nacos", Rtype::A, None))
+        .collect();
+    let sets: BTreeSet<BTreeSet<&String>> = replies
+        .iter()
+        .map(|reply| reply.records.iter().collect())
+        .collect();
+    assert_eq!(
+        (sets.len(), sets.first().map(BTreeSet::len)),
+        (1, Some(20)),
+        "always all of them"
+    );
     let first: BTreeSet<&String> = replies.iter().map(|reply| &reply.records[0]).collect();
     assert_eq!(first.len(), 20, "each is first sometimes");
     // A cut answer has the same part each time.
@@ -248,14 +388,25 @@ fn addresses_are_shuffled_and_complete() {
 fn any_has_no_record_without_an_address_of_that_family() {
     let mut scene = DnsFixture::new();
     scene.register("orders", vec![instance("10.0.0.1", 80)]);
-    assert!(scene.tcp("orders.any.nacos", Rtype::AAAA).records.is_empty());
+    assert!(
+        scene
+            .tcp("orders.any.nacos", Rtype::AAAA)
+            .records
+            .is_empty()
+    );
 }
 
 #[test]
 fn any_is_one_instance_by_weight() {
     let mut scene = DnsFixture::new();
-    let heavy = Instance { weight: 9.0, ..instance("10.0.0.2", 81) };
-    scene.register("orders", vec![instance("10.0.0.1", 80), heavy, instance("2001:db8::1", 82)]);
+    let heavy = Instance {
+        weight: 9.0,
+        ..instance("10.0.0.2", 81)
+    };
+    scene.register(
+        "orders",
+        vec![instance("10.0.0.1", 80), heavy, instance("2001:db8::1", 82)],
+    );
     let mut count = 0;
     for _ in 0..1_000 {
         let reply = scene.tcp("orders.any.nacos", Rtype::A).records;
@@ -263,7 +414,10 @@ fn any_is_one_instance_by_weight() {
         count += usize::from(reply[0] == "10.0.0.2");
     }
     assert!((850..950).contains(&count), "nine of ten: {count}");
-    assert_eq!(scene.tcp("orders.any.nacos", Rtype::AAAA).records, ["2001:db8::1"]);
+    assert_eq!(
+        scene.tcp("orders.any.nacos", Rtype::AAAA).records,
+        ["2001:db8::1"]
+    );
     assert_eq!(scene.tcp("orders.any.nacos", Rtype::SRV).records.len(), 1);
 }
 
@@ -272,27 +426,50 @@ fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
     let mut scene = DnsFixture::new();
     scene.phase = Phase::Loading;
     let reply = scene.tcp("orders.service.nacos", Rtype::A);
-    assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::SERVFAIL, None, QueryOutcome::Unavailable));
+    assert_eq!(
+        (reply.rcode, reply.soa, reply.outcome),
+        (Rcode::SERVFAIL, None, QueryOutcome::Unavailable)
+    );
     scene.phase = Phase::Serving;
     let reply = scene.tcp("orders.service.nacos", Rtype::A);
-    assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NXDOMAIN, Some((1, 1)), QueryOutcome::UnknownName));
+    assert_eq!(
+        (reply.rcode, reply.soa, reply.outcome),
+        (Rcode::NXDOMAIN, Some((1, 1)), QueryOutcome::UnknownName)
+    );
     scene.register("orders", many(1));
     assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records.len(), 1);
     scene.register("orders", Vec::new());
     for rtype in [Rtype::A, Rtype::AAAA, Rtype::SRV] {
         let reply = scene.tcp("orders.service.nacos", rtype);
-        assert_eq!((reply.rcode, reply.soa, reply.outcome), (Rcode::NOERROR, Some((1, 1)), QueryOutcome::Empty));
+        assert_eq!(
+            (reply.rcode, reply.soa, reply.outcome),
+            (Rcode::NOERROR, Some((1, 1)), QueryOutcome::Empty)
+        );
         assert!(reply.records.is_empty());
     }
     // While committed data may be missing, only what is known for certain is answered.
     scene.register("orders", many(1));
     scene.handle(Input::Recovering(true));
-    assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).rcode, Rcode::SERVFAIL, "it is about to catch up");
+    assert_eq!(
+        scene.tcp("orders.service.nacos", Rtype::A).rcode,
+        Rcode::SERVFAIL,
+        "it is about to catch up"
+    );
     scene.handle(Input::Unavailable("its disk failed".into()));
-    assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records.len(), 1, "an ephemeral service");
-    assert_eq!(scene.tcp("ledger.service.nacos", Rtype::A).rcode, Rcode::SERVFAIL);
+    assert_eq!(
+        scene.tcp("orders.service.nacos", Rtype::A).records.len(),
+        1,
+        "an ephemeral service"
+    );
+    assert_eq!(
+        scene.tcp("ledger.service.nacos", Rtype::A).rcode,
+        Rcode::SERVFAIL
+    );
     scene.handle(Input::Recovering(false));
-    assert_eq!(scene.tcp("ledger.service.nacos", Rtype::A).rcode, Rcode::NXDOMAIN);
+    assert_eq!(
+        scene.tcp("ledger.service.nacos", Rtype::A).rcode,
+        Rcode::NXDOMAIN
+    );
 }
 
 #[test]
@@ -303,12 +480,23 @@ fn a_thousand_instances_fit_into_one_answer_over_tcp() {
     assert_eq!((reply.records.len(), reply.cut), (1_000, false));
     assert!(reply.bytes.len() <= 65_535);
     for (name, ip) in &reply.glue {
-        assert_eq!(*name, format!("{}-8080.i.nacos", ip.to_string().replace('.', "-")), "far pointers are right");
+        assert_eq!(
+            *name,
+            format!("{}-8080.i.nacos", ip.to_string().replace('.', "-")),
+            "far pointers are right"
+        );
     }
     scene.register("large", many(2_000));
     let [first, second] = [0, 1].map(|_| scene.tcp("large.service.nacos", Rtype::SRV));
-    assert!(first.records.len() > 1_400 && first.records.len() < 2_000, "{}", first.records.len());
-    assert!(first.bytes.len() <= 65_535 && first.glue.is_empty() && !first.cut, "nothing better than TCP exists");
+    assert!(
+        first.records.len() > 1_400 && first.records.len() < 2_000,
+        "{}",
+        first.records.len()
+    );
+    assert!(
+        first.bytes.len() <= 65_535 && first.glue.is_empty() && !first.cut,
+        "nothing better than TCP exists"
+    );
     assert_eq!(first, second);
 }
 
@@ -331,13 +519,19 @@ fn names_have_any_case_and_the_first_service_in_byte_order_counts() {
     }
     scene.register("com.example.ORDERS", vec![instance("10.0.0.2", 80)]);
     scene.now = Tick(1_000);
-    assert_eq!(scene.srv("com.example.orders.service.nacos"), ["0 256 80 10-0-0-2-80.i.nacos"]);
+    assert_eq!(
+        scene.srv("com.example.orders.service.nacos"),
+        ["0 256 80 10-0-0-2-80.i.nacos"]
+    );
 }
 
 #[test]
 fn groups_clusters_and_served_namespaces_can_be_selected() {
     let mut scene = DnsFixture::new();
-    let elsewhere = Instance { cluster: "HZ".into(), ..instance("10.0.0.2", 80) };
+    let elsewhere = Instance {
+        cluster: "HZ".into(),
+        ..instance("10.0.0.2", 80)
+    };
     scene.register("orders", vec![instance("10.0.0.1", 80), elsewhere]);
     scene.register("/pay/orders", vec![instance("10.0.1.1", 80)]);
     scene.register("dev//orders", vec![instance("10.0.2.1", 80)]);
@@ -352,22 +546,48 @@ fn groups_clusters_and_served_namespaces_can_be_selected() {
     ] {
         assert_eq!(scene.tcp(name, Rtype::A).records, [wanted], "{name}");
     }
-    assert_eq!(scene.tcp("orders.service.hidden.ns.nacos", Rtype::A).rcode, Rcode::NXDOMAIN);
-    assert_eq!(scene.tcp("orders.service.xx.cluster.nacos", Rtype::A).rcode, Rcode::NOERROR);
+    assert_eq!(
+        scene.tcp("orders.service.hidden.ns.nacos", Rtype::A).rcode,
+        Rcode::NXDOMAIN
+    );
+    assert_eq!(
+        scene.tcp("orders.service.xx.cluster.nacos", Rtype::A).rcode,
+        Rcode::NOERROR
+    );
     scene.register("/b/other", many(1));
     scene.now = Tick(1_000);
-    assert_eq!(scene.tcp("a.b.nacos", Rtype::A).rcode, Rcode::NXDOMAIN, "now there is a group b");
+    assert_eq!(
+        scene.tcp("a.b.nacos", Rtype::A).rcode,
+        Rcode::NXDOMAIN,
+        "now there is a group b"
+    );
 }
 
 #[test]
 fn only_instances_that_take_requests_are_shown_with_scaled_weights() {
     let mut scene = DnsFixture::new();
-    let weighted = |ip, weight| Instance { weight, ..instance(ip, 80) };
-    let mut all = vec![weighted("10.0.0.1", 1.0), weighted("10.0.0.2", 9.0), weighted("10.0.0.3", 0.0001)];
+    let weighted = |ip, weight| Instance {
+        weight,
+        ..instance(ip, 80)
+    };
+    let mut all = vec![
+        weighted("10.0.0.1", 1.0),
+        weighted("10.0.0.2", 9.0),
+        weighted("10.0.0.3", 0.0001),
+    ];
     all.push(weighted("10.0.0.4", 0.0));
-    all.push(Instance { healthy: false, ..instance("10.0.0.5", 80) });
-    all.push(Instance { enabled: false, ..instance("10.0.0.6", 80) });
-    all.push(Instance { cluster: "other".into(), ..instance("10.0.0.1", 80) });
+    all.push(Instance {
+        healthy: false,
+        ..instance("10.0.0.5", 80)
+    });
+    all.push(Instance {
+        enabled: false,
+        ..instance("10.0.0.6", 80)
+    });
+    all.push(Instance {
+        cluster: "other".into(),
+        ..instance("10.0.0.1", 80)
+    });
     all.push(instance("db.Example.com", 80));
     all.push(instance("not a host", 80));
     scene.register("orders", all);
@@ -377,23 +597,44 @@ fn only_instances_that_take_requests_are_shown_with_scaled_weights() {
         "1 80 10-0-0-3-80.i.nacos",
         "256 80 db.example.com",
     ];
-    assert_eq!(scene.srv("orders.service.nacos"), wanted.map(|record| format!("0 {record}")));
+    assert_eq!(
+        scene.srv("orders.service.nacos"),
+        wanted.map(|record| format!("0 {record}"))
+    );
     assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records.len(), 3);
-    scene.register("heavy", vec![weighted("10.0.0.1", 1_000.0), weighted("10.0.0.2", 500.0)]);
-    let wanted = ["0 65535 80 10-0-0-1-80.i.nacos", "0 32768 80 10-0-0-2-80.i.nacos"];
+    scene.register(
+        "heavy",
+        vec![weighted("10.0.0.1", 1_000.0), weighted("10.0.0.2", 500.0)],
+    );
+    let wanted = [
+        "0 65535 80 10-0-0-1-80.i.nacos",
+        "0 32768 80 10-0-0-2-80.i.nacos",
+    ];
     assert_eq!(scene.srv("heavy.service.nacos"), wanted, "the ratio stays");
 }
 
 #[test]
 fn protection_shows_unhealthy_instances() {
     let mut scene = DnsFixture::new();
-    let all =
-        |healthy| (1..=4).map(move |n| Instance { healthy: n <= healthy, ..instance(&format!("10.0.0.{n}"), 80) });
+    let all = |healthy| {
+        (1..=4).map(move |n| Instance {
+            healthy: n <= healthy,
+            ..instance(&format!("10.0.0.{n}"), 80)
+        })
+    };
     scene.register("orders", all(1).collect());
     assert_eq!(scene.srv("orders.service.nacos").len(), 1);
-    let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
+    let metadata = ServiceMetadata {
+        protect_threshold: Some(0.5),
+        ..ServiceMetadata::default()
+    };
     let service = ServiceKey::new("", "", "orders").expect("legal");
-    let (_, changes) = scene.machine.propose(Proposal::Metadata(MetadataOperation::Update { service, metadata }));
+    let (_, changes) = scene
+        .machine
+        .propose(Proposal::Metadata(MetadataOperation::Update {
+            service,
+            metadata,
+        }));
     scene.handle(Input::Committed(changes));
     assert_eq!(scene.srv("orders.service.nacos").len(), 4);
     scene.register("orders", all(3).collect());
@@ -404,15 +645,41 @@ fn protection_shows_unhealthy_instances() {
 fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() {
     let mut scene = DnsFixture::new();
     scene.register("orders", many(1));
-    for rtype in [Rtype::TXT, Rtype::HTTPS, Rtype::NAPTR, Rtype::DS, Rtype::DNSKEY, Rtype::NS, Rtype::from_int(65_000)]
-    {
+    for rtype in [
+        Rtype::TXT,
+        Rtype::HTTPS,
+        Rtype::NAPTR,
+        Rtype::DS,
+        Rtype::DNSKEY,
+        Rtype::NS,
+        Rtype::from_int(65_000),
+    ] {
         let reply = scene.udp("orders.service.nacos", rtype, None);
-        assert_eq!((reply.rcode, reply.records.len(), reply.soa), (Rcode::NOERROR, 0, Some((1, 1))), "{rtype}");
+        assert_eq!(
+            (reply.rcode, reply.records.len(), reply.soa),
+            (Rcode::NOERROR, 0, Some((1, 1))),
+            "{rtype}"
+        );
     }
-    assert_eq!(scene.tcp("_grpc_config.orders.service.nacos", Rtype::TXT).rcode, Rcode::NXDOMAIN);
+    assert_eq!(
+        scene
+            .tcp("_grpc_config.orders.service.nacos", Rtype::TXT)
+            .rcode,
+        Rcode::NXDOMAIN
+    );
     assert_eq!(scene.tcp("nacos", Rtype::SOA).records, ["SOA"]);
-    for parent in ["nacos", "service.nacos", "i.nacos", "dev.ns.nacos", "_tcp.service.nacos"] {
-        assert_eq!(scene.tcp(parent, Rtype::A).rcode, Rcode::NOERROR, "{parent} has names below it");
+    for parent in [
+        "nacos",
+        "service.nacos",
+        "i.nacos",
+        "dev.ns.nacos",
+        "_tcp.service.nacos",
+    ] {
+        assert_eq!(
+            scene.tcp(parent, Rtype::A).rcode,
+            Rcode::NOERROR,
+            "{parent} has names below it"
+        );
     }
     for name in ["example.com", "orders.service.xnacos", "."] {
         let reply = scene.tcp(name, Rtype::A);
@@ -421,13 +688,19 @@ fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() 
     let good = question("orders.service.nacos", Rtype::A, Some(1_232));
     let mut update = good.clone();
     update[2] |= Opcode::UPDATE.to_int() << 3;
-    assert_eq!(raw(&mut scene, &update).map(|bytes| bytes[3] & 15), Some(Rcode::NOTIMP.to_int()));
+    assert_eq!(
+        raw(&mut scene, &update).map(|bytes| bytes[3] & 15),
+        Some(Rcode::NOTIMP.to_int())
+    );
     let mut newer = good.clone();
     let version = newer.len() - 5;
     newer[version] = 1;
     let bytes = raw(&mut scene, &newer).expect("answered");
     assert_eq!((bytes[3] & 15, bytes[bytes.len() - 6]), (0, 1), "BADVERS");
-    assert_eq!(raw(&mut scene, &good[..20]).map(|bytes| bytes[3] & 15), Some(Rcode::FORMERR.to_int()));
+    assert_eq!(
+        raw(&mut scene, &good[..20]).map(|bytes| bytes[3] & 15),
+        Some(Rcode::FORMERR.to_int())
+    );
     let mut answer = good;
     answer[2] |= 0x80;
     assert_eq!(raw(&mut scene, &answer), None, "answers are not answered");
@@ -435,9 +708,16 @@ fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() 
 }
 
 fn raw(scene: &mut DnsFixture, asked: &[u8]) -> Option<Vec<u8>> {
-    let moment = ResolveContext { reader: scene.node.reader(), phase: scene.phase, now: scene.now };
+    let moment = ResolveContext {
+        reader: scene.node.reader(),
+        phase: scene.phase,
+        now: scene.now,
+    };
     let mut out = Vec::new();
-    scene.answers.answer(moment, asked, DnsTransport::Udp, &mut scene.dice, &mut out).map(|_| out)
+    scene
+        .answers
+        .answer(moment, asked, DnsTransport::Udp, &mut scene.dice, &mut out)
+        .map(|_| out)
 }
 
 #[test]
@@ -453,5 +733,9 @@ fn an_unchanged_service_is_not_read_again() {
     }
     assert_eq!(steps::take(), 0);
     scene.register("orders", many(999));
-    assert_eq!(scene.srv("orders.service.nacos").len(), 999, "a change is seen at once");
+    assert_eq!(
+        scene.srv("orders.service.nacos").len(),
+        999,
+        "a change is seen at once"
+    );
 }

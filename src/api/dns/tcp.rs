@@ -15,7 +15,8 @@ use crate::dns::{DnsTransport, Responder};
 
 /// Connections at the same time. Each needs up to 128 KiB.
 const CONNECTIONS: usize = 1_000;
-/// A connection without queries is closed after this time. HAProxy asks each second, and keeps its connection.
+/// A connection without queries is closed after this time. HAProxy asks each second, and keeps its
+/// connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may take to read an answer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,8 +32,8 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     connection::listen(address, BACKLOG)
 }
 
-/// Accepts TCP connections, and answers the queries of each in a task of its own. Never completes. Dropping the future
-/// ends all these connections.
+/// Accepts TCP connections, and answers the queries of each in a task of its own. Never completes.
+/// Dropping the future ends all these connections.
 pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     let mut connections = JoinSet::new();
     let limit = Arc::new(FairLimit::new(CONNECTIONS));
@@ -52,16 +53,24 @@ pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
 }
 
 /// Serves one TCP connection, as long as the fair limit on connections leaves room for its source.
-async fn serve(stream: TcpStream, from: SocketAddr, limit: Arc<FairLimit>, responder: Arc<Responder>) {
-    match limit.run(from.ip().into(), answer_all(stream, &responder)).await {
+async fn serve(
+    stream: TcpStream,
+    from: SocketAddr,
+    limit: Arc<FairLimit>,
+    responder: Arc<Responder>,
+) {
+    match limit
+        .run(from.ip().into(), answer_all(stream, &responder))
+        .await
+    {
         None => responder.limited.increment(1),
         Some(Err(error)) => tracing::debug!(%error, "a DNS connection ended"),
         Some(Ok(())) => {}
     }
 }
 
-/// Answers the queries of one connection in their order. Always ends with an error, also when the client merely closes
-/// the connection or is idle.
+/// Answers the queries of one connection in their order. Always ends with an error, also when the
+/// client merely closes the connection or is idle.
 async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::with_capacity(512, stream);
@@ -71,8 +80,15 @@ async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> 
     let mut message = Vec::new();
     loop {
         timeout(IDLE_TIMEOUT, read(&mut stream, &mut query)).await??;
-        if responder.answer(responder.context(), &query, DnsTransport::Tcp, &mut rng, &mut answer) {
-            // The length and the answer in one write, because some clients expect them in one packet.
+        if responder.answer(
+            responder.context(),
+            &query,
+            DnsTransport::Tcp,
+            &mut rng,
+            &mut answer,
+        ) {
+            // The length and the answer in one write, because some clients expect them in one
+            // packet.
             message.clear();
             message.extend_from_slice(&(answer.len() as u16).to_be_bytes());
             message.extend_from_slice(&answer);
@@ -85,7 +101,10 @@ async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> 
 async fn read(stream: &mut BufReader<TcpStream>, query: &mut Vec<u8>) -> io::Result<()> {
     let length = usize::from(stream.read_u16().await?);
     if length > QUERY_BYTES {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a query of {length} bytes")));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a query of {length} bytes"),
+        ));
     }
     query.resize(length, 0);
     stream.read_exact(query).await.map(drop)

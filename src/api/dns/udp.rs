@@ -25,7 +25,8 @@ use crate::dns::{DnsTransport, ResolveContext, Responder};
 
 /// The most sockets. More do not make the node faster, because each answer takes microseconds.
 const SOCKETS: usize = 4;
-/// Size of the receive buffer of each socket. nginx asks for all instances of a service at once, two queries for each.
+/// Size of the receive buffer of each socket. nginx asks for all instances of a service at once,
+/// two queries for each.
 const RECEIVE_BYTES: usize = 8 * 1024 * 1024;
 /// Receive buffers below this may lose queries in a burst, and the log says so.
 const ENOUGH_BYTES: usize = 4 * 1024 * 1024;
@@ -33,7 +34,8 @@ const ENOUGH_BYTES: usize = 4 * 1024 * 1024;
 const BATCH: usize = 16;
 /// Space for one of them. The kernel may join several of one sender.
 const DATAGRAM_BYTES: usize = 64 * 1024;
-/// How long to wait until the send buffer has space. Then the answer is dropped, and the client asks again.
+/// How long to wait until the send buffer has space. Then the answer is dropped, and the client
+/// asks again.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 /// Pause after a failed read.
 const READ_PAUSE: Duration = Duration::from_millis(100);
@@ -41,16 +43,26 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 /// One of the sockets.
 pub(super) struct UdpSocket {
     socket: tokio::net::UdpSocket,
-    /// Reads several datagrams at once, with the address that each was sent to. The answer must come from there.
+    /// Reads several datagrams at once, with the address that each was sent to. The answer must
+    /// come from there.
     state: UdpSocketState,
     rng: Rng,
 }
 
-/// Opens one socket for each CPU, up to [`SOCKETS`], on the same address. Logs a hint if their buffers are small.
+/// Opens one socket for each CPU, up to [`SOCKETS`], on the same address. Logs a hint if their
+/// buffers are small.
 pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
-    let count = if CAN_SHARE_PORTS { available_parallelism().map_or(1, usize::from).min(SOCKETS) } else { 1 };
-    let sockets = (0..count).map(|_| open_one(address)).collect::<io::Result<Vec<_>>>()?;
-    let given = sockets.first().map_or(Ok(0), |first| socket2::SockRef::from(&first.socket).recv_buffer_size())?;
+    let count = if CAN_SHARE_PORTS {
+        available_parallelism().map_or(1, usize::from).min(SOCKETS)
+    } else {
+        1
+    };
+    let sockets = (0..count)
+        .map(|_| open_one(address))
+        .collect::<io::Result<Vec<_>>>()?;
+    let given = sockets.first().map_or(Ok(0), |first| {
+        socket2::SockRef::from(&first.socket).recv_buffer_size()
+    })?;
     if given < ENOUGH_BYTES {
         tracing::info!(
             bytes = given,
@@ -60,21 +72,30 @@ pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
     Ok(sockets)
 }
 
-/// Binds one socket with a large receive buffer, and with `SO_REUSEPORT` so that the others can share its port.
+/// Binds one socket with a large receive buffer, and with `SO_REUSEPORT` so that the others can
+/// share its port.
 fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::DGRAM,
+        Some(Protocol::UDP),
+    )?;
     share_port(&socket)?;
     grow_receive_buffer(&socket, RECEIVE_BYTES);
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     let state = UdpSocketState::new((&socket).into())?;
     let rng = Rng::with_seed(random_bits()? as u64);
-    Ok(UdpSocket { socket: tokio::net::UdpSocket::from_std(socket.into())?, state, rng })
+    Ok(UdpSocket {
+        socket: tokio::net::UdpSocket::from_std(socket.into())?,
+        state,
+        rng,
+    })
 }
 
 impl UdpSocket {
-    /// Answers queries until the server has `ended`. Then it still answers all that have arrived, because their senders
-    /// would wait for seconds.
+    /// Answers queries until the server has `ended`. Then it still answers all that have arrived,
+    /// because their senders would wait for seconds.
     pub(super) async fn serve(mut self, responder: Arc<Responder>, ended: CancellationToken) {
         let mut space = vec![0; BATCH * DATAGRAM_BYTES];
         let mut answer = Vec::new();
@@ -85,7 +106,8 @@ impl UdpSocket {
                     let context = responder.context();
                     for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
                         for query in datagrams[..meta.len].chunks(meta.stride.max(1)) {
-                            self.answer(&responder, context, query, meta, &mut answer).await;
+                            self.answer(&responder, context, query, meta, &mut answer)
+                                .await;
                         }
                     }
                     // Other tasks get their turn between two batches.
@@ -100,8 +122,9 @@ impl UdpSocket {
         }
     }
 
-    /// Receives a batch of datagrams into `space`, and returns how many entries of `read` were filled. Once the server
-    /// has `ended`, it returns only what has arrived already, and fails instead of waiting.
+    /// Receives a batch of datagrams into `space`, and returns how many entries of `read` were
+    /// filled. Once the server has `ended`, it returns only what has arrived already, and fails
+    /// instead of waiting.
     async fn read(
         &self,
         space: &mut [u8],
@@ -111,7 +134,8 @@ impl UdpSocket {
         loop {
             let mut receive = || {
                 let mut spaces = space.chunks_mut(DATAGRAM_BYTES);
-                let mut spaces: [_; BATCH] = array::from_fn(|_| IoSliceMut::new(spaces.next().unwrap_or_default()));
+                let mut spaces: [_; BATCH] =
+                    array::from_fn(|_| IoSliceMut::new(spaces.next().unwrap_or_default()));
                 self.state.recv((&self.socket).into(), &mut spaces, read)
             };
             let Some(ready) = ended.run_until_cancelled(self.socket.readable()).await else {
@@ -126,19 +150,23 @@ impl UdpSocket {
         }
     }
 
-    /// Makes the socket refuse new datagrams, so that a stopping server can empty its receive buffer. The socket stays
-    /// open: datagrams that have arrived can still be read and answered.
+    /// Makes the socket refuse new datagrams, so that a stopping server can empty its receive
+    /// buffer. The socket stays open: datagrams that have arrived can still be read and answered.
     async fn close(&self) -> io::Result<()> {
         let mut own = self.socket.local_addr()?;
         if own.ip().is_unspecified() {
-            own.set_ip(if own.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+            own.set_ip(if own.is_ipv4() {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                Ipv6Addr::LOCALHOST.into()
+            });
         }
         // A connected socket takes datagrams from one address only. Here this is its own.
         self.socket.connect(own).await
     }
 
-    /// Resolves one query and sends the answer, unless its source exceeds the rate limit. An answer that cannot be sent
-    /// soon is dropped, because the client asks again.
+    /// Resolves one query and sends the answer, unless its source exceeds the rate limit. An answer
+    /// that cannot be sent soon is dropped, because the client asks again.
     async fn answer(
         &mut self,
         responder: &Responder,
@@ -170,8 +198,15 @@ impl UdpSocket {
 
     /// Sends an answer without waiting, from the local address to which the query was sent.
     fn send(&self, meta: &RecvMeta, contents: &[u8]) -> io::Result<()> {
-        let transmit =
-            Transmit { destination: meta.addr, ecn: None, contents, segment_size: None, src_ip: meta.dst_ip };
-        self.socket.try_io(Interest::WRITABLE, || self.state.try_send((&self.socket).into(), &transmit))
+        let transmit = Transmit {
+            destination: meta.addr,
+            ecn: None,
+            contents,
+            segment_size: None,
+            src_ip: meta.dst_ip,
+        };
+        self.socket.try_io(Interest::WRITABLE, || {
+            self.state.try_send((&self.socket).into(), &transmit)
+        })
     }
 }

@@ -1,9 +1,10 @@
 //! Protects a node without authentication against cross-site requests (CSRF) and DNS rebinding.
 //!
-//! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1. Such a page cannot
-//! read the response, but the request is performed. So the node refuses changes that a page of another site asks for. A
-//! page could also let the name of its own site point to 127.0.0.1, and then read everything. So a node for this
-//! machine only accepts no names that may belong to such a site.
+//! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1.
+//! Such a page cannot read the response, but the request is performed. So the node refuses changes
+//! that a page of another site asks for. A page could also let the name of its own site point to
+//! 127.0.0.1, and then read everything. So a node for this machine only accepts no names that may
+//! belong to such a site.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -23,12 +24,14 @@ const PRIVATE_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".test"
 pub(crate) enum CrossSiteError {
     /// The page belongs to another site.
     #[error(
-        "a page of another site sent this request. Only pages of the sites in the setting cors_origins may do this."
+        "a page of another site sent this request. Only pages of the sites in the setting \
+         cors_origins may do this."
     )]
     OtherSite,
     /// The name may belong to another site.
     #[error(
-        "this node is only for this machine, and '{0}' is no name of this machine. Use 127.0.0.1, or set cors_origins or auth = on."
+        "this node is only for this machine, and '{0}' is no name of this machine. Use 127.0.0.1, \
+         or set cors_origins or auth = on."
     )]
     OtherHost(String),
 }
@@ -43,16 +46,24 @@ pub struct BrowserRules {
 }
 
 impl BrowserRules {
-    /// Refuses a request with a foreign host name on a loopback node (DNS rebinding), and a change that a page of
-    /// another site asks for (CSRF). Programs that are no browsers send no `Origin`, so they pass the second check.
-    /// Public operations and the sites in `cors_origins` are exempt.
-    pub(crate) fn check(&self, need: Need, uri: &Uri, headers: &HeaderMap) -> Result<(), CrossSiteError> {
+    /// Refuses a request with a foreign host name on a loopback node (DNS rebinding), and a change
+    /// that a page of another site asks for (CSRF). Programs that are no browsers send no `Origin`,
+    /// so they pass the second check. Public operations and the sites in `cors_origins` are exempt.
+    pub(crate) fn check(
+        &self,
+        need: Need,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<(), CrossSiteError> {
         if need == Need::Nothing || self.origins.iter().any(WebOrigin::is_any) {
             return Ok(());
         }
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let host = host(uri, headers);
-        if self.is_loopback && !is_private(host) && !self.origins.iter().any(|origin| origin.host() == host) {
+        if self.is_loopback
+            && !is_private(host)
+            && !self.origins.iter().any(|origin| origin.host() == host)
+        {
             return Err(CrossSiteError::OtherHost(host.to_owned()));
         }
         if !matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin) {
@@ -62,27 +73,49 @@ impl BrowserRules {
             (_, Some("same-origin" | "none")) | (None, None) => false,
             (Some(origin), _) => {
                 let is_own = origin.split_once("://").is_some_and(|(_, of)| of == host);
-                !is_own && !self.origins.iter().any(|allowed| allowed.as_str() == origin)
+                !is_own
+                    && !self
+                        .origins
+                        .iter()
+                        .any(|allowed| allowed.as_str() == origin)
             }
             (None, Some(_)) => true,
         };
-        if is_foreign { Err(CrossSiteError::OtherSite) } else { Ok(()) }
+        if is_foreign {
+            Err(CrossSiteError::OtherSite)
+        } else {
+            Ok(())
+        }
     }
 }
 
-/// The host that a request is for, with the port unless it is the usual one. HTTP/2 has it in the URI.
+/// The host that a request is for, with the port unless it is the usual one. HTTP/2 has it in the
+/// URI.
 fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
-    let named = || headers.get(header::HOST).and_then(|value| value.to_str().ok());
-    uri.authority().map(Authority::as_str).or_else(named).unwrap_or_default()
+    let named = || {
+        headers
+            .get(header::HOST)
+            .and_then(|value| value.to_str().ok())
+    };
+    uri.authority()
+        .map(Authority::as_str)
+        .or_else(named)
+        .unwrap_or_default()
 }
 
-/// Whether a page of this node sent the request, judging by `Sec-Fetch-Site`, or else `Origin` or `Referer`. Pages
-/// cannot forge these headers. Browsers leave out the first one without TLS.
+/// Whether a page of this node sent the request, judging by `Sec-Fetch-Site`, or else `Origin` or
+/// `Referer`. Pages cannot forge these headers. Browsers leave out the first one without TLS.
 pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let host = host(uri, headers);
-    let is_own = |page: &str| page.split_once("://").is_some_and(|(_, rest)| rest.split('/').next() == Some(host));
-    match (text(SITE), text(header::ORIGIN).or_else(|| text(header::REFERER))) {
+    let is_own = |page: &str| {
+        page.split_once("://")
+            .is_some_and(|(_, rest)| rest.split('/').next() == Some(host))
+    };
+    match (
+        text(SITE),
+        text(header::ORIGIN).or_else(|| text(header::REFERER)),
+    ) {
         (Some(site), _) => site == "same-origin",
         (None, Some(page)) => is_own(page),
         (None, None) => false,
@@ -95,9 +128,17 @@ fn is_private(host: &str) -> bool {
         // The usual case, which needs no allocation.
         return true;
     }
-    let Ok(authority) = host.parse::<Authority>() else { return host.is_empty() };
-    let name = authority.host().trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
-    name.parse::<IpAddr>().is_ok() || !name.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
+    let Ok(authority) = host.parse::<Authority>() else {
+        return host.is_empty();
+    };
+    let name = authority
+        .host()
+        .trim_matches(['[', ']'])
+        .trim_end_matches('.')
+        .to_lowercase();
+    name.parse::<IpAddr>().is_ok()
+        || !name.contains('.')
+        || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
 }
 
 #[cfg(test)]
@@ -110,9 +151,13 @@ mod tests {
     const READ: Need = Need::Read(Scope::Service);
 
     fn check(need: Need, headers: &[(&'static str, &str)]) -> Result<(), CrossSiteError> {
-        let rules =
-            BrowserRules { origins: vec!["https://ops.example.com".parse().expect("legal")], is_loopback: true };
-        let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
+        let rules = BrowserRules {
+            origins: vec!["https://ops.example.com".parse().expect("legal")],
+            is_loopback: true,
+        };
+        let headers = headers
+            .iter()
+            .map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
         rules.check(need, &Uri::from_static("/"), &headers.collect())
     }
 
@@ -122,13 +167,35 @@ mod tests {
         for (headers, expected) in [
             (vec![own], Ok(())),
             (vec![own, ("origin", "http://localhost:8848")], Ok(())),
-            (vec![own, ("origin", "https://ops.example.com"), ("sec-fetch-site", "cross-site")], Ok(())),
+            (
+                vec![
+                    own,
+                    ("origin", "https://ops.example.com"),
+                    ("sec-fetch-site", "cross-site"),
+                ],
+                Ok(()),
+            ),
             (vec![own, ("sec-fetch-site", "none")], Ok(())),
-            (vec![own, ("origin", "https://evil.example.com")], Err(CrossSiteError::OtherSite)),
-            (vec![own, ("origin", "http://localhost:3000")], Err(CrossSiteError::OtherSite)),
-            (vec![own, ("origin", "null")], Err(CrossSiteError::OtherSite)),
-            (vec![own, ("sec-fetch-site", "cross-site")], Err(CrossSiteError::OtherSite)),
-            (vec![own, ("sec-fetch-site", "same-site")], Err(CrossSiteError::OtherSite)),
+            (
+                vec![own, ("origin", "https://evil.example.com")],
+                Err(CrossSiteError::OtherSite),
+            ),
+            (
+                vec![own, ("origin", "http://localhost:3000")],
+                Err(CrossSiteError::OtherSite),
+            ),
+            (
+                vec![own, ("origin", "null")],
+                Err(CrossSiteError::OtherSite),
+            ),
+            (
+                vec![own, ("sec-fetch-site", "cross-site")],
+                Err(CrossSiteError::OtherSite),
+            ),
+            (
+                vec![own, ("sec-fetch-site", "same-site")],
+                Err(CrossSiteError::OtherSite),
+            ),
         ] {
             assert_eq!(check(WRITE, &headers), expected, "{headers:?}");
             assert_eq!(check(READ, &headers), Ok(()), "{headers:?}");
@@ -141,28 +208,72 @@ mod tests {
         for (headers, expected) in [
             (vec![own], false),
             (vec![own, ("sec-fetch-site", "same-origin")], true),
-            (vec![own, ("sec-fetch-site", "same-site"), ("origin", "http://10.0.0.1:8848")], false),
+            (
+                vec![
+                    own,
+                    ("sec-fetch-site", "same-site"),
+                    ("origin", "http://10.0.0.1:8848"),
+                ],
+                false,
+            ),
             (vec![own, ("sec-fetch-site", "none")], false),
             (vec![own, ("origin", "http://10.0.0.1:8848")], true),
-            (vec![own, ("origin", "http://10.0.0.1:3000"), ("referer", "http://10.0.0.1:8848/")], false),
-            (vec![own, ("referer", "http://10.0.0.1:8848/console/")], true),
-            (vec![own, ("referer", "http://10.0.0.1:3000/10.0.0.1:8848")], false),
+            (
+                vec![
+                    own,
+                    ("origin", "http://10.0.0.1:3000"),
+                    ("referer", "http://10.0.0.1:8848/"),
+                ],
+                false,
+            ),
+            (
+                vec![own, ("referer", "http://10.0.0.1:8848/console/")],
+                true,
+            ),
+            (
+                vec![own, ("referer", "http://10.0.0.1:3000/10.0.0.1:8848")],
+                false,
+            ),
             (vec![own, ("referer", "http://10.0.0.1:88480/")], false),
             (vec![own, ("origin", "null")], false),
         ] {
-            let map = headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
-            assert_eq!(is_from_own_page(&Uri::from_static("/"), &map.collect()), expected, "{headers:?}");
+            let map = headers
+                .iter()
+                .map(|(name, value)| (HeaderName::from_static(name), value.parse().expect("text")));
+            assert_eq!(
+                is_from_own_page(&Uri::from_static("/"), &map.collect()),
+                expected,
+                "{headers:?}"
+            );
         }
     }
 
     #[test]
     fn a_node_for_this_machine_accepts_no_names_of_public_sites() {
-        for host in ["", "127.0.0.1:8848", "[::1]:8848", "localhost", "nacos:8848", "host.docker.internal:8848"] {
+        for host in [
+            "",
+            "127.0.0.1:8848",
+            "[::1]:8848",
+            "localhost",
+            "nacos:8848",
+            "host.docker.internal:8848",
+        ] {
             assert_eq!(check(READ, &[("host", host)]), Ok(()), "{host}");
         }
-        assert_eq!(check(READ, &[("host", "ops.example.com")]), Ok(()), "a proxy passes the name on");
-        for host in ["evil.example.com:8848", "127.0.0.1.example.com", "localhost.example.com"] {
-            assert_eq!(check(READ, &[("host", host)]), Err(CrossSiteError::OtherHost(host.into())));
+        assert_eq!(
+            check(READ, &[("host", "ops.example.com")]),
+            Ok(()),
+            "a proxy passes the name on"
+        );
+        for host in [
+            "evil.example.com:8848",
+            "127.0.0.1.example.com",
+            "localhost.example.com",
+        ] {
+            assert_eq!(
+                check(READ, &[("host", host)]),
+                Err(CrossSiteError::OtherHost(host.into()))
+            );
             assert_eq!(check(Need::Nothing, &[("host", host)]), Ok(()));
         }
     }

@@ -16,7 +16,8 @@ use roster_auth::Credentials;
 
 use crate::http::is_from_own_page;
 
-// Headers of Nacos clients. They are constants, because a name that is given as a string is parsed again for each request.
+// Headers of Nacos clients. They are constants, because a name that is given as a string is parsed
+// again for each request.
 const CLIENT_VERSION: HeaderName = HeaderName::from_static("client-version");
 const ACCESS_TOKEN: HeaderName = HeaderName::from_static("accesstoken");
 const APP: HeaderName = HeaderName::from_static("app");
@@ -28,16 +29,25 @@ const POLL_TIMEOUT: HeaderName = HeaderName::from_static("long-pulling-timeout")
 pub struct ClientAddress(pub IpAddr);
 
 impl ClientAddress {
-    /// Finds the client's IP address behind trusted `proxies`. Starts at the TCP `peer`, and walks `X-Forwarded-For`,
-    /// or else `X-Real-IP`, from the right until an address is no trusted proxy. Entries further left are ignored,
-    /// because clients can forge them.
+    /// Finds the client's IP address behind trusted `proxies`. Starts at the TCP `peer`, and walks
+    /// `X-Forwarded-For`, or else `X-Real-IP`, from the right until an address is no trusted proxy.
+    /// Entries further left are ignored, because clients can forge them.
     pub fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
         let is_proxy = |ip: IpAddr| proxies.iter().any(|proxy| proxy.contains(&ip));
         let mut client = peer.to_canonical();
         if is_proxy(client) {
-            let name = if headers.contains_key("x-forwarded-for") { "x-forwarded-for" } else { "x-real-ip" };
-            let hops = headers.get_all(name).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
-            let mut hops = hops.rev().map_while(|hop| str::from_utf8(hop).ok()?.trim().parse::<IpAddr>().ok());
+            let name = if headers.contains_key("x-forwarded-for") {
+                "x-forwarded-for"
+            } else {
+                "x-real-ip"
+            };
+            let hops = headers
+                .get_all(name)
+                .iter()
+                .flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+            let mut hops = hops
+                .rev()
+                .map_while(|hop| str::from_utf8(hop).ok()?.trim().parse::<IpAddr>().ok());
             while is_proxy(client)
                 && let Some(hop) = hops.next()
             {
@@ -47,37 +57,54 @@ impl ClientAddress {
         Self(client)
     }
 
-    /// The client's IP address, which the server has stored in the extensions of a request. 0.0.0.0 if there is none,
-    /// because the request did not come over a socket.
+    /// The client's IP address, which the server has stored in the extensions of a request. 0.0.0.0
+    /// if there is none, because the request did not come over a socket.
     pub fn of(extensions: &Extensions) -> IpAddr {
-        extensions.get::<Self>().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
+        extensions
+            .get::<Self>()
+            .map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
     }
 }
 
-/// Name and version of the client software, from `User-Agent` or, for the C++ SDK, from `Client-Version`.
+/// Name and version of the client software, from `User-Agent` or, for the C++ SDK, from
+/// `Client-Version`.
 pub fn agent(headers: &HeaderMap) -> &str {
     first_of(headers, [USER_AGENT, CLIENT_VERSION])
 }
 
 /// The trimmed value of a header. Empty if it is missing or not ASCII.
 pub(crate) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> &str {
-    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().trim()
+    headers
+        .get(name)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+        .trim()
 }
 
 /// The value of the first of these headers that is not empty.
 fn first_of(headers: &HeaderMap, names: [HeaderName; 2]) -> &str {
-    names.into_iter().map(|name| text(headers, name)).find(|text| !text.is_empty()).unwrap_or_default()
+    names
+        .into_iter()
+        .map(|name| text(headers, name))
+        .find(|text| !text.is_empty())
+        .unwrap_or_default()
 }
 
 /// The cookie with the token of somebody who logged in to the console.
 pub const SESSION_COOKIE: &str = "roster-session";
 
-/// The token in the console's session cookie, if the request has one. To prevent CSRF, callers may use it only for
-/// requests for console pages, and for requests that these pages send.
+/// The token in the console's session cookie, if the request has one. To prevent CSRF, callers may
+/// use it only for requests for console pages, and for requests that these pages send.
 pub fn session_token(headers: &HeaderMap) -> Option<&str> {
-    let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));
+    let all = headers
+        .get_all(COOKIE)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|all| all.split(';'));
     let mut pairs = all.filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, token)| *name == SESSION_COOKIE && !token.is_empty()).map(|(_, token)| token)
+    pairs
+        .find(|(name, token)| *name == SESSION_COOKIE && !token.is_empty())
+        .map(|(_, token)| token)
 }
 
 /// The login in the headers of a request.
@@ -93,8 +120,9 @@ pub(crate) enum HeaderLogin {
 }
 
 impl HeaderLogin {
-    /// Finds the credentials in the headers. Nacos clients send `accessToken` or `Authorization: Bearer`. Prometheus
-    /// and people also use `Basic`. The cookie counts only in requests of the console's own pages, to prevent CSRF.
+    /// Finds the credentials in the headers. Nacos clients send `accessToken` or
+    /// `Authorization: Bearer`. Prometheus and people also use `Basic`. The cookie counts only in
+    /// requests of the console's own pages, to prevent CSRF.
     fn read(uri: &Uri, headers: &HeaderMap) -> Self {
         let token = text(headers, ACCESS_TOKEN);
         if !token.is_empty() {
@@ -104,10 +132,15 @@ impl HeaderLogin {
         if let Some(token) = authorization.strip_prefix("Bearer ") {
             return Self::Token(token.trim().to_owned());
         }
-        let decoded = authorization.strip_prefix("Basic ").and_then(|basic| BASE64_STANDARD.decode(basic.trim()).ok());
+        let decoded = authorization
+            .strip_prefix("Basic ")
+            .and_then(|basic| BASE64_STANDARD.decode(basic.trim()).ok());
         let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
         match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
-            Some((user, password)) => Self::Password { user: user.to_owned(), password: password.to_owned() },
+            Some((user, password)) => Self::Password {
+                user: user.to_owned(),
+                password: password.to_owned(),
+            },
             None => match session_token(headers).filter(|_| is_from_own_page(uri, headers)) {
                 Some(token) => Self::Token(token.to_owned()),
                 None => Self::None,
@@ -159,7 +192,10 @@ mod tests {
     use super::*;
 
     fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
-        headers.iter().map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text"))).collect()
+        headers
+            .iter()
+            .map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("text")))
+            .collect()
     }
 
     fn caller(headers: &[(&str, &str)]) -> CallerHeaders {
@@ -168,8 +204,14 @@ mod tests {
 
     #[test]
     fn the_agent_is_the_first_header_that_is_not_empty() {
-        assert_eq!(caller(&[("user-agent", "Nacos-Java-Client:v1.4.8")]).agent, "Nacos-Java-Client:v1.4.8");
-        let cpp = [("user-agent", ""), ("client-version", "Nacos-C-Client:v1.0.21")];
+        assert_eq!(
+            caller(&[("user-agent", "Nacos-Java-Client:v1.4.8")]).agent,
+            "Nacos-Java-Client:v1.4.8"
+        );
+        let cpp = [
+            ("user-agent", ""),
+            ("client-version", "Nacos-C-Client:v1.0.21"),
+        ];
         assert_eq!(caller(&cpp).agent, "Nacos-C-Client:v1.0.21");
         assert_eq!(caller(&[]).agent, "");
     }
@@ -177,12 +219,28 @@ mod tests {
     #[test]
     fn a_login_is_a_token_or_a_password() {
         let login = |name, value| caller(&[(name, value)]).login;
-        assert_eq!(login("accesstoken", "t").credentials(), Credentials::Token("t"));
-        assert_eq!(login("authorization", "Bearer t").credentials(), Credentials::Token("t"));
+        assert_eq!(
+            login("accesstoken", "t").credentials(),
+            Credentials::Token("t")
+        );
+        assert_eq!(
+            login("authorization", "Bearer t").credentials(),
+            Credentials::Token("t")
+        );
         let basic = login("authorization", "Basic YW5uOnA6dw==");
-        assert_eq!(basic.credentials(), Credentials::Password { user: "ann", password: "p:w" });
+        assert_eq!(
+            basic.credentials(),
+            Credentials::Password {
+                user: "ann",
+                password: "p:w"
+            }
+        );
         for other in ["t", "bearer t", "Basic !", "Basic YW5u"] {
-            assert_eq!(login("authorization", other).credentials(), Credentials::None, "{other}");
+            assert_eq!(
+                login("authorization", other).credentials(),
+                Credentials::None,
+                "{other}"
+            );
         }
     }
 
@@ -195,7 +253,12 @@ mod tests {
             assert_eq!(login(site).credentials(), Credentials::None, "{site}");
         }
         assert_eq!(caller(&[cookie]).login.credentials(), Credentials::None);
-        let other = caller(&[cookie, ("sec-fetch-site", "same-origin"), ("accesstoken", "other")]).login;
+        let other = caller(&[
+            cookie,
+            ("sec-fetch-site", "same-origin"),
+            ("accesstoken", "other"),
+        ])
+        .login;
         assert_eq!(other.credentials(), Credentials::Token("other"));
     }
 
@@ -204,13 +267,32 @@ mod tests {
         let proxies = ["10.0.0.0/24".parse().expect("a network")];
         let (forwarded, real) = ("x-forwarded-for", "x-real-ip");
         for (peer, headers, client) in [
-            ("10.9.9.9", &[(forwarded, "10.1.1.1"), (real, "10.1.1.1")][..], "10.9.9.9"),
-            ("10.0.0.9", &[(forwarded, "10.1.1.1, 10.2.2.2, 10.0.0.8"), (real, "10.3.3.3")], "10.2.2.2"),
-            ("10.0.0.9", &[(forwarded, "10.1.1.1"), (forwarded, "10.2.2.2")], "10.2.2.2"),
+            (
+                "10.9.9.9",
+                &[(forwarded, "10.1.1.1"), (real, "10.1.1.1")][..],
+                "10.9.9.9",
+            ),
+            (
+                "10.0.0.9",
+                &[
+                    (forwarded, "10.1.1.1, 10.2.2.2, 10.0.0.8"),
+                    (real, "10.3.3.3"),
+                ],
+                "10.2.2.2",
+            ),
+            (
+                "10.0.0.9",
+                &[(forwarded, "10.1.1.1"), (forwarded, "10.2.2.2")],
+                "10.2.2.2",
+            ),
             ("10.0.0.9", &[(forwarded, "10.1.1.1, unknown")], "10.0.0.9"),
             ("::ffff:10.0.0.9", &[(real, "10.3.3.3")], "10.3.3.3"),
         ] {
-            let found = ClientAddress::resolve(peer.parse().expect("an address"), &header_map(headers), &proxies);
+            let found = ClientAddress::resolve(
+                peer.parse().expect("an address"),
+                &header_map(headers),
+                &proxies,
+            );
             assert_eq!(found.0.to_string(), client, "{peer} {headers:?}");
         }
     }

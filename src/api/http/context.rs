@@ -1,5 +1,5 @@
-//! The context of a request, from authentication to the audit trail. Handlers of all APIs authorize and write through
-//! it.
+//! The context of a request, from authentication to the audit trail. Handlers of all APIs authorize
+//! and write through it.
 
 use std::sync::{
     Arc,
@@ -53,19 +53,28 @@ pub(crate) struct Context {
     reservation: Reservation,
 }
 
-/// The response to a request whose parameters cannot be read. Versions 2 and 3 of the Nacos API have their own wrapper.
+/// The response to a request whose parameters cannot be read. Versions 2 and 3 of the Nacos API
+/// have their own wrapper.
 fn unreadable(route: &Route, error: ParamsError, language: Language) -> Response {
     let error = ApiError::from(error);
-    if !matches!(route.handler, RouteHandler::Nacos(http::ApiVersion::V2 | http::ApiVersion::V3, _)) {
+    if !matches!(
+        route.handler,
+        RouteHandler::Nacos(http::ApiVersion::V2 | http::ApiVersion::V3, _)
+    ) {
         return error.response(language);
     }
     let status = error.status;
-    http::enveloped(status, status.as_u16().into(), &error.body(language).message, None)
+    http::enveloped(
+        status,
+        status.as_u16().into(),
+        &error.body(language).message,
+        None,
+    )
 }
 
 impl Context {
-    /// Creates the context from parts that are known already. Unlike `open`, it authenticates nobody, reads no body and
-    /// checks no permission.
+    /// Creates the context from parts that are known already. Unlike `open`, it authenticates
+    /// nobody, reads no body and checks no permission.
     pub(crate) fn new(
         api: Arc<Api>,
         operation: OperationId,
@@ -88,9 +97,9 @@ impl Context {
         }
     }
 
-    /// Authenticates a request and reads its parameters and body. `Err` is the refusal for a request that is
-    /// cross-site, unreadable or unauthenticated, or whose sender may never perform this operation. The handler checks
-    /// permissions for single services and configs.
+    /// Authenticates a request and reads its parameters and body. `Err` is the refusal for a
+    /// request that is cross-site, unreadable or unauthenticated, or whose sender may never perform
+    /// this operation. The handler checks permissions for single services and configs.
     pub(crate) async fn open(
         api: Arc<Api>,
         route: &Route,
@@ -102,7 +111,10 @@ impl Context {
         let is_native = route.is_native();
         // Pages of other sites must be kept away while authentication is not enforced.
         if api.authorizer.mode() != AuthMode::On
-            && let Err(why) = api.settings.browsers.check(operation.need(), &head.uri, &head.headers)
+            && let Err(why) =
+                api.settings
+                    .browsers
+                    .check(operation.need(), &head.uri, &head.headers)
         {
             return Err(if is_native {
                 ApiError::new(StatusCode::FORBIDDEN, ErrorCode::CrossSiteRequest)
@@ -117,15 +129,26 @@ impl Context {
         let caller = CallerHeaders::read(&head.uri, &head.headers);
         let address = ClientAddress::of(&head.extensions);
         let login = credentials(&caller, &params, route);
-        let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
-        let principal = api.authorizer.authenticate(login, address).await.with_agent(&caller.agent);
+        let may_be_in_body =
+            login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
+        let principal = api
+            .authorizer
+            .authenticate(login, address)
+            .await
+            .with_agent(&caller.agent);
         let mut this = Self::new(api, operation, head, caller, params, principal);
         this.is_native = is_native;
         if !may_be_in_body {
-            this.principal.require_login(operation).map_err(|why| this.refusal(why))?;
+            this.principal
+                .require_login(operation)
+                .map_err(|why| this.refusal(why))?;
         }
         if body.size_hint().lower() > route.body_bytes as u64 {
-            return Err(unreadable(route, ParamsError::TooLong(route.body_bytes), this.language()));
+            return Err(unreadable(
+                route,
+                ParamsError::TooLong(route.body_bytes),
+                this.language(),
+            ));
         }
         // Of the operations for everybody, only the logins of the native API have a JSON body.
         let takes_json = operation.need() != Need::Nothing || route.request.is_some();
@@ -136,34 +159,57 @@ impl Context {
         }
         if may_be_in_body {
             let login = credentials(&this.caller, &this.params, route);
-            this.principal = this.api.authorizer.authenticate(login, address).await.with_agent(&this.caller.agent);
+            this.principal = this
+                .api
+                .authorizer
+                .authenticate(login, address)
+                .await
+                .with_agent(&this.caller.agent);
         }
         let authorized = match operation.need() {
-            Need::Nothing | Need::Login | Need::Admin => this.authorize(AccessTarget::Server).map(drop),
-            Need::Read(_) | Need::Write(_) | Need::OwnAccount => this.principal.require_login(operation),
+            Need::Nothing | Need::Login | Need::Admin => {
+                this.authorize(AccessTarget::Server).map(drop)
+            }
+            Need::Read(_) | Need::Write(_) | Need::OwnAccount => {
+                this.principal.require_login(operation)
+            }
         };
         authorized.map_err(|why| this.refusal(why))?;
         Ok(this)
     }
 
-    /// Reads a body of at most `limit` bytes into the parameters. Reserves memory for the bytes as they arrive, and
-    /// fails if the budget is used up.
-    async fn read_body(&mut self, mut body: Body, format: BodyFormat, limit: usize) -> Result<(), ParamsError> {
+    /// Reads a body of at most `limit` bytes into the parameters. Reserves memory for the bytes as
+    /// they arrive, and fails if the budget is used up.
+    async fn read_body(
+        &mut self,
+        mut body: Body,
+        format: BodyFormat,
+        limit: usize,
+    ) -> Result<(), ParamsError> {
         let mut bytes = BytesMut::new();
         let connection = self.head.extensions.get::<Arc<Connection>>();
         let reading = connection.map(|connection| (connection, connection.begin_reading()));
         loop {
             if let Some((connection, reading)) = &reading {
                 let needed = bytes.len().max(reading.deposit());
-                self.api.connections.reserve(&mut self.reservation, connection, || self.principal.party(), needed)?;
+                self.api.connections.reserve(
+                    &mut self.reservation,
+                    connection,
+                    || self.principal.party(),
+                    needed,
+                )?;
             }
-            let Some(frame) = body.frame().await else { break };
+            let Some(frame) = body.frame().await else {
+                break;
+            };
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
             if bytes.len() > limit {
                 return Err(ParamsError::TooLong(limit));
             }
         }
-        self.params.read_body(Bytes::from(bytes), format, &self.head.headers).await
+        self.params
+            .read_body(Bytes::from(bytes), format, &self.head.headers)
+            .await
     }
 
     /// The trimmed value of a header. Empty if it is missing.
@@ -171,8 +217,9 @@ impl Context {
         caller::text(&self.head.headers, name)
     }
 
-    /// Checks that the sender may perform the request's operation on `value`, and returns the proof. For an audited
-    /// operation, the first successful call also begins the audit entry, with `value` as its target.
+    /// Checks that the sender may perform the request's operation on `value`, and returns the
+    /// proof. For an audited operation, the first successful call also begins the audit entry, with
+    /// `value` as its target.
     pub(crate) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, AuthError> {
         let value = self.principal.authorize(self.operation, value)?;
         self.is_authorized.store(true, Relaxed);
@@ -182,29 +229,33 @@ impl Context {
         Ok(value)
     }
 
-    /// Returns the sender, and marks the request as authorized without checking anything. For operations on several
-    /// configs: the caller must check the permission for each of them.
+    /// Returns the sender, and marks the request as authorized without checking anything. For
+    /// operations on several configs: the caller must check the permission for each of them.
     pub(crate) fn authorize_each(&self) -> Principal {
         self.is_authorized.store(true, Relaxed);
         self.principal.clone()
     }
 
-    /// Begins the audit entry of this request with `value` as its target, unless one was begun already.
+    /// Begins the audit entry of this request with `value` as its target, unless one was begun
+    /// already.
     pub(crate) fn audit(&self, value: &impl Protected) {
-        self.change.lock().get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
+        self.change
+            .lock()
+            .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
     }
 
-    /// Authorizes the operation for the server as a whole, and returns the reader of the registry. For operations that
-    /// are not about certain services or configs.
+    /// Authorizes the operation for the server as a whole, and returns the reader of the registry.
+    /// For operations that are not about certain services or configs.
     pub(crate) fn reader(&self) -> Result<&Reader, AuthError> {
         Ok(self.api.reader(&self.authorize(AccessTarget::Server)?))
     }
 
-    /// Proposes a change to the Raft group, and waits until it is applied. Adds the details of the change to the
-    /// request's audit entry. Fails if the sender has too many proposals in progress, or if the group rejects the
-    /// change or cannot commit it.
+    /// Proposes a change to the Raft group, and waits until it is applied. Adds the details of the
+    /// change to the request's audit entry. Fails if the sender has too many proposals in progress,
+    /// or if the group rejects the change or cannot commit it.
     pub(crate) async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
-        // Clients deregister their own instances all the time, but only people and tools remove persistent ones.
+        // Clients deregister their own instances all the time, but only people and tools remove
+        // persistent ones.
         if self.operation == OperationId::DeregisterInstance {
             self.audit(&*proposal);
         }
@@ -219,8 +270,8 @@ impl Context {
         Ok(self.api.group.propose(proposal).await?)
     }
 
-    /// The response to a failed authentication or authorization, usually with status 403. In all versions of the Nacos
-    /// API it has the JSON form of Spring Boot, as in Nacos.
+    /// The response to a failed authentication or authorization, usually with status 403. In all
+    /// versions of the Nacos API it has the JSON form of Spring Boot, as in Nacos.
     pub(crate) fn refusal(&self, why: AuthError) -> Response {
         if self.is_native {
             ApiError::from(why).response(self.language())
@@ -234,8 +285,8 @@ impl Context {
         language(&self.head.headers)
     }
 
-    /// Ends the request, and writes its audit entry. As a safety net, if the handler checked no permission, only admins
-    /// get a successful response.
+    /// Ends the request, and writes its audit entry. As a safety net, if the handler checked no
+    /// permission, only admins get a successful response.
     pub(crate) async fn close(mut self, mut response: Response) -> Response {
         if response.status().is_success()
             && !self.is_authorized.load(Relaxed)
@@ -252,8 +303,8 @@ impl Context {
 }
 
 impl Drop for Context {
-    /// Writes the audit entry of a request that was cut off by a hang-up or a timeout, because its change may still
-    /// happen.
+    /// Writes the audit entry of a request that was cut off by a hang-up or a timeout, because its
+    /// change may still happen.
     fn drop(&mut self) {
         if let Some(change) = self.change.get_mut().take()
             && let Ok(executor) = tokio::runtime::Handle::try_current()
@@ -268,14 +319,23 @@ pub(super) fn language(headers: &HeaderMap) -> Language {
     Language::accepted(caller::text(headers, "Accept-Language"))
 }
 
-/// The credentials of a request: from its headers, or else from its parameters, where the Node SDK sends the password
-/// each time. `username` and `password` do not count on routes that take them as data. Public operations get no
-/// credentials.
-fn credentials<'a>(caller: &'a CallerHeaders, params: &'a Params, route: &Route) -> Credentials<'a> {
+/// The credentials of a request: from its headers, or else from its parameters, where the Node SDK
+/// sends the password each time. `username` and `password` do not count on routes that take them as
+/// data. Public operations get no credentials.
+fn credentials<'a>(
+    caller: &'a CallerHeaders,
+    params: &'a Params,
+    route: &Route,
+) -> Credentials<'a> {
     let token = params.text("accessToken");
     let user = params.text("username");
     let password = params.text("password");
-    let is_about_users = || route.params.iter().any(|param| ["username", "password"].contains(&param.name));
+    let is_about_users = || {
+        route
+            .params
+            .iter()
+            .any(|param| ["username", "password"].contains(&param.name))
+    };
     match caller.login.credentials() {
         _ if route.operation.need() == Need::Nothing => Credentials::None,
         Credentials::None if !token.is_empty() => Credentials::Token(token),

@@ -16,7 +16,8 @@ pub struct WebOrigin(String);
 /// The text is not a valid origin.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "`{0}` is not an origin: write it like https://ops.example.com or http://localhost:3000, without a path, or * for all"
+    "`{0}` is not an origin: write it like https://ops.example.com or http://localhost:3000, \
+     without a path, or * for all"
 )]
 pub struct WebOriginError(String);
 
@@ -31,8 +32,8 @@ impl WebOrigin {
         &self.0
     }
 
-    /// The origin without its scheme, as in a `Host` header: the host, and the port unless it is the scheme's default.
-    /// Empty for `*`.
+    /// The origin without its scheme, as in a `Host` header: the host, and the port unless it is
+    /// the scheme's default. Empty for `*`.
     pub(crate) fn host(&self) -> &str {
         self.0.split_once("://").map_or("", |(_, host)| host)
     }
@@ -41,7 +42,8 @@ impl WebOrigin {
 impl FromStr for WebOrigin {
     type Err = WebOriginError;
 
-    /// Converts the text to the form that browsers send: lower case, and without the default port of the scheme.
+    /// Converts the text to the form that browsers send: lower case, and without the default port
+    /// of the scheme.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text == "*" {
             return Ok(Self(text.to_owned()));
@@ -58,14 +60,20 @@ impl FromStr for WebOrigin {
             let host = authority.host().to_lowercase();
             let port = authority.port_u16().filter(|port| *port != usual);
             let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-            // Refuses everything that is not written exactly like an origin: a wrong port, a password, a wildcard, a
-            // path or a query.
+            // Refuses everything that is not written exactly like an origin: a wrong port, a
+            // password, a wildcard, a path or a query.
             let whole = text.to_lowercase();
             let whole = whole.strip_suffix('/').unwrap_or(&whole);
-            let written = [format!("{scheme}://{host}{port}"), format!("{scheme}://{host}:{usual}")];
-            (!host.contains('*') && written.iter().any(|written| written == whole)).then(|| written[0].clone())
+            let written = [
+                format!("{scheme}://{host}{port}"),
+                format!("{scheme}://{host}:{usual}"),
+            ];
+            (!host.contains('*') && written.iter().any(|written| written == whole))
+                .then(|| written[0].clone())
         };
-        origin().map(Self).ok_or_else(|| WebOriginError(text.to_owned()))
+        origin()
+            .map(Self)
+            .ok_or_else(|| WebOriginError(text.to_owned()))
     }
 }
 
@@ -75,22 +83,34 @@ impl fmt::Display for WebOrigin {
     }
 }
 
-/// Builds the layer that adds CORS headers, so that browsers let pages of these origins call the node. `None` if there
-/// are no origins, because then no layer is needed.
+/// Builds the layer that adds CORS headers, so that browsers let pages of these origins call the
+/// node. `None` if there are no origins, because then no layer is needed.
 pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;
     }
     let allowed = CorsLayer::new()
-        .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
+        .allow_methods([
+            Method::GET,
+            Method::POST,
+            Method::PUT,
+            Method::PATCH,
+            Method::DELETE,
+        ])
         .allow_headers(AllowHeaders::mirror_request())
         .max_age(PREFLIGHT_MAX_AGE);
     if origins.iter().any(WebOrigin::is_any) {
         return Some(allowed.allow_origin(AllowOrigin::any()));
     }
-    let listed = origins.iter().map(|origin| HeaderValue::from_str(&origin.0).expect("an origin is plain ASCII"));
+    let listed = origins
+        .iter()
+        .map(|origin| HeaderValue::from_str(&origin.0).expect("an origin is plain ASCII"));
     // Credentials are allowed for proxies in front of the node. The node itself does not use them.
-    Some(allowed.allow_origin(AllowOrigin::list(listed)).allow_credentials(true))
+    Some(
+        allowed
+            .allow_origin(AllowOrigin::list(listed))
+            .allow_credentials(true),
+    )
 }
 
 #[cfg(test)]
@@ -108,7 +128,11 @@ mod tests {
             ("http://[::1]:3000", "http://[::1]:3000"),
             ("HTTP://10.0.0.1:443", "http://10.0.0.1:443"),
         ] {
-            assert_eq!(text.parse::<WebOrigin>().map(|origin| origin.0).as_deref(), Ok(origin), "{text}");
+            assert_eq!(
+                text.parse::<WebOrigin>().map(|origin| origin.0).as_deref(),
+                Ok(origin),
+                "{text}"
+            );
         }
     }
 
@@ -130,7 +154,10 @@ mod tests {
             "https://例子.cn",
         ] {
             let fault = text.parse::<WebOrigin>().expect_err(text).to_string();
-            assert!(fault.contains(text) && fault.contains("https://ops.example.com"), "{fault}");
+            assert!(
+                fault.contains(text) && fault.contains("https://ops.example.com"),
+                "{fault}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
-//! The errors of Roster's own API. Each has a stable code, which also names its message in `src/locales/*/api.ftl`.
+//! The errors of Roster's own API. Each has a stable code, which also names its message in
+//! `src/locales/*/api.ftl`.
 //!
-//! The errors of the lower crates have the English texts that Nacos clients expect. Here they get their code and their
-//! details. A rare error gets a general code, and its English text as the detail `message`.
+//! The errors of the lower crates have the English texts that Nacos clients expect. Here they get
+//! their code and their details. A rare error gets a general code, and its English text as the
+//! detail `message`.
 
 use std::fmt::Display;
 
@@ -9,7 +11,9 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use roster_auth::{AuthError, PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, TokenError, oidc::OidcError};
+use roster_auth::{
+    AuthError, PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, TokenError, oidc::OidcError,
+};
 use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
@@ -36,9 +40,14 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
-    /// An error without details yet. Add those that the message of `code` needs with [`ApiError::with`].
+    /// An error without details yet. Add those that the message of `code` needs with
+    /// [`ApiError::with`].
     pub(crate) fn new(status: StatusCode, code: ErrorCode) -> Self {
-        Self { status, code, details: Vec::new() }
+        Self {
+            status,
+            code,
+            details: Vec::new(),
+        }
     }
 
     /// An error with status 400.
@@ -56,14 +65,18 @@ impl ApiError {
         Self::new(StatusCode::CONFLICT, code)
     }
 
-    /// The error with status 503 for a request that the caller may repeat later, or at another node.
+    /// The error with status 503 for a request that the caller may repeat later, or at another
+    /// node.
     pub(crate) fn unavailable(why: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable).because(why)
     }
 
     /// The error for a number that is not from `min` to `max`.
     pub(crate) fn out_of_range(name: &str, min: impl Display, max: impl Display) -> Self {
-        Self::invalid(ErrorCode::OutOfRange).with("name", name).with("min", min).with("max", max)
+        Self::invalid(ErrorCode::OutOfRange)
+            .with("name", name)
+            .with("min", min)
+            .with("max", max)
     }
 
     /// Adds a detail.
@@ -79,11 +92,27 @@ impl ApiError {
 
     /// The body of the response, with the message in `language`.
     pub(crate) fn body(self, language: Language) -> ErrorResponse {
-        let values: Vec<_> = self.details.iter().map(|(name, value)| (*name, value as &dyn Display)).collect();
-        let message = CATALOG.format(language, self.code.into(), &values).into_owned();
-        let details = self.details.into_iter().filter(|(name, _)| *name != MESSAGE);
-        let details = details.map(|(name, value)| (name.to_owned(), value)).collect();
-        ErrorResponse { code: self.status.as_u16(), reason: self.code, message, details }
+        let values: Vec<_> = self
+            .details
+            .iter()
+            .map(|(name, value)| (*name, value as &dyn Display))
+            .collect();
+        let message = CATALOG
+            .format(language, self.code.into(), &values)
+            .into_owned();
+        let details = self
+            .details
+            .into_iter()
+            .filter(|(name, _)| *name != MESSAGE);
+        let details = details
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
+        ErrorResponse {
+            code: self.status.as_u16(),
+            reason: self.code,
+            message,
+            details,
+        }
     }
 
     /// The response, with the message in `language`.
@@ -97,7 +126,8 @@ pub(crate) fn bad_request(fault: impl Display) -> ApiError {
     ApiError::invalid(ErrorCode::InvalidRequest).because(fault)
 }
 
-/// The response with status 503 when a memory limit is reached. The client can try another node or try again.
+/// The response with status 503 when a memory limit is reached. The client can try another node or
+/// try again.
 pub fn overloaded(full: BudgetError) -> Response {
     ApiError::unavailable(full).response(Language::English)
 }
@@ -105,10 +135,12 @@ pub fn overloaded(full: BudgetError) -> Response {
 impl From<ParamError> for ApiError {
     fn from(error: ParamError) -> Self {
         match error {
-            ParamError::Length(name, limit) => {
-                Self::invalid(ErrorCode::ParameterTooLong).with("name", name).with("limit", limit)
+            ParamError::Length(name, limit) => Self::invalid(ErrorCode::ParameterTooLong)
+                .with("name", name)
+                .with("limit", limit),
+            ParamError::Characters(name) => {
+                Self::invalid(ErrorCode::ParameterCharacters).with("name", name)
             }
-            ParamError::Characters(name) => Self::invalid(ErrorCode::ParameterCharacters).with("name", name),
             ParamError::Blank(name) => Self::invalid(ErrorCode::ParameterBlank).with("name", name),
             ParamError::Port => Self::out_of_range("port", 0, u16::MAX),
         }
@@ -122,8 +154,17 @@ impl From<ResourceError> for ApiError {
 }
 
 impl From<SyntaxError> for ApiError {
-    fn from(SyntaxError { format, line, column, problem }: SyntaxError) -> Self {
-        let error = Self::invalid(ErrorCode::InvalidSyntax).with("format", format).with("problem", problem);
+    fn from(
+        SyntaxError {
+            format,
+            line,
+            column,
+            problem,
+        }: SyntaxError,
+    ) -> Self {
+        let error = Self::invalid(ErrorCode::InvalidSyntax)
+            .with("format", format)
+            .with("problem", problem);
         error.with("line", line).with("column", column)
     }
 }
@@ -131,11 +172,15 @@ impl From<SyntaxError> for ApiError {
 impl From<ConfigError> for ApiError {
     fn from(error: ConfigError) -> Self {
         match error {
-            ConfigError::Changed(key) => Self::conflict(ErrorCode::ConfigChanged).with("config", key),
-            ConfigError::TooLong(bytes, limit) => {
-                Self::invalid(ErrorCode::ConfigTooLarge).with("bytes", bytes).with("limit", limit)
+            ConfigError::Changed(key) => {
+                Self::conflict(ErrorCode::ConfigChanged).with("config", key)
             }
-            ConfigError::Full(_) | ConfigError::Quota(..) => Self::conflict(ErrorCode::LimitReached).because(error),
+            ConfigError::TooLong(bytes, limit) => Self::invalid(ErrorCode::ConfigTooLarge)
+                .with("bytes", bytes)
+                .with("limit", limit),
+            ConfigError::Full(_) | ConfigError::Quota(..) => {
+                Self::conflict(ErrorCode::LimitReached).because(error)
+            }
             ConfigError::Invalid(why) => bad_request(why),
         }
     }
@@ -144,12 +189,14 @@ impl From<ConfigError> for ApiError {
 impl From<AccessError> for ApiError {
     fn from(error: AccessError) -> Self {
         match error {
-            AccessError::UserExists(user) => Self::conflict(ErrorCode::UserExists).with("user", user),
+            AccessError::UserExists(user) => {
+                Self::conflict(ErrorCode::UserExists).with("user", user)
+            }
             AccessError::NoUser(user) => Self::conflict(ErrorCode::UserNotFound).with("user", user),
             AccessError::NoRole(role) => Self::conflict(ErrorCode::RoleNotFound).with("role", role),
-            AccessError::RoleExists(role, user) => {
-                Self::conflict(ErrorCode::RoleAssigned).with("role", role).with("user", user)
-            }
+            AccessError::RoleExists(role, user) => Self::conflict(ErrorCode::RoleAssigned)
+                .with("role", role)
+                .with("user", user),
             AccessError::LastAdmin(user) => Self::conflict(ErrorCode::LastAdmin).with("user", user),
             AccessError::AdminExists => Self::conflict(ErrorCode::AdminExists),
             AccessError::TooMany(_) => Self::conflict(ErrorCode::LimitReached).because(error),
@@ -162,21 +209,30 @@ impl From<RegistryError> for ApiError {
         match error {
             RegistryError::Access(error) => error.into(),
             // The registry has refused it, so its status is that of a conflict.
-            RegistryError::Config(error) => Self { status: StatusCode::CONFLICT, ..error.into() },
+            RegistryError::Config(error) => Self {
+                status: StatusCode::CONFLICT,
+                ..error.into()
+            },
             RegistryError::IsEphemeral(service) => {
                 Self::conflict(ErrorCode::ServiceIsEphemeral).with("service", service)
             }
             RegistryError::IsPersistent(service) | RegistryError::TakesNoBatch(service) => {
                 Self::conflict(ErrorCode::ServiceIsPersistent).with("service", service)
             }
-            RegistryError::NoService(service) => Self::conflict(ErrorCode::ServiceNotFound).with("service", service),
-            RegistryError::NamespaceExists(id) => Self::conflict(ErrorCode::NamespaceExists).with("namespace", id),
+            RegistryError::NoService(service) => {
+                Self::conflict(ErrorCode::ServiceNotFound).with("service", service)
+            }
+            RegistryError::NamespaceExists(id) => {
+                Self::conflict(ErrorCode::NamespaceExists).with("namespace", id)
+            }
             RegistryError::NoRoom(_)
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_)
             | RegistryError::TooManyNamespaces(_)
             | RegistryError::TooManyPatterns
-            | RegistryError::InstanceQuota(..) => Self::conflict(ErrorCode::LimitReached).because(error),
+            | RegistryError::InstanceQuota(..) => {
+                Self::conflict(ErrorCode::LimitReached).because(error)
+            }
             RegistryError::ClientGone(_)
             | RegistryError::ServiceExists(_)
             | RegistryError::NotEmpty(_)
@@ -200,7 +256,9 @@ impl ApiError {
         let code = match error {
             GroupError::Rejected(NodeError::Registry(_)) => ErrorCode::Conflict,
             GroupError::Rejected(NodeError::TooLong(_)) => ErrorCode::LimitReached,
-            GroupError::Rejected(NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late)
+            GroupError::Rejected(
+                NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late,
+            )
             | GroupError::Busy => ErrorCode::Unavailable,
             GroupError::Unavailable(_) => ErrorCode::NoQuorum,
             GroupError::Unknown(_) => ErrorCode::OutcomeUnknown,
@@ -219,7 +277,9 @@ impl From<PasswordError> for ApiError {
     fn from(error: PasswordError) -> Self {
         match error {
             PasswordError::Length | PasswordError::Short => {
-                Self::invalid(ErrorCode::InvalidPassword).with("min", PASSWORD_CHARACTERS).with("max", PASSWORD_BYTES)
+                Self::invalid(ErrorCode::InvalidPassword)
+                    .with("min", PASSWORD_CHARACTERS)
+                    .with("max", PASSWORD_BYTES)
             }
             PasswordError::Busy | PasswordError::System(_) => Self::unavailable(error),
         }
@@ -264,10 +324,14 @@ impl From<BatchError> for ApiError {
         match error {
             BatchError::Auth(error) => error.into(),
             BatchError::Group(error) => error.into(),
-            BatchError::NoNamespace(id) => Self::not_found(ErrorCode::NamespaceNotFound).with("namespace", id),
+            BatchError::NoNamespace(id) => {
+                Self::not_found(ErrorCode::NamespaceNotFound).with("namespace", id)
+            }
             BatchError::Invalid(_) => bad_request(error),
             // Some configs were changed, whatever has stopped the batch.
-            BatchError::Interrupted(.., ref why) => Self::new(why.status(), ErrorCode::OutcomeUnknown).because(&error),
+            BatchError::Interrupted(.., ref why) => {
+                Self::new(why.status(), ErrorCode::OutcomeUnknown).because(&error)
+            }
         }
     }
 }
@@ -278,7 +342,9 @@ impl From<BridgeError> for ApiError {
             BridgeError::Group(error) => error.into(),
             BridgeError::Invalid(why) => Self::conflict(ErrorCode::Conflict).because(why),
             BridgeError::Blocked(why) => Self::conflict(ErrorCode::Blocked).because(why),
-            error => Self::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error),
+            error => {
+                Self::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error)
+            }
         }
     }
 }
@@ -291,16 +357,32 @@ mod tests {
 
     #[test]
     fn each_code_has_its_messages() {
-        for file in [include_str!("../../locales/en/api.ftl"), include_str!("../../locales/zh/api.ftl")] {
-            let ids: Vec<&str> = file.lines().filter_map(|line| Some(line.split_once(" = ")?.0)).collect();
-            assert_eq!(ids, ErrorCode::VARIANTS.iter().map(<&str>::from).collect::<Vec<_>>());
+        for file in [
+            include_str!("../../locales/en/api.ftl"),
+            include_str!("../../locales/zh/api.ftl"),
+        ] {
+            let ids: Vec<&str> = file
+                .lines()
+                .filter_map(|line| Some(line.split_once(" = ")?.0))
+                .collect();
+            assert_eq!(
+                ids,
+                ErrorCode::VARIANTS
+                    .iter()
+                    .map(<&str>::from)
+                    .collect::<Vec<_>>()
+            );
         }
     }
 
     #[test]
     fn errors_have_the_details_that_their_messages_need() {
-        let error = ApiError::from(AccessError::RoleExists("shop".into(), "ann".into())).body(Language::Chinese);
-        assert_eq!((error.reason, &*error.message), (ErrorCode::RoleAssigned, "用户 ann 已拥有角色 shop。"));
+        let error = ApiError::from(AccessError::RoleExists("shop".into(), "ann".into()))
+            .body(Language::Chinese);
+        assert_eq!(
+            (error.reason, &*error.message),
+            (ErrorCode::RoleAssigned, "用户 ann 已拥有角色 shop。")
+        );
         assert_eq!(error.details["user"], "ann");
         let all: [ApiError; 17] = [
             AuthError::Denied("ann".into()).into(),

@@ -1,7 +1,8 @@
 //! What all HTTP routes share. The main port and the gRPC port both serve the whole HTTP API.
 //!
-//! `route.rs` describes a route, and `router.rs` serves the route tables of the Nacos API, of Roster's own API and of
-//! `pages.rs`. Handlers authorize and write through `context.rs`, and read through `ops/reads.rs`.
+//! `route.rs` describes a route, and `router.rs` serves the route tables of the Nacos API, of
+//! Roster's own API and of `pages.rs`. Handlers authorize and write through `context.rs`, and read
+//! through `ops/reads.rs`.
 
 mod audit;
 pub(crate) mod browser;
@@ -57,7 +58,8 @@ pub(crate) const BODY_BYTES: usize = 1024 * 1024;
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";
 
 /// The error of a request that has reached its timeout.
-const TIMED_OUT: &str = "the request took too long; if it changes something, the change may still happen";
+const TIMED_OUT: &str =
+    "the request took too long; if it changes something, the change may still happen";
 
 /// Settings of the HTTP API.
 #[derive(Clone, Debug)]
@@ -72,7 +74,8 @@ pub struct HttpSettings {
     pub timeout: Duration,
 }
 
-/// The state of the HTTP API. Handlers reach the node through it, because it dereferences to [`Ops`].
+/// The state of the HTTP API. Handlers reach the node through it, because it dereferences to
+/// [`Ops`].
 pub struct Api {
     /// The operations of this node.
     pub ops: Arc<Ops>,
@@ -106,7 +109,14 @@ impl Api {
     ) -> Arc<Self> {
         Arc::new(Self {
             watches: Watches::new(connections.clone(), group.clone(), authorizer.clone()),
-            ops: Ops::new(connections, metrics, peers, group, authorizer, process.recorder.clone()),
+            ops: Ops::new(
+                connections,
+                metrics,
+                peers,
+                group,
+                authorizer,
+                process.recorder.clone(),
+            ),
             process,
             settings,
             pages: FairQueue::default(),
@@ -114,13 +124,14 @@ impl Api {
         })
     }
 
-    /// The open watches of services. The server passes them to the gRPC services, so that watches over HTTP and over
-    /// gRPC share them.
+    /// The open watches of services. The server passes them to the gRPC services, so that watches
+    /// over HTTP and over gRPC share them.
     pub fn watches(&self) -> &Watches {
         &self.watches
     }
 
-    /// Whether the node can take clients: it runs, has loaded, has caught up with the Raft group, and has an admin.
+    /// Whether the node can take clients: it runs, has loaded, has caught up with the Raft group,
+    /// and has an admin.
     pub(super) fn is_ready(&self) -> bool {
         !self.process.stopping.is_cancelled()
             && self.cluster().phase == Phase::Serving
@@ -137,17 +148,18 @@ impl Api {
         all
     }
 
-    /// Sets the level of one logger on this node, until the process ends. Does nothing for an unknown logger or level,
-    /// or if this process does not control its log, as in tests.
+    /// Sets the level of one logger on this node, until the process ends. Does nothing for an
+    /// unknown logger or level, or if this process does not control its log, as in tests.
     pub(super) fn set_log_level(&self, logger: &str, level: &str) {
         if let Some(log) = &self.process.log {
             log.set(logger, level);
         }
     }
 
-    /// Applies an input to the engine. A write of an HTTP client is forwarded to that client's responsible node, and
-    /// the resulting state is stored here too, so that the caller reads its own write. If that node cannot be reached
-    /// in time, this node makes the change itself and becomes the owner. The newer state wins later.
+    /// Applies an input to the engine. A write of an HTTP client is forwarded to that client's
+    /// responsible node, and the resulting state is stored here too, so that the caller reads its
+    /// own write. If that node cannot be reached in time, this node makes the change itself and
+    /// becomes the owner. The newer state wins later.
     pub(super) async fn write(&self, input: Authorized<Input>) -> Result<Reply, NodeError> {
         let runtime = self.connections.runtime();
         let write = match input.into_inner() {
@@ -160,8 +172,10 @@ impl Api {
         let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
             Ok(ForwardedReply { result, state }) => {
-                // A registration that lost against an earlier one is done again here, or the caller would not read it.
-                let is_lost = state.is_some_and(|state| runtime.handle(Input::Learn(Arc::new(state))).is_err());
+                // A registration that lost against an earlier one is done again here, or the caller
+                // would not read it.
+                let is_lost = state
+                    .is_some_and(|state| runtime.handle(Input::Learn(Arc::new(state))).is_err());
                 if !(is_lost && write.what.is_registration()) {
                     return result;
                 }
@@ -169,11 +183,14 @@ impl Api {
             Err(error) => tracing::debug!(client = %write.client, %error, "not forwarded"),
         }
         let received = runtime.steady_time(began);
-        runtime.handle(Input::Forwarded { valid: received..received + limits::CLIENT_TIMEOUT_MILLIS, write })
+        runtime.handle(Input::Forwarded {
+            valid: received..received + limits::CLIENT_TIMEOUT_MILLIS,
+            write,
+        })
     }
 
-    /// For a strong read, waits until this node has applied all that Raft has committed, and fails without a majority.
-    /// Returns at once for a local read.
+    /// For a strong read, waits until this node has applied all that Raft has committed, and fails
+    /// without a majority. Returns at once for a local read.
     pub(super) async fn catch_up(&self, consistency: Consistency) -> Result<(), GroupError> {
         match consistency {
             Consistency::Local => Ok(()),
@@ -182,10 +199,16 @@ impl Api {
     }
 }
 
-/// Awaits the response `answer` for at most `limit`. After that it drops `answer`, and responds with status 408.
-pub fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl Future<Output = Response> {
+/// Awaits the response `answer` for at most `limit`. After that it drops `answer`, and responds
+/// with status 408.
+pub fn in_time(
+    limit: Duration,
+    answer: impl Future<Output = Response>,
+) -> impl Future<Output = Response> {
     // An `async fn` would have room for `answer` twice.
-    futures_util::FutureExt::map(tokio::time::timeout(limit, answer), |answer| answer.unwrap_or_else(|_| timed_out()))
+    futures_util::FutureExt::map(tokio::time::timeout(limit, answer), |answer| {
+        answer.unwrap_or_else(|_| timed_out())
+    })
 }
 
 /// The response with status 408. It warns that a requested change may still happen.
@@ -195,24 +218,34 @@ fn timed_out() -> Response {
 
 /// A response with a JSON body.
 pub(super) fn json_response(body: &impl Serialize) -> Response {
-    json_bytes(serde_json::to_vec(body).expect("the keys of all maps are strings").into())
+    json_bytes(
+        serde_json::to_vec(body)
+            .expect("the keys of all maps are strings")
+            .into(),
+    )
 }
 
 /// A response with a body that is JSON already.
 pub(super) fn json_bytes(body: Bytes) -> Response {
     let mut response = Response::new(body.into());
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
 /// The HTTP status for a failed authentication or authorization.
 pub(super) fn status_of(why: &AuthError) -> StatusCode {
     match why {
-        AuthError::Password(PasswordError::Length | PasswordError::Short) => StatusCode::BAD_REQUEST,
+        AuthError::Password(PasswordError::Length | PasswordError::Short) => {
+            StatusCode::BAD_REQUEST
+        }
         AuthError::Password(_)
         | AuthError::Group(_)
         | AuthError::Node(_)
         | AuthError::Oidc(OidcError::Unavailable(_)) => StatusCode::SERVICE_UNAVAILABLE,
-        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => StatusCode::FORBIDDEN,
+        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
+            StatusCode::FORBIDDEN
+        }
     }
 }

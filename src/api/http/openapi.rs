@@ -2,9 +2,10 @@
 //!
 //! The schemas of Roster's own API are derived from the types of its bodies.
 //!
-//! For the Nacos API, the example requests consist of the examples of the parameters, and the example responses are in
-//! `examples.json`. A test sends the requests to a node and compares the responses. The schema of such a response is
-//! derived from its example, unless a parameter changes the schema.
+//! For the Nacos API, the example requests consist of the examples of the parameters, and the
+//! example responses are in `examples.json`. A test sends the requests to a node and compares the
+//! responses. The schema of such a response is derived from its example, unless a parameter changes
+//! the schema.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -34,24 +35,43 @@ struct Example {
 
 /// The example responses, by `METHOD /path` with the default context path.
 static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
-    serde_json::from_str(include_str!("examples.json")).expect("written by the test that compares it")
+    serde_json::from_str(include_str!("examples.json"))
+        .expect("written by the test that compares it")
 });
 
-/// `GET /roster/v1/openapi.json`: returns the OpenAPI description, which is built at the first request.
+/// `GET /roster/v1/openapi.json`: returns the OpenAPI description, which is built at the first
+/// request.
 pub(crate) async fn serve(context: &Context) -> ApiResult<RawResponse> {
     let Context { api, .. } = context;
-    let description = api.description.get_or_init(|| description(api.settings.context.prefix()).to_string().into());
+    let description = api.description.get_or_init(|| {
+        description(api.settings.context.prefix())
+            .to_string()
+            .into()
+    });
     Ok(RawResponse(json_bytes(description.clone())))
 }
 
-/// Turns a choice between documented constants into one `enum`, and lists their meanings in its description. Generators
-/// make one type of that; the client of openapi-python-client 0.29 would accept only the first constant.
+/// Turns a choice between documented constants into one `enum`, and lists their meanings in its
+/// description. Generators make one type of that; the client of openapi-python-client 0.29 would
+/// accept only the first constant.
 fn merge_constants(schema: &mut Schema) {
-    let Some(choices) = schema.get("oneOf").and_then(Value::as_array) else { return };
-    let constants = choices.iter().map(|one| Some((one["const"].as_str()?, one["description"].as_str()?)));
-    let Some(constants) = constants.collect::<Option<Vec<_>>>() else { return };
-    let meanings = constants.iter().map(|(name, meaning)| format!("- `{name}`: {meaning}")).collect::<Vec<_>>();
-    let summary = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    let Some(choices) = schema.get("oneOf").and_then(Value::as_array) else {
+        return;
+    };
+    let constants = choices
+        .iter()
+        .map(|one| Some((one["const"].as_str()?, one["description"].as_str()?)));
+    let Some(constants) = constants.collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    let meanings = constants
+        .iter()
+        .map(|(name, meaning)| format!("- `{name}`: {meaning}"))
+        .collect::<Vec<_>>();
+    let summary = schema
+        .get("description")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
     *schema = json_schema!({
         "type": "string",
         "enum": constants.iter().map(|(name, _)| name).collect::<Vec<_>>(),
@@ -59,18 +79,26 @@ fn merge_constants(schema: &mut Schema) {
     });
 }
 
-/// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos API.
+/// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos
+/// API.
 fn description(prefix: &str) -> Value {
-    let settings =
-        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
-    let mut generator = settings.with_transform(merge_constants).for_serialize().into_generator();
+    let settings = SchemaSettings::draft2020_12()
+        .with(|settings| settings.definitions_path = "/components/schemas".into());
+    let mut generator = settings
+        .with_transform(merge_constants)
+        .for_serialize()
+        .into_generator();
     let mut paths = Map::new();
     for route in routes() {
         let (path, operation) = match route.handler {
-            RouteHandler::Nacos(version, operation) => {
-                (format!("{prefix}{}", route.path), nacos_operation(route, version, operation.faults))
-            }
-            RouteHandler::Native(_) => (route.path.to_owned(), native_operation(route, &mut generator)),
+            RouteHandler::Nacos(version, operation) => (
+                format!("{prefix}{}", route.path),
+                nacos_operation(route, version, operation.faults),
+            ),
+            RouteHandler::Native(_) => (
+                route.path.to_owned(),
+                native_operation(route, &mut generator),
+            ),
             RouteHandler::Public(_) => continue,
         };
         paths.entry(path).or_insert_with(|| json!({}))[method(route.method)] = operation;
@@ -113,13 +141,19 @@ fn method(method: Method) -> &'static str {
     }
 }
 
-/// The `operationId` of a route, from which generators name their functions. The first native route of an operation has
-/// just its name, such as `registerInstance`. All other routes add their paths.
+/// The `operationId` of a route, from which generators name their functions. The first native route
+/// of an operation has just its name, such as `registerInstance`. All other routes add their paths.
 fn unique_name(route: &Route) -> String {
-    let first = ROUTES.iter().find(|native| native.operation == route.operation);
+    let first = ROUTES
+        .iter()
+        .find(|native| native.operation == route.operation);
     match first.is_some_and(|first| first.path == route.path) {
         true => route.operation.name().to_owned(),
-        false => format!("{}{}", route.operation.name(), route.path.replace(['/', '{', '}', '-', '.'], "_")),
+        false => format!(
+            "{}{}",
+            route.operation.name(),
+            route.path.replace(['/', '{', '}', '-', '.'], "_")
+        ),
     }
 }
 
@@ -139,48 +173,76 @@ fn common(route: &Route, tag: &str, params: &[Value], responses: &Value) -> Valu
 fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let (files, others): (Vec<&Param>, Vec<&Param>) =
         params(route, version).partition(|param| param.kind == ParamKind::File);
-    let params: Vec<Value> = others.into_iter().map(|param| parameter(route.path, param)).collect();
-    let mut operation = common(route, &tag(route, version), &params, &responses(route, version, faults));
+    let params: Vec<Value> = others
+        .into_iter()
+        .map(|param| parameter(route.path, param))
+        .collect();
+    let mut operation = common(
+        route,
+        &tag(route, version),
+        &params,
+        &responses(route, version, faults),
+    );
     for Param { name, about, .. } in files {
-        let file = json!({"type": "string", "contentMediaType": "application/zip", "description": about});
+        let file =
+            json!({"type": "string", "contentMediaType": "application/zip", "description": about});
         let schema = json!({"type": "object", "properties": {*name: file}, "required": [name]});
         operation["requestBody"] = json!({"content": {"multipart/form-data": {"schema": schema}}});
     }
     operation
 }
 
-/// The OpenAPI operation object of a native route. A POST has its parameters in a JSON body, others in the query. The
-/// types in responses are added to `schemas`.
+/// The OpenAPI operation object of a native route. A POST has its parameters in a JSON body, others
+/// in the query. The types in responses are added to `schemas`.
 fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let error = schemas.subschema_for::<ErrorResponse>();
     let responses = json!({
         "200": {"description": "Done.", "content": {route.content_type: {"schema": (route.response)(schemas)}}},
         "default": {"description": "Refused, with the reason.", "content": {"application/json": {"schema": error}}},
     });
-    let params: Vec<Value> = route.params.iter().map(|param| parameter(route.path, param)).collect();
+    let params: Vec<Value> = route
+        .params
+        .iter()
+        .map(|param| parameter(route.path, param))
+        .collect();
     let mut operation = common(route, "roster", &params, &responses);
     if let Some(mut schema) = route.request_schema() {
         // `check_names` refuses them. serde cannot, because requests have flattened parts.
         schema.insert("additionalProperties".into(), false.into());
-        let members = schema.get("properties").and_then(Value::as_object).into_iter().flatten();
-        let example: Map<String, Value> =
-            members.filter_map(|(name, member)| Some((name.clone(), member.pointer("/examples/0")?.clone()))).collect();
+        let members = schema
+            .get("properties")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten();
+        let example: Map<String, Value> = members
+            .filter_map(|(name, member)| {
+                Some((name.clone(), member.pointer("/examples/0")?.clone()))
+            })
+            .collect();
         let is_required = schema.get("required").is_some();
-        operation["requestBody"] =
-            json!({"required": is_required, "content": {"application/json": {"schema": schema, "example": example}}});
+        operation["requestBody"] = json!({"required": is_required, "content": {"application/json": {"schema": schema, "example": example}}});
     }
     operation
 }
 
 /// The parameters of the operation in the API version of this route.
 fn params(route: &Route, version: ApiVersion) -> impl Iterator<Item = &'static Param> {
-    route.params.iter().filter(move |param| param.only.is_empty() || param.only.contains(&version))
+    route
+        .params
+        .iter()
+        .filter(move |param| param.only.is_empty() || param.only.contains(&version))
 }
 
 /// The tag of a route: its API version, and for v3 also the part of the API, such as `v3/admin`.
 fn tag(route: &Route, version: ApiVersion) -> String {
     let parts = if version == ApiVersion::V3 { 2 } else { 1 };
-    route.path.trim_start_matches('/').split('/').take(parts).collect::<Vec<_>>().join("/")
+    route
+        .path
+        .trim_start_matches('/')
+        .split('/')
+        .take(parts)
+        .collect::<Vec<_>>()
+        .join("/")
 }
 
 /// The JSON type for the declared kind of a parameter, and its example as a value of that type.
@@ -193,7 +255,8 @@ fn typed(param: &Param) -> (&'static str, Value) {
     }
 }
 
-/// The OpenAPI object of a parameter. It is in the path if `path` has a placeholder for it, otherwise in the query.
+/// The OpenAPI object of a parameter. It is in the path if `path` has a placeholder for it,
+/// otherwise in the query.
 fn parameter(path: &str, param: &Param) -> Value {
     let in_path = path.contains(&format!("{{{}}}", param.name));
     let (kind, example) = typed(param);
@@ -207,37 +270,55 @@ fn parameter(path: &str, param: &Param) -> Value {
     })
 }
 
-/// Parses the example of a parameter as JSON. Panics if it is malformed, which is a mistake in a route table.
+/// Parses the example of a parameter as JSON. Panics if it is malformed, which is a mistake in a
+/// route table.
 fn read(example: &str) -> Value {
     serde_json::from_str(example).expect("examples of numbers and booleans read")
 }
 
-/// The OpenAPI responses of a Nacos route: status 200 with its recorded example, and each error status.
+/// The OpenAPI responses of a Nacos route: status 200 with its recorded example, and each error
+/// status.
 fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let mut responses = Map::new();
-    let key = format!("{} /nacos{}", method(route.method).to_uppercase(), route.path);
+    let key = format!(
+        "{} /nacos{}",
+        method(route.method).to_uppercase(),
+        route.path
+    );
     let done = match EXAMPLES.get(&key) {
         Some(example) => {
             let varies = params(route, version).any(|param| param.reshapes);
-            let schema = if varies { json!({}) } else { shape(&example.body) };
+            let schema = if varies {
+                json!({})
+            } else {
+                shape(&example.body)
+            };
             let body = json!({"schema": schema, "example": example.body});
             // With other parameters, the response may be JSON, a text or a file.
-            let mut content = if varies { json!({"*/*": {}}) } else { json!({}) };
+            let mut content = if varies {
+                json!({"*/*": {}})
+            } else {
+                json!({})
+            };
             content[&example.content_type] = body;
             json!({"description": "Done.", "content": content})
         }
         None => json!({"description": "Done."}),
     };
     responses.insert("200".into(), done);
-    let refused = if route.params.is_empty() { &[][..] } else { &[400][..] };
+    let refused = if route.params.is_empty() {
+        &[][..]
+    } else {
+        &[400][..]
+    };
     for status in refused.iter().chain(faults) {
         responses.insert(status.to_string(), refusal(version));
     }
     Value::Object(responses)
 }
 
-/// The OpenAPI response object for an error status of a Nacos route. The v1 API returns errors as plain text. The
-/// others return JSON, or plain text if the parameter check fails.
+/// The OpenAPI response object for an error status of a Nacos route. The v1 API returns errors as
+/// plain text. The others return JSON, or plain text if the parameter check fails.
 fn refusal(version: ApiVersion) -> Value {
     let words = json!({"schema": {"type": "string"}});
     let fault = json!({"schema": {"$ref": "#/components/schemas/Fault"}});
@@ -263,10 +344,14 @@ const MAYBE_NULL: [&str; 11] = [
     "use",
 ];
 
-/// Derives the schema of an object member from its example, and allows null for the names in [`MAYBE_NULL`].
+/// Derives the schema of an object member from its example, and allows null for the names in
+/// [`MAYBE_NULL`].
 fn member_shape(name: &str, example: &Value) -> Value {
     let mut schema = shape(example);
-    if let Some(kind) = schema.get_mut("type").filter(|_| MAYBE_NULL.contains(&name)) {
+    if let Some(kind) = schema
+        .get_mut("type")
+        .filter(|_| MAYBE_NULL.contains(&name))
+    {
         *kind = json!([kind, "null"]);
     }
     schema
@@ -280,10 +365,14 @@ fn shape(example: &Value) -> Value {
         Value::Number(number) if number.is_f64() => json!({"type": "number"}),
         Value::Number(_) => json!({"type": "integer"}),
         Value::String(_) => json!({"type": "string"}),
-        Value::Array(items) => json!({"type": "array", "items": items.first().map_or(json!({}), shape)}),
+        Value::Array(items) => {
+            json!({"type": "array", "items": items.first().map_or(json!({}), shape)})
+        }
         Value::Object(members) => {
-            let members: Map<String, Value> =
-                members.iter().map(|(name, value)| (name.clone(), member_shape(name, value))).collect();
+            let members: Map<String, Value> = members
+                .iter()
+                .map(|(name, value)| (name.clone(), member_shape(name, value)))
+                .collect();
             json!({"type": "object", "properties": members})
         }
     }

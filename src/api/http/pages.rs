@@ -1,4 +1,5 @@
-//! Pages that need no authentication: the metrics, the actuator of Spring Boot, and the list of servers.
+//! Pages that need no authentication: the metrics, the actuator of Spring Boot, and the list of
+//! servers.
 
 use axum::{
     extract::Request,
@@ -23,22 +24,50 @@ pub(super) const METRICS: &str = "/metrics";
 
 pub(super) const ROUTES: &[Route] = &[
     Route::new(Get, METRICS, OperationId::GetMetricsPage, Public(metrics)),
-    Route::new(Get, "/serverlist", OperationId::ListServers, Public(servers)),
-    Route::new(Get, "/actuator", OperationId::GetDescription, Public(actuator)),
-    Route::new(Get, "/actuator/health", OperationId::IsReady, Public(health)),
-    Route::new(Get, "/actuator/prometheus", OperationId::GetMetricsPage, Public(metrics_as_nacos)),
+    Route::new(
+        Get,
+        "/serverlist",
+        OperationId::ListServers,
+        Public(servers),
+    ),
+    Route::new(
+        Get,
+        "/actuator",
+        OperationId::GetDescription,
+        Public(actuator),
+    ),
+    Route::new(
+        Get,
+        "/actuator/health",
+        OperationId::IsReady,
+        Public(health),
+    ),
+    Route::new(
+        Get,
+        "/actuator/prometheus",
+        OperationId::GetMetricsPage,
+        Public(metrics_as_nacos),
+    ),
 ];
 
 /// `GET /metrics`, for Prometheus.
 fn metrics(api: &Api, _: &Request) -> Response {
-    prometheus_text(own_metrics(api, &api.connections.runtime().stats(), &api.group.status()))
+    prometheus_text(own_metrics(
+        api,
+        &api.connections.runtime().stats(),
+        &api.group.status(),
+    ))
 }
 
-/// `GET /actuator/prometheus`: Roster's own metrics, followed by metrics under the names that a Nacos server uses.
+/// `GET /actuator/prometheus`: Roster's own metrics, followed by metrics under the names that a
+/// Nacos server uses.
 fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
     let stats = api.connections.runtime().stats();
     let group = api.group.status();
-    let leads = group.member.as_ref().is_some_and(|member| member.role == "leader");
+    let leads = group
+        .member
+        .as_ref()
+        .is_some_and(|member| member.role == "leader");
     let as_nacos = render_as_nacos(&api.metrics, &stats, api.connections.len(), leads);
     prometheus_text(own_metrics(api, &stats, &group) + &as_nacos)
 }
@@ -46,22 +75,36 @@ fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
 /// Updates the Raft gauges, and renders all of Roster's metrics in the text format of Prometheus.
 fn own_metrics(api: &Api, stats: &Stats, group: &raft::Status) -> String {
     raft::publish_metrics(group);
-    api.metrics.render(stats, &api.cluster(), api.connections.len())
+    api.metrics
+        .render(stats, &api.cluster(), api.connections.len())
 }
 
-/// A response with metrics that are rendered already, and with the media type of Prometheus' text format.
+/// A response with metrics that are rendered already, and with the media type of Prometheus' text
+/// format.
 fn prometheus_text(text: String) -> Response {
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+    (
+        [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")],
+        text,
+    )
+        .into_response()
 }
 
 /// The main addresses of all nodes, one per line. Clients can use it to find the nodes.
 fn servers(api: &Api, _: &Request) -> Response {
-    api.addresses().into_iter().map(|address| format!("{address}\n")).collect::<String>().into_response()
+    api.addresses()
+        .into_iter()
+        .map(|address| format!("{address}\n"))
+        .collect::<String>()
+        .into_response()
 }
 
 /// `GET /actuator`: the links to the health and metrics pages, as Spring Boot lists them.
 fn actuator(_: &Api, request: &Request) -> Response {
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let host = request
+        .headers()
+        .get(HOST)
+        .and_then(|host| host.to_str().ok())
+        .unwrap_or_default();
     let here = format!("http://{host}{}", request.uri().path());
     let link = |path: &str, templated: bool| json!({"href": format!("{here}{path}"), "templated": templated});
     as_actuator(&json!({"_links": {
@@ -72,15 +115,20 @@ fn actuator(_: &Api, request: &Request) -> Response {
     }}))
 }
 
-/// `GET /actuator/health`: `UP` if the node is ready for clients, otherwise `OUT_OF_SERVICE` with status 503.
+/// `GET /actuator/health`: `UP` if the node is ready for clients, otherwise `OUT_OF_SERVICE` with
+/// status 503.
 fn health(api: &Api, _: &Request) -> Response {
-    let (status, word) =
-        if api.is_ready() { (StatusCode::OK, "UP") } else { (StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE") };
+    let (status, word) = if api.is_ready() {
+        (StatusCode::OK, "UP")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE")
+    };
     (status, as_actuator(&health_of(word, &api.cluster()))).into_response()
 }
 
-/// The JSON body of `/actuator/health`: `status`, and the peers with skewed clocks if there are any. These do not
-/// change the status, or one wrong clock would take all other nodes out of service.
+/// The JSON body of `/actuator/health`: `status`, and the peers with skewed clocks if there are
+/// any. These do not change the status, or one wrong clock would take all other nodes out of
+/// service.
 fn health_of(status: &str, cluster: &Cluster) -> Value {
     let skewed = cluster.peers.iter().filter(|peer| peer.skewed);
     let skewed: Vec<&str> = skewed.map(|peer| peer.address.as_str()).collect();
@@ -92,7 +140,11 @@ fn health_of(status: &str, cluster: &Cluster) -> Value {
 
 /// A JSON response with the media type of Spring Boot's actuator.
 fn as_actuator(body: &Value) -> Response {
-    ([(CONTENT_TYPE, "application/vnd.spring-boot.actuator.v3+json")], body.to_string()).into_response()
+    (
+        [(CONTENT_TYPE, "application/vnd.spring-boot.actuator.v3+json")],
+        body.to_string(),
+    )
+        .into_response()
 }
 
 #[cfg(test)]
@@ -105,7 +157,10 @@ mod tests {
 
     #[test]
     fn a_node_with_a_wrong_clock_is_listed_and_the_status_stays_up() {
-        let this = Incarnation { node: NodeId(1), since: 1 };
+        let this = Incarnation {
+            node: NodeId(1),
+            since: 1,
+        };
         let peer = |address: &str, skewed| Peer {
             state: MemberState::Up,
             phase: Phase::Serving,
@@ -113,9 +168,17 @@ mod tests {
             ..Peer::unheard(address.into())
         };
         let peers = vec![peer("n1:1", false), peer("n2:1", true)];
-        let mut cluster =
-            Cluster { this, address: "own:1".into(), phase: Phase::Serving, suffrage: Suffrage::Voter, peers };
-        assert_eq!(health_of("UP", &cluster), json!({"status": "UP", "details": {"clockSkewed": ["n2:1"]}}));
+        let mut cluster = Cluster {
+            this,
+            address: "own:1".into(),
+            phase: Phase::Serving,
+            suffrage: Suffrage::Voter,
+            peers,
+        };
+        assert_eq!(
+            health_of("UP", &cluster),
+            json!({"status": "UP", "details": {"clockSkewed": ["n2:1"]}})
+        );
         cluster.peers.pop();
         assert_eq!(health_of("UP", &cluster), json!({"status": "UP"}));
     }

@@ -1,4 +1,5 @@
-//! Reads the parameters of a request from its path, its query and its body. Nacos clients use all of them.
+//! Reads the parameters of a request from its path, its query and its body. Nacos clients use all
+//! of them.
 
 use axum::{
     body::{Body, Bytes},
@@ -19,8 +20,8 @@ use crate::http::{ApiError, bad_request};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MAX_PARAMS: usize = 1_000;
-/// Parameters that nobody may read. The text of a config may contain passwords, and its MD5 lets somebody test guesses
-/// of them.
+/// Parameters that nobody may read. The text of a config may contain passwords, and its MD5 lets
+/// somebody test guesses of them.
 const SECRETS: [&str; 14] = [
     "md5",
     "casMd5",
@@ -40,7 +41,8 @@ const SECRETS: [&str; 14] = [
 /// Most requests have at most this many parameters.
 const EXPECTED: usize = 16;
 
-/// The parameters of a request. If a name is given twice, the first value counts, in this order: path, query, body.
+/// The parameters of a request. If a name is given twice, the first value counts, in this order:
+/// path, query, body.
 #[derive(Clone, Default)]
 pub(crate) struct Params {
     pairs: Vec<(CompactString, CompactString)>,
@@ -67,8 +69,12 @@ impl BodyFormat {
             ("multipart/form-data", Self::Multipart),
             ("application/json", Self::Json),
         ];
-        all.into_iter()
-            .find_map(|(name, format)| given.get(..name.len())?.eq_ignore_ascii_case(name.as_bytes()).then_some(format))
+        all.into_iter().find_map(|(name, format)| {
+            given
+                .get(..name.len())?
+                .eq_ignore_ascii_case(name.as_bytes())
+                .then_some(format)
+        })
     }
 }
 
@@ -98,9 +104,12 @@ impl From<ParamsError> for ApiError {
             ParamsError::Parts(fault) => {
                 Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text())
             }
-            ParamsError::Part(fault) => Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text()),
+            ParamsError::Part(fault) => {
+                Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text())
+            }
             ParamsError::TooLong(limit) => {
-                Self::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::BodyTooLarge).with("limit", limit)
+                Self::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::BodyTooLarge)
+                    .with("limit", limit)
             }
             ParamsError::Body(_) | ParamsError::TooMany => bad_request(error),
         }
@@ -108,15 +117,21 @@ impl From<ParamsError> for ApiError {
 }
 
 impl Params {
-    /// The first value of the parameter `name`, from the path, the query or a form. Members of a JSON body are not
-    /// searched.
+    /// The first value of the parameter `name`, from the path, the query or a form. Members of a
+    /// JSON body are not searched.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.pairs
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// All values of the parameter `name`.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.pairs.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.pairs
+            .iter()
+            .filter(move |(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// The value of the parameter `name`, or an empty string if it is missing.
@@ -129,37 +144,43 @@ impl Params {
         self.file.clone()
     }
 
-    /// The parsed JSON body. `None` if the body is empty or of another format, and the parser's message if it is
-    /// malformed.
+    /// The parsed JSON body. `None` if the body is empty or of another format, and the parser's
+    /// message if it is malformed.
     pub(crate) fn json(&self) -> Result<Option<&Value>, &String> {
         self.json.as_ref().map(Result::as_ref).transpose()
     }
 
     /// The value of the parameter `name`, or an error if it is missing.
     pub(crate) fn required(&self, name: &str) -> Result<&str, ApiError> {
-        self.get(name).ok_or_else(|| bad_request(format!("Required parameter '{name}' is not present.")))
+        self.get(name)
+            .ok_or_else(|| bad_request(format!("Required parameter '{name}' is not present.")))
     }
 
-    /// Parses a boolean parameter of Roster's own API, with `default` if it is missing or empty. Anything but `true`
-    /// and `false` is an error.
+    /// Parses a boolean parameter of Roster's own API, with `default` if it is missing or empty.
+    /// Anything but `true` and `false` is an error.
     pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, ApiError> {
         match self.text(name) {
             "" => Ok(default),
-            text => text.parse().map_err(|_| bad_request(format!("{name} must be true or false, not '{text}'"))),
+            text => text
+                .parse()
+                .map_err(|_| bad_request(format!("{name} must be true or false, not '{text}'"))),
         }
     }
 
-    /// Parses a numeric parameter of Roster's own API. `None` if it is missing or empty, and an error with status 400
-    /// if it is no valid `T`.
+    /// Parses a numeric parameter of Roster's own API. `None` if it is missing or empty, and an
+    /// error with status 400 if it is no valid `T`.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
         match self.text(name) {
             "" => Ok(None),
-            text => text.parse().map(Some).map_err(|_| bad_request(format!("{name} must be a number"))),
+            text => text
+                .parse()
+                .map(Some)
+                .map_err(|_| bad_request(format!("{name} must be a number"))),
         }
     }
 
-    /// Appends a parameter, without the limit on their number. If the name exists already, `get` still returns the
-    /// earlier value.
+    /// Appends a parameter, without the limit on their number. If the name exists already, `get`
+    /// still returns the earlier value.
     pub(crate) fn add(&mut self, name: CompactString, value: CompactString) {
         self.pairs.push((name, value));
     }
@@ -169,32 +190,42 @@ impl Params {
         self.pairs.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The parameters and the members of the JSON body as one object, for the audit trail. Leaves out the top-level
-    /// names in [`SECRETS`]: passwords, tokens, keys, URLs, and the contents of configs with their MD5.
+    /// The parameters and the members of the JSON body as one object, for the audit trail. Leaves
+    /// out the top-level names in [`SECRETS`]: passwords, tokens, keys, URLs, and the contents of
+    /// configs with their MD5.
     pub(crate) fn without_secrets(&self) -> Value {
         let mut all = match self.json() {
             Ok(Some(Value::Object(body))) => body.clone(),
             _ => serde_json::Map::new(),
         };
-        all.extend(self.pairs.iter().rev().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))));
+        all.extend(
+            self.pairs
+                .iter()
+                .rev()
+                .map(|(name, value)| (name.to_string(), Value::from(value.as_str()))),
+        );
         all.retain(|name, _| !SECRETS.contains(&name.as_str()));
         all.into()
     }
 
-    /// Reads the parameters in the path and in the query of a request. Fails if there are too many. `read_body` adds
-    /// those of the body later.
+    /// Reads the parameters in the path and in the query of a request. Fails if there are too many.
+    /// `read_body` adds those of the body later.
     pub(crate) async fn of_head(head: &mut Parts) -> Result<Self, ParamsError> {
-        let mut params = Self { pairs: Vec::with_capacity(EXPECTED), ..Self::default() };
+        let mut params = Self {
+            pairs: Vec::with_capacity(EXPECTED),
+            ..Self::default()
+        };
         // A path that cannot be decoded has no parameters.
         if let Ok(path) = RawPathParams::from_request_parts(head, &()).await {
-            path.iter().try_for_each(|(name, value)| params.push(name.into(), value.into()))?;
+            path.iter()
+                .try_for_each(|(name, value)| params.push(name.into(), value.into()))?;
         }
         params.read_pairs(head.uri.query().unwrap_or_default().as_bytes())?;
         Ok(params)
     }
 
-    /// Adds the fields of a form or a multipart body to the parameters, or stores a JSON body. Malformed JSON is no
-    /// error here: [`Self::json`] reports it.
+    /// Adds the fields of a form or a multipart body to the parameters, or stores a JSON body.
+    /// Malformed JSON is no error here: [`Self::json`] reports it.
     pub(crate) async fn read_body(
         &mut self,
         body: Bytes,
@@ -204,13 +235,16 @@ impl Params {
         match format {
             BodyFormat::Form => self.read_pairs(&body)?,
             BodyFormat::Json if body.is_empty() => {}
-            BodyFormat::Json => self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string())),
+            BodyFormat::Json => {
+                self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string()))
+            }
             BodyFormat::Multipart => {
                 let mut request = Request::new(Body::from(body));
                 request.headers_mut().clone_from(headers);
                 // The body has passed the limit of its route.
                 DefaultBodyLimit::disable().apply(&mut request);
-                self.read_parts(Multipart::from_request(request, &()).await?).await?;
+                self.read_parts(Multipart::from_request(request, &()).await?)
+                    .await?;
             }
         }
         Ok(())
@@ -218,14 +252,19 @@ impl Params {
 
     /// Adds the parameters of a query string or a URL-encoded form.
     fn read_pairs(&mut self, encoded: &[u8]) -> Result<(), ParamsError> {
-        for pair in encoded.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
-            // Most pairs have nothing to decode, and decoding takes several times as long as a copy.
+        for pair in encoded
+            .split(|byte| *byte == b'&')
+            .filter(|pair| !pair.is_empty())
+        {
+            // Most pairs have nothing to decode, and decoding takes several times as long as a
+            // copy.
             let is_literal = pair.iter().all(|byte| !matches!(byte, b'%' | b'+'));
             if is_literal && let Ok(pair) = str::from_utf8(pair) {
                 let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
                 self.push(name.into(), value.into())?;
             } else {
-                form_urlencoded::parse(pair).try_for_each(|(name, value)| self.push(name.into(), value.into()))?;
+                form_urlencoded::parse(pair)
+                    .try_for_each(|(name, value)| self.push(name.into(), value.into()))?;
             }
         }
         Ok(())
@@ -259,14 +298,18 @@ mod tests {
 
     fn read(all: &[&str]) -> Result<Params, ParamsError> {
         let mut params = Params::default();
-        all.iter().try_for_each(|encoded| params.read_pairs(encoded.as_bytes()))?;
+        all.iter()
+            .try_for_each(|encoded| params.read_pairs(encoded.as_bytes()))?;
         Ok(params)
     }
 
     #[test]
     fn query_and_form_are_merged_and_the_first_value_counts() {
         let params = read(&["a=1&b=%40%40", "a=2&c=x+y"]).expect("few");
-        assert_eq!((params.get("a"), params.get("b"), params.get("c")), (Some("1"), Some("@@"), Some("x y")));
+        assert_eq!(
+            (params.get("a"), params.get("b"), params.get("c")),
+            (Some("1"), Some("@@"), Some("x y"))
+        );
         assert_eq!((params.get("d"), params.text("d")), (None, ""));
         assert!(params.required("d").is_err());
     }
@@ -276,14 +319,21 @@ mod tests {
         let query = b"a=1&&b&=c&d==e&f=%zz&g=\xff&h=\xc3\xa9&i=x+y&";
         let mut params = Params::default();
         params.read_pairs(query).expect("few");
-        let expected = form_urlencoded::parse(query).map(|(name, value)| (name.into(), value.into()));
-        assert_eq!(params.pairs, expected.collect::<Vec<(CompactString, CompactString)>>());
+        let expected =
+            form_urlencoded::parse(query).map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(
+            params.pairs,
+            expected.collect::<Vec<(CompactString, CompactString)>>()
+        );
     }
 
     #[test]
     fn parameters_are_counted_over_query_and_form() {
         let query = "a=1&".repeat(MAX_PARAMS - 1);
         assert!(read(&[&query, "b=2"]).is_ok());
-        assert!(matches!(read(&[&query, "b=2&c=3"]), Err(ParamsError::TooMany)));
+        assert!(matches!(
+            read(&[&query, "b=2&c=3"]),
+            Err(ParamsError::TooMany)
+        ));
     }
 }

@@ -1,5 +1,5 @@
-//! The description of an HTTP route: method, path, operation, parameters and handler. The router and the OpenAPI
-//! description are derived from it.
+//! The description of an HTTP route: method, path, operation, parameters and handler. The router
+//! and the OpenAPI description are derived from it.
 
 use std::time::Duration;
 
@@ -33,7 +33,8 @@ pub(crate) struct Route {
     pub(crate) body_bytes: usize,
     /// Roster's own API: the media type of the response.
     pub(crate) content_type: &'static str,
-    /// Roster's own API: whether it is served while the node is loading. For the Nacos API, its `guard.rs` decides.
+    /// Roster's own API: whether it is served while the node is loading. For the Nacos API, its
+    /// `guard.rs` decides.
     pub(crate) while_loading: bool,
 }
 
@@ -53,7 +54,12 @@ pub(crate) enum RouteHandler {
 
 impl Route {
     /// A route without parameters and with the usual timeout.
-    pub(crate) const fn new(method: Method, path: &'static str, operation: OperationId, handler: RouteHandler) -> Self {
+    pub(crate) const fn new(
+        method: Method,
+        path: &'static str,
+        operation: OperationId,
+        handler: RouteHandler,
+    ) -> Self {
         let timeout = Duration::ZERO;
         let content_type = "application/json";
         Self {
@@ -76,10 +82,13 @@ impl Route {
         matches!(self.handler, RouteHandler::Native(_))
     }
 
-    /// The schema of the JSON body as one object, without references to other schemas. `None` if there is no body.
+    /// The schema of the JSON body as one object, without references to other schemas. `None` if
+    /// there is no body.
     pub(crate) fn request_schema(&self) -> Option<Schema> {
-        let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
-        self.request.map(|schema| schema(&mut settings.into_generator()))
+        let settings =
+            SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+        self.request
+            .map(|schema| schema(&mut settings.into_generator()))
     }
 
     /// A route of the Nacos API.
@@ -91,7 +100,12 @@ impl Route {
     ) -> Self {
         Self {
             params: operation.params,
-            ..Self::new(method, path, operation.id, RouteHandler::Nacos(version, operation))
+            ..Self::new(
+                method,
+                path,
+                operation.id,
+                RouteHandler::Nacos(version, operation),
+            )
         }
     }
 }
@@ -119,7 +133,8 @@ impl Method {
         matches!(self, Method::Get | Method::Any)
     }
 
-    /// Converts the method to the filter by which axum routes requests. `Any` stands for the five other methods.
+    /// Converts the method to the filter by which axum routes requests. `Any` stands for the five
+    /// other methods.
     pub(crate) fn filter(self) -> MethodFilter {
         match self {
             Method::Get => MethodFilter::GET,
@@ -179,12 +194,19 @@ impl Param {
 
     /// Makes the parameter required.
     pub(crate) const fn required(self) -> Self {
-        Self { required: true, ..self }
+        Self {
+            required: true,
+            ..self
+        }
     }
 
-    /// Marks that the schema of the response depends on this parameter, so OpenAPI must not derive it from the example.
+    /// Marks that the schema of the response depends on this parameter, so OpenAPI must not derive
+    /// it from the example.
     pub(crate) const fn reshaping(self) -> Self {
-        Self { reshapes: true, ..self }
+        Self {
+            reshapes: true,
+            ..self
+        }
     }
 
     /// Limits the parameter to these API versions.
@@ -199,27 +221,49 @@ pub(crate) mod param {
 
     use super::Param;
 
-    pub(crate) const NAMESPACE: Param = Param::text("namespaceId", "public", "Namespace. Default: `public`.");
-    pub(crate) const GROUP: Param = Param::text("groupName", "DEFAULT_GROUP", "Group. Default: `DEFAULT_GROUP`.");
-    pub(crate) const SERVICE: Param =
-        Param::text("serviceName", "orders", "Name of the service, or `group@@name`.").required();
-    pub(crate) const IP: Param = Param::text("ip", "10.0.0.1", "IP address or host name of the instance.").required();
-    pub(crate) const PORT: Param = Param::integer("port", "8080", "Port of the instance, 0 to 65535.").required();
-    pub(crate) const CLUSTER: Param = Param::text("clusterName", "DEFAULT", "Cluster of the instance.");
-    pub(crate) const WEIGHT: Param = Param::number("weight", "1.0", "Weight for load balancing, 0 to 10000.");
-    pub(crate) const HEALTHY: Param = Param::boolean("healthy", "true", "Whether the instance is healthy.");
-    pub(crate) const ENABLED: Param = Param::boolean("enabled", "true", "Whether clients see the instance.");
-    pub(crate) const EPHEMERAL: Param =
-        Param::boolean("ephemeral", "true", "`true` for an ephemeral, `false` for a persistent instance.");
-    pub(crate) const METADATA: Param =
-        Param::text("metadata", "{\"zone\":\"a\"}", "Metadata: a flat JSON object, or pairs `k=v,k2=v2`.");
+    pub(crate) const NAMESPACE: Param =
+        Param::text("namespaceId", "public", "Namespace. Default: `public`.");
+    pub(crate) const GROUP: Param = Param::text(
+        "groupName",
+        "DEFAULT_GROUP",
+        "Group. Default: `DEFAULT_GROUP`.",
+    );
+    pub(crate) const SERVICE: Param = Param::text(
+        "serviceName",
+        "orders",
+        "Name of the service, or `group@@name`.",
+    )
+    .required();
+    pub(crate) const IP: Param =
+        Param::text("ip", "10.0.0.1", "IP address or host name of the instance.").required();
+    pub(crate) const PORT: Param =
+        Param::integer("port", "8080", "Port of the instance, 0 to 65535.").required();
+    pub(crate) const CLUSTER: Param =
+        Param::text("clusterName", "DEFAULT", "Cluster of the instance.");
+    pub(crate) const WEIGHT: Param =
+        Param::number("weight", "1.0", "Weight for load balancing, 0 to 10000.");
+    pub(crate) const HEALTHY: Param =
+        Param::boolean("healthy", "true", "Whether the instance is healthy.");
+    pub(crate) const ENABLED: Param =
+        Param::boolean("enabled", "true", "Whether clients see the instance.");
+    pub(crate) const EPHEMERAL: Param = Param::boolean(
+        "ephemeral",
+        "true",
+        "`true` for an ephemeral, `false` for a persistent instance.",
+    );
+    pub(crate) const METADATA: Param = Param::text(
+        "metadata",
+        "{\"zone\":\"a\"}",
+        "Metadata: a flat JSON object, or pairs `k=v,k2=v2`.",
+    );
     pub(crate) const PAGE: Param = Param::integer("pageNo", "1", "Page number, from 1.");
     pub(crate) const PAGE_SIZE: Param = Param::integer("pageSize", "10", "Entries per page.");
     pub(crate) const STRONG: Param = Param::text(
         CONSISTENCY,
         "strong",
-        "With `strong`, the response contains all changes of persistent instances that any node acknowledged before the \
-         request. It fails if there is no majority of voters.",
+        "With `strong`, the response contains all changes of persistent instances that any node \
+         acknowledged before the request. It fails if there is no majority of voters.",
     );
-    pub(crate) const HEALTHY_ONLY: Param = Param::boolean("healthyOnly", "false", "Leave out unhealthy instances.");
+    pub(crate) const HEALTHY_ONLY: Param =
+        Param::boolean("healthyOnly", "false", "Leave out unhealthy instances.");
 }

@@ -1,4 +1,5 @@
-//! Builds the router from the route tables, and takes a request through the steps that all routes share.
+//! Builds the router from the route tables, and takes a request through the steps that all routes
+//! share.
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,13 +33,16 @@ use crate::{
 /// Metrics label for paths that do not belong to a version of the Nacos API.
 const NO_GENERATION: &str = "none";
 
-/// The only handler type that axum gets. Its generic machinery would be compiled again for each other one.
+/// The only handler type that axum gets. Its generic machinery would be compiled again for each
+/// other one.
 #[derive(Clone)]
 pub struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
 
 impl BoxHandler {
     /// Wraps a function that answers requests.
-    pub fn new(handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static) -> Self {
+    pub fn new(
+        handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static,
+    ) -> Self {
         Self(Arc::new(handler))
     }
 
@@ -70,18 +74,30 @@ pub fn router(api: &Arc<Api>) -> Router {
     let context = &api.settings.context;
     for route in routes().filter(|route| nacos::is_enabled(route, &api.settings)) {
         let (name, version, prefixes) = match route.handler {
-            RouteHandler::Nacos(version, _) => {
-                (route.operation.name(), version.name(), nacos::prefixes(route, context))
-            }
+            RouteHandler::Nacos(version, _) => (
+                route.operation.name(),
+                version.name(),
+                nacos::prefixes(route, context),
+            ),
             RouteHandler::Native(_) => ("native", NO_GENERATION, vec![""]),
-            RouteHandler::Public(_) if route.path == pages::METRICS => ("metrics", NO_GENERATION, vec![""]),
+            RouteHandler::Public(_) if route.path == pages::METRICS => {
+                ("metrics", NO_GENERATION, vec![""])
+            }
             RouteHandler::Public(_) => ("page", NO_GENERATION, context.and_root().collect()),
         };
         let is_public = matches!(route.handler, RouteHandler::Public(_));
-        assert!(!is_public || route.operation.need() == Need::Nothing, "{} checks no permission", route.path);
+        assert!(
+            !is_public || route.operation.need() == Need::Nothing,
+            "{} checks no permission",
+            route.path
+        );
         let handler = handler(api, route, name, version);
-        // Full paths are faster than a nested router, which splits and joins the path of each request.
-        for path in prefixes.into_iter().map(|prefix| format!("{prefix}{}", route.path)) {
+        // Full paths are faster than a nested router, which splits and joins the path of each
+        // request.
+        for path in prefixes
+            .into_iter()
+            .map(|prefix| format!("{prefix}{}", route.path))
+        {
             // Only these versions accept a slash at the end.
             if let RouteHandler::Nacos(ApiVersion::V1 | ApiVersion::V2, _) = route.handler {
                 router = handler.mount(router, route.method, &format!("{path}/"));
@@ -96,9 +112,14 @@ pub fn router(api: &Arc<Api>) -> Router {
         .with_state(())
 }
 
-/// Wraps [`serve`] for one route with the guard of the Nacos API, the timeout and the request metrics. `name` and
-/// `version` are labels of these metrics.
-fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, version: &'static str) -> BoxHandler {
+/// Wraps [`serve`] for one route with the guard of the Nacos API, the timeout and the request
+/// metrics. `name` and `version` are labels of these metrics.
+fn handler(
+    api: &Arc<Api>,
+    route: &'static Route,
+    name: &'static str,
+    version: &'static str,
+) -> BoxHandler {
     let counter = api.metrics.http(name, version, route.path);
     let api = api.clone();
     let limit = api.settings.timeout.max(route.timeout);
@@ -113,18 +134,23 @@ fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, version: &
             }
             let counting = counter.begin(request.method().as_str());
             let native_language = route.is_native().then(|| language(request.headers()));
-            let response = timeout(limit, serve(api, route, request)).await.unwrap_or_else(|_| {
-                let error = ApiError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::OutcomeUnknown).because(TIMED_OUT);
-                native_language.map_or_else(timed_out, |language| error.response(language))
-            });
+            let response = timeout(limit, serve(api, route, request))
+                .await
+                .unwrap_or_else(|_| {
+                    let error =
+                        ApiError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::OutcomeUnknown)
+                            .because(TIMED_OUT);
+                    native_language.map_or_else(timed_out, |language| error.response(language))
+                });
             counting.answered(response.status().as_u16());
             response
         })
     })
 }
 
-/// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail. Public pages skip all
-/// of this but their handler. A read of configs first waits briefly until this node has caught up with the Raft leader.
+/// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail.
+/// Public pages skip all of this but their handler. A read of configs first waits briefly until
+/// this node has caught up with the Raft leader.
 async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Response {
     let format = match route.handler {
         RouteHandler::Public(page) => return page(&api, &request),
@@ -141,12 +167,14 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
         && context.api.group.has_leader()
     {
-        // Behind a load balancer, tools read at another node what they have just written. Without a leader, this node
-        // answers alone.
+        // Behind a load balancer, tools read at another node what they have just written. Without a
+        // leader, this node answers alone.
         let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
     }
     let response = match route.handler {
-        RouteHandler::Nacos(version, operation) => nacos::respond(&context, route, version, operation).await,
+        RouteHandler::Nacos(version, operation) => {
+            nacos::respond(&context, route, version, operation).await
+        }
         RouteHandler::Native(run) => {
             let result = match native::check_names(&context, route) {
                 Ok(()) => run(&context).await,
@@ -159,8 +187,8 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     context.close(response).await
 }
 
-/// The handler for requests with an unknown path or method. It answers with `respond` unless the guard of the Nacos API
-/// refuses first, and counts the request.
+/// The handler for requests with an unknown path or method. It answers with `respond` unless the
+/// guard of the Nacos API refuses first, and counts the request.
 fn fallback(api: &Arc<Api>, respond: fn(&Api, &HttpMethod, &Uri) -> Response) -> BoxHandler {
     let counter = api.metrics.http("unknown", NO_GENERATION, UNKNOWN);
     let api = api.clone();

@@ -1,4 +1,5 @@
-//! The Nacos protocol: gRPC for clients 2.x and 3.x, the HTTP APIs v1 to v3, and UDP pushes for clients 1.x.
+//! The Nacos protocol: gRPC for clients 2.x and 3.x, the HTTP APIs v1 to v3, and UDP pushes for
+//! clients 1.x.
 
 pub mod grpc;
 pub mod http;

@@ -1,9 +1,9 @@
 //! Pushes over UDP to old clients, and the acks of these pushes (Nacos `UdpConnector`).
 //!
-//! All pushes are sent from one socket, because clients send their acks to the address that a push came from. The queue
-//! is bounded, and nothing waits for a client. A datagram from outside can only acknowledge a push that was sent to the
-//! same IP address. A push that is dropped here is not recorded: the push engine notices the missing ack, and the
-//! clients poll anyway.
+//! All pushes are sent from one socket, because clients send their acks to the address that a push
+//! came from. The queue is bounded, and nothing waits for a client. A datagram from outside can
+//! only acknowledge a push that was sent to the same IP address. A push that is dropped here is not
+//! recorded: the push engine notices the missing ack, and the clients poll anyway.
 
 use std::{
     collections::BTreeSet,
@@ -27,19 +27,20 @@ use roster_wire as wire;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{net::UdpSocket, sync::Notify};
 
-/// Bytes of instance lists that may wait to be sent. A list that several pushes share counts for each of them.
+/// Bytes of instance lists that may wait to be sent. A list that several pushes share counts for
+/// each of them.
 const WAITING_BYTES: usize = 64 * 1024 * 1024;
 /// Pushes that may wait to be sent.
 const WAITING: usize = 64 * 1024;
-/// How long to wait until the socket's send buffer has space. A machine in the same network that does not respond to
-/// ARP can fill it for seconds.
+/// How long to wait until the socket's send buffer has space. A machine in the same network that
+/// does not respond to ARP can fill it for seconds.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 /// Bytes that are read of a datagram. The rest is cut off. Acks have less than 100 bytes.
 const READ_BYTES: usize = 2 * 1024;
 /// Pause after a failed read.
 const READ_PAUSE: Duration = Duration::from_millis(100);
-/// Services that are remembered so that the warning about a too large list is logged once for each. When there are
-/// more, the memory is cleared.
+/// Services that are remembered so that the warning about a too large list is logged once for each.
+/// When there are more, the memory is cleared.
 const MAX_WARNED: usize = 1_024;
 
 /// The UDP socket with the pushes that wait to be sent.
@@ -55,10 +56,16 @@ pub struct UdpPusher {
 }
 
 impl UdpPusher {
-    /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as far as the machine has
-    /// both.
-    pub fn open(host: IpAddr, runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> io::Result<Arc<Self>> {
-        let both = host.is_unspecified().then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
+    /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as
+    /// far as the machine has both.
+    pub fn open(
+        host: IpAddr,
+        runtime: Arc<Runtime>,
+        metrics: Arc<Metrics>,
+    ) -> io::Result<Arc<Self>> {
+        let both = host
+            .is_unspecified()
+            .then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
         let socket = match both {
             Some(Ok(socket)) => socket,
             // The machine has no IPv6.
@@ -67,11 +74,18 @@ impl UdpPusher {
         let mapped = socket.local_addr()?.ip() == Ipv6Addr::UNSPECIFIED;
         let waiting = Mutex::default();
         let added = Notify::new();
-        Ok(Arc::new(Self { runtime, metrics, socket, mapped, waiting, added }))
+        Ok(Arc::new(Self {
+            runtime,
+            metrics,
+            socket,
+            mapped,
+            waiting,
+            added,
+        }))
     }
 
-    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet. If the queue is full, the push
-    /// is dropped and only counted in the metrics.
+    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet. If the
+    /// queue is full, the push is dropped and only counted in the metrics.
     pub fn deliver(&self, push: Push) {
         let added = {
             let mut waiting = self.waiting.lock();
@@ -84,8 +98,8 @@ impl UdpPusher {
         }
     }
 
-    /// The task that sends the queued pushes as datagrams, one at a time, and counts the results in the metrics. Never
-    /// completes.
+    /// The task that sends the queued pushes as datagrams, one at a time, and counts the results in
+    /// the metrics. Never completes.
     pub async fn send(self: Arc<Self>) {
         let mut warned = BTreeSet::new();
         loop {
@@ -93,7 +107,8 @@ impl UdpPusher {
             match next {
                 Some(push) => {
                     count(self.send_one(&push, &mut warned).await);
-                    // Encoding and compressing long lists takes time, so other tasks get their turn.
+                    // Encoding and compressing long lists takes time, so other tasks get their
+                    // turn.
                     tokio::task::yield_now().await;
                 }
                 None => self.added.notified().await,
@@ -101,8 +116,8 @@ impl UdpPusher {
         }
     }
 
-    /// Sends one push as a datagram, and returns the label for the metric: `sent`, `failed`, `too_large` or `no_room`.
-    /// `warned` has the services whose oversized list was logged already.
+    /// Sends one push as a datagram, and returns the label for the metric: `sent`, `failed`,
+    /// `too_large` or `no_room`. `warned` has the services whose oversized list was logged already.
     async fn send_one(&self, push: &Push, warned: &mut BTreeSet<ServiceKey>) -> &'static str {
         let Some((address, info)) = push.client.udp_address().zip(push.info()) else {
             return "failed";
@@ -119,7 +134,12 @@ impl UdpPusher {
                 return "too_large";
             }
         };
-        match tokio::time::timeout(SEND_TIMEOUT, self.socket.send_to(&datagram, self.reachable(address))).await {
+        match tokio::time::timeout(
+            SEND_TIMEOUT,
+            self.socket.send_to(&datagram, self.reachable(address)),
+        )
+        .await
+        {
             Ok(Ok(_)) => "sent",
             Ok(Err(error)) => {
                 tracing::debug!(%address, %error, "a datagram cannot be sent");
@@ -129,16 +149,19 @@ impl UdpPusher {
         }
     }
 
-    /// Converts an IPv4 address to its IPv4-mapped IPv6 form if the socket is dual-stack. Otherwise returns the address
-    /// unchanged.
+    /// Converts an IPv4 address to its IPv4-mapped IPv6 form if the socket is dual-stack. Otherwise
+    /// returns the address unchanged.
     fn reachable(&self, address: SocketAddr) -> SocketAddr {
         match address {
-            SocketAddr::V4(v4) if self.mapped => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
+            SocketAddr::V4(v4) if self.mapped => {
+                SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port())
+            }
             _ => address,
         }
     }
 
-    /// The task that receives the clients' acks of UDP pushes, and passes them to the engine. Never completes.
+    /// The task that receives the clients' acks of UDP pushes, and passes them to the engine. Never
+    /// completes.
     pub async fn read(self: Arc<Self>) {
         let mut buffer = vec![0; READ_BYTES];
         loop {
@@ -152,10 +175,15 @@ impl UdpPusher {
         }
     }
 
-    /// Passes a received ack to the engine, and records the delay of its push. Other datagrams are counted as ignored.
+    /// Passes a received ack to the engine, and records the delay of its push. Other datagrams are
+    /// counted as ignored.
     fn take(&self, datagram: &[u8], from: IpAddr) {
-        let acked = wire::decode_udp_ack(datagram)
-            .map(|number| self.runtime.handle(Input::AckedByUdp { from, push: PushNo(number) }));
+        let acked = wire::decode_udp_ack(datagram).map(|number| {
+            self.runtime.handle(Input::AckedByUdp {
+                from,
+                push: PushNo(number),
+            })
+        });
         match acked {
             Some(Ok(Reply::Acked(Some(delay)))) => self.metrics.push_delay(delay),
             _ => count("ignored"),
@@ -171,7 +199,11 @@ fn count(result: &'static str) {
 /// Binds a UDP socket to a free port of `host`. On `::` it serves IPv4 too.
 fn bind(host: IpAddr) -> io::Result<UdpSocket> {
     let address = SocketAddr::new(host, 0);
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::DGRAM,
+        Some(Protocol::UDP),
+    )?;
     if address.is_ipv6() {
         socket.set_only_v6(!host.is_unspecified())?;
     }

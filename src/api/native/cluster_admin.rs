@@ -6,8 +6,8 @@ use roster_cluster::raft::{Backup, GroupError, MemberChange};
 use roster_model::{HostPort, Proposal, Suffrage};
 use roster_ops::configs::batch::BatchError;
 use roster_schema::{
-    CHANGED, ChangeResponse, MemberRequest, MemberResponse, RebalanceReport, RestoreNamespaceRequest,
-    RestoreNamespaceResponse, SnapshotResponse, TransferRequest,
+    CHANGED, ChangeResponse, MemberRequest, MemberResponse, RebalanceReport,
+    RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse, TransferRequest,
 };
 use roster_wire::raft::decode;
 
@@ -22,87 +22,129 @@ fn address(text: &str) -> Result<String, ApiError> {
     Ok(address.to_string())
 }
 
-/// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this address to the cluster.
+/// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this
+/// address to the cluster.
 pub(crate) async fn join(context: &Context, node: MemberRequest) -> ApiResult<MemberResponse> {
     change(&context.api, MemberChange::Join(address(&node.address)?)).await
 }
 
 /// `POST /roster/v1/cluster/promote` with `{"address": "host:port"}`: makes this member a voter.
 pub(crate) async fn promote(context: &Context, node: MemberRequest) -> ApiResult<MemberResponse> {
-    change(&context.api, MemberChange::SetSuffrage(address(&node.address)?, Suffrage::Voter)).await
+    change(
+        &context.api,
+        MemberChange::SetSuffrage(address(&node.address)?, Suffrage::Voter),
+    )
+    .await
 }
 
 /// `POST /roster/v1/cluster/demote` with `{"address": "host:port"}`: makes this member a non-voter.
 pub(crate) async fn demote(context: &Context, node: MemberRequest) -> ApiResult<MemberResponse> {
-    change(&context.api, MemberChange::SetSuffrage(address(&node.address)?, Suffrage::NonVoter)).await
+    change(
+        &context.api,
+        MemberChange::SetSuffrage(address(&node.address)?, Suffrage::NonVoter),
+    )
+    .await
 }
 
 /// `DELETE /roster/v1/cluster/members?address=host:port`: removes a node from the cluster.
 pub(crate) async fn remove(context: &Context) -> ApiResult<MemberResponse> {
     let Context { api, params, .. } = context;
-    change(api, MemberChange::Remove(address(params.required("address")?)?)).await
+    change(
+        api,
+        MemberChange::Remove(address(params.required("address")?)?),
+    )
+    .await
 }
 
-/// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes another node the Raft
-/// leader.
-pub(crate) async fn transfer(context: &Context, named: TransferRequest) -> ApiResult<MemberResponse> {
+/// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes
+/// another node the Raft leader.
+pub(crate) async fn transfer(
+    context: &Context,
+    named: TransferRequest,
+) -> ApiResult<MemberResponse> {
     let to = named.address.as_deref().map(address).transpose()?;
     change(&context.api, MemberChange::Transfer(to)).await
 }
 
-/// Performs a change of the Raft group's members or leader, and answers with the id of the member concerned.
+/// Performs a change of the Raft group's members or leader, and answers with the id of the member
+/// concerned.
 async fn change(api: &Api, change: MemberChange) -> ApiResult<MemberResponse> {
-    let id = api.group.change_members(change).await.map_err(|failure| match failure {
-        // The text of the error itself is about persistent instances.
-        GroupError::Unavailable(ref why) => ApiError::of_group(&failure).because(format!("{why}; nothing was changed")),
-        other => other.into(),
-    })?;
+    let id = api
+        .group
+        .change_members(change)
+        .await
+        .map_err(|failure| match failure {
+            // The text of the error itself is about persistent instances.
+            GroupError::Unavailable(ref why) => {
+                ApiError::of_group(&failure).because(format!("{why}; nothing was changed"))
+            }
+            other => other.into(),
+        })?;
     Ok(MemberResponse { id })
 }
 
-/// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many connections, or until that
-/// stops helping, and answers with a report. Fails with status 503 if a node that is not down is silent or not ready.
+/// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many
+/// connections, or until that stops helping, and answers with a report. Fails with status 503 if a
+/// node that is not down is silent or not ready.
 pub(crate) async fn rebalance(context: &Context) -> ApiResult<RebalanceReport> {
     context.api.rebalance().await.map_err(ApiError::unavailable)
 }
 
-/// `POST /roster/v1/cluster/snapshot`: starts writing a Raft snapshot on this node, so that its log can be purged. Does
-/// not wait until the snapshot is written.
+/// `POST /roster/v1/cluster/snapshot`: starts writing a Raft snapshot on this node, so that its log
+/// can be purged. Does not wait until the snapshot is written.
 pub(crate) async fn snapshot(context: &Context) -> ApiResult<SnapshotResponse> {
     context.api.group.snapshot().await?;
     Ok(SnapshotResponse { begun: true })
 }
 
-/// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file. If it may lack
-/// acknowledged changes, the header `Roster-Warning` says why.
+/// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file.
+/// If it may lack acknowledged changes, the header `Roster-Warning` says why.
 pub(crate) async fn backup(context: &Context) -> ApiResult<RawResponse> {
     let Backup { chunks, warning } = context.api.group.backup().await.map_err(no_backup)?;
     let warning = warning.map(|why| [(Backup::WARNING_HEADER, why.replace(char::is_control, " "))]);
     Ok(RawResponse(
-        ([(header::CONTENT_TYPE, "application/octet-stream")], warning, Body::from_stream(chunks)).into_response(),
+        (
+            [(header::CONTENT_TYPE, "application/octet-stream")],
+            warning,
+            Body::from_stream(chunks),
+        )
+            .into_response(),
     ))
 }
 
-/// `POST /roster/v1/cluster/backup/confirm`: records on all nodes that a backup was checked and stored just now. A node
-/// cannot know that from a download.
+/// `POST /roster/v1/cluster/backup/confirm`: records on all nodes that a backup was checked and
+/// stored just now. A node cannot know that from a download.
 pub(crate) async fn confirm_backup(context: &Context) -> ApiResult<ChangeResponse> {
     let now = context.api.connections.runtime().clock().now().wall;
-    context.propose(context.authorize(Proposal::ConfirmBackup(now))?).await?;
+    context
+        .propose(context.authorize(Proposal::ConfirmBackup(now))?)
+        .await?;
     Ok(CHANGED)
 }
 
-/// `POST /roster/v1/cluster/restore`: compares the values of one namespace from a backup with the cluster, and with
-/// `apply` writes those that differ. If a write fails, the restore stops there.
-pub(crate) async fn restore(context: &Context, asked: RestoreNamespaceRequest) -> ApiResult<RestoreNamespaceResponse> {
-    let RestoreNamespaceRequest { namespace, content, apply } = asked;
-    let values = decode(&BASE64_STANDARD.decode(content).map_err(bad_request)?).map_err(bad_request)?;
+/// `POST /roster/v1/cluster/restore`: compares the values of one namespace from a backup with the
+/// cluster, and with `apply` writes those that differ. If a write fails, the restore stops there.
+pub(crate) async fn restore(
+    context: &Context,
+    asked: RestoreNamespaceRequest,
+) -> ApiResult<RestoreNamespaceResponse> {
+    let RestoreNamespaceRequest {
+        namespace,
+        content,
+        apply,
+    } = asked;
+    let values =
+        decode(&BASE64_STANDARD.decode(content).map_err(bad_request)?).map_err(bad_request)?;
     let sender = context.batch_sender("restored from a backup");
-    let values = context.api.restore_values(&sender, &namespace, values, apply).await.map_err(|error| match error {
-        BatchError::Group(error) => {
-            ApiError::of_group(&error).because(format!("the restore stopped at one value: {error}"))
-        }
-        other => other.into(),
-    })?;
+    let values = context
+        .api
+        .restore_values(&sender, &namespace, values, apply)
+        .await
+        .map_err(|error| match error {
+            BatchError::Group(error) => ApiError::of_group(&error)
+                .because(format!("the restore stopped at one value: {error}")),
+            other => other.into(),
+        })?;
     Ok(RestoreNamespaceResponse { values })
 }
 
@@ -122,8 +164,12 @@ mod tests {
 
     #[test]
     fn a_second_backup_at_the_same_time_is_refused() {
-        let roster_schema::ErrorResponse { code, message, .. } = no_backup(GroupError::Busy).body(Default::default());
+        let roster_schema::ErrorResponse { code, message, .. } =
+            no_backup(GroupError::Busy).body(Default::default());
         assert_eq!(code, 503);
-        assert!(message.contains("writing another backup") && !message.contains("change"), "{message}");
+        assert!(
+            message.contains("writing another backup") && !message.contains("change"),
+            "{message}"
+        );
     }
 }

@@ -7,8 +7,8 @@ use roster_engine::{
 };
 use roster_model::{ClusterVersion, Incarnation};
 use roster_schema::{
-    ClusterStatus, LocalNodeStatus, NodePhase, NodeReport, PeerNodeStatus, PeerState, RaftGroupStatus, RaftMemberEntry,
-    RaftMemberStatus, RaftProblem,
+    ClusterStatus, LocalNodeStatus, NodePhase, NodeReport, PeerNodeStatus, PeerState,
+    RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
 };
 use roster_wire::peer::{MemberState, Phase};
 
@@ -23,7 +23,15 @@ fn node_phase(phase: Phase) -> NodePhase {
 }
 
 fn peer_status(detail: MemberDetail) -> PeerNodeStatus {
-    let Peer { address, incarnation, state, phase, suffrage, skewed, .. } = detail.peer;
+    let Peer {
+        address,
+        incarnation,
+        state,
+        phase,
+        suffrage,
+        skewed,
+        ..
+    } = detail.peer;
     PeerNodeStatus {
         address,
         id: incarnation.map(|incarnation| incarnation.node.to_string()),
@@ -46,7 +54,14 @@ fn peer_status(detail: MemberDetail) -> PeerNodeStatus {
 }
 
 fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
-    let entry = |KnownMember { id, address, node, votes, suffrage, matched }| RaftMemberEntry {
+    let entry = |KnownMember {
+                     id,
+                     address,
+                     node,
+                     votes,
+                     suffrage,
+                     matched,
+                 }| RaftMemberEntry {
         id,
         address,
         node: node.to_string(),
@@ -77,9 +92,17 @@ fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
 /// The status of this node, of the other members and of the Raft group.
 fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> ClusterStatus {
     let Incarnation { node, since } = cluster.this;
-    let Status { part, why, member, problems, .. } = raft;
-    let problems =
-        problems.iter().map(|problem| RaftProblem { kind: problem.kind().into(), text: problem.to_string() });
+    let Status {
+        part,
+        why,
+        member,
+        problems,
+        ..
+    } = raft;
+    let problems = problems.iter().map(|problem| RaftProblem {
+        kind: problem.kind().into(),
+        text: problem.to_string(),
+    });
     ClusterStatus {
         node: LocalNodeStatus {
             id: node.to_string(),
@@ -106,7 +129,8 @@ pub(crate) async fn show(context: &Context) -> ApiResult<ClusterStatus> {
     Ok(cluster_status(&api.cluster(), members, api.group.status()))
 }
 
-/// `GET /roster/v1/cluster/nodes`: the version, the load and the progress of each node that answers.
+/// `GET /roster/v1/cluster/nodes`: the version, the load and the progress of each node that
+/// answers.
 pub(crate) async fn nodes(context: &Context) -> ApiResult<Vec<NodeReport>> {
     Ok(context.api.node_reports().await)
 }
@@ -120,7 +144,10 @@ mod tests {
 
     #[test]
     fn a_member_is_shown_with_all_details() {
-        let this = Incarnation { node: NodeId(1), since: 7 };
+        let this = Incarnation {
+            node: NodeId(1),
+            since: 7,
+        };
         let cluster = Cluster {
             this,
             address: "n1:1".into(),
@@ -131,13 +158,19 @@ mod tests {
         let heard = Peer {
             listed_address: "n2:1".into(),
             address: "n2:1".into(),
-            incarnation: Some(Incarnation { node: NodeId(2), since: 9 }),
+            incarnation: Some(Incarnation {
+                node: NodeId(2),
+                since: 9,
+            }),
             state: MemberState::Suspect,
             phase: Phase::Leaving,
             suffrage: Suffrage::NonVoter,
             skewed: true,
         };
-        let never = Peer { phase: Phase::Serving, ..Peer::unheard("n3:1".into()) };
+        let never = Peer {
+            phase: Phase::Serving,
+            ..Peer::unheard("n3:1".into())
+        };
         let detail = |peer, heard| MemberDetail {
             peer,
             linked: true,
@@ -147,8 +180,11 @@ mod tests {
             verified: Some(10),
             replicas_verified: None,
         };
-        let shown =
-            json!(cluster_status(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default()));
+        let shown = json!(cluster_status(
+            &cluster,
+            vec![detail(heard, Some(5)), detail(never, None)],
+            Status::default()
+        ));
         let id = |last: char| format!("{}{last}", "0".repeat(31));
         assert_eq!(
             shown["node"],

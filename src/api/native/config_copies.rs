@@ -10,7 +10,8 @@ use roster_ops::configs::{
     search::ConfigFilter,
 };
 use roster_schema::{
-    CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportPreview, ImportRequest, ImportResponse, SkippedConfig,
+    CHANGED, ChangeResponse, CloneRequest, ErrorCode, ImportPreview, ImportRequest, ImportResponse,
+    SkippedConfig,
 };
 
 use crate::{
@@ -19,35 +20,63 @@ use crate::{
 };
 
 impl Context {
-    /// The sender of an operation on several values, which checks the permission for each of them. `message` is the
-    /// reason that the history of a config shows.
+    /// The sender of an operation on several values, which checks the permission for each of them.
+    /// `message` is the reason that the history of a config shows.
     pub(super) fn batch_sender(&self, message: &str) -> BatchSender {
-        let by = ChangedBy { message: message.into(), ..self.principal.author() };
-        BatchSender { principal: self.authorize_each(), agent: self.caller.agent.clone(), by }
+        let by = ChangedBy {
+            message: message.into(),
+            ..self.principal.author()
+        };
+        BatchSender {
+            principal: self.authorize_each(),
+            agent: self.caller.agent.clone(),
+            by,
+        }
     }
 }
 
 fn policy(overwrite: bool) -> ConflictPolicy {
-    if overwrite { ConflictPolicy::Overwrite } else { ConflictPolicy::Skip }
+    if overwrite {
+        ConflictPolicy::Overwrite
+    } else {
+        ConflictPolicy::Skip
+    }
 }
 
-/// `POST /roster/v1/configs/clone`: copies a config. The sender must be allowed to read it, and to write the copy.
+/// `POST /roster/v1/configs/clone`: copies a config. The sender must be allowed to read it, and to
+/// write the copy.
 pub(super) async fn clone(context: &Context, asked: CloneRequest) -> ApiResult<ChangeResponse> {
-    let CloneRequest { config, to_namespace, to_group, to_data_id, overwrite } = asked;
-    let key = context.principal.authorize(OperationId::GetConfig, config_key(&config)?)?;
+    let CloneRequest {
+        config,
+        to_namespace,
+        to_group,
+        to_data_id,
+        overwrite,
+    } = asked;
+    let key = context
+        .principal
+        .authorize(OperationId::GetConfig, config_key(&config)?)?;
     context.api.group.catch_up().await?;
     let source = find(&context.api, &key, "", None)?;
-    let namespace = if to_namespace.is_empty() { &key.namespace } else { &to_namespace };
+    let namespace = if to_namespace.is_empty() {
+        &key.namespace
+    } else {
+        &to_namespace
+    };
     let sender = context.batch_sender(&format!("cloned from {key}"));
     let wanted = vec![(source.serial, to_group, to_data_id)];
-    let report = context.api.clone_configs(&sender, namespace, wanted, policy(overwrite)).await?;
+    let report = context
+        .api
+        .clone_configs(&sender, namespace, wanted, policy(overwrite))
+        .await?;
     match report.skipped.first() {
         Some(existing) => Err(ApiError::conflict(ErrorCode::ConfigExists).with("config", existing)),
         None => Ok(CHANGED),
     }
 }
 
-/// Unpacks the zip file of a request. Returns the validated namespace, and the configs with their names in it.
+/// Unpacks the zip file of a request. Returns the validated namespace, and the configs with their
+/// names in it.
 async fn unpack(
     context: &Context,
     sender: &BatchSender,
@@ -60,28 +89,53 @@ async fn unpack(
         let zip = BASE64_STANDARD.decode(asked.content).map_err(bad_request)?;
         archive::read(&zip, &into, &by, ArchiveLimits::UPLOAD).map_err(bad_request)
     };
-    let archive = context.api.work_on_configs(&sender.principal, read).await??;
+    let archive = context
+        .api
+        .work_on_configs(&sender.principal, read)
+        .await??;
     if archive.configs.is_empty() {
-        return Err(bad_request("the zip has no configs; it needs files GROUP/dataId that its index names"));
+        return Err(bad_request(
+            "the zip has no configs; it needs files GROUP/dataId that its index names",
+        ));
     }
     Ok((namespace, archive))
 }
 
-/// `POST /roster/v1/configs/import/preview`: what an import would do with each config. Changes nothing.
-pub(super) async fn preview_import(context: &Context, asked: ImportRequest) -> ApiResult<ImportPreview> {
+/// `POST /roster/v1/configs/import/preview`: what an import would do with each config. Changes
+/// nothing.
+pub(super) async fn preview_import(
+    context: &Context,
+    asked: ImportRequest,
+) -> ApiResult<ImportPreview> {
     let sender = context.batch_sender("");
     let overwrite = asked.overwrite;
     let (namespace, archive) = unpack(context, &sender, asked).await?;
-    let configs = context.api.preview_import(&sender.principal, &namespace, &archive.configs, overwrite)?;
-    Ok(ImportPreview { configs, ignored: archive.unrecognized })
+    let configs =
+        context
+            .api
+            .preview_import(&sender.principal, &namespace, &archive.configs, overwrite)?;
+    Ok(ImportPreview {
+        configs,
+        ignored: archive.unrecognized,
+    })
 }
 
-/// `POST /roster/v1/configs/import`: publishes the configs of a zip file, after checking all of them.
+/// `POST /roster/v1/configs/import`: publishes the configs of a zip file, after checking all of
+/// them.
 pub(super) async fn import(context: &Context, asked: ImportRequest) -> ApiResult<ImportResponse> {
     let sender = context.batch_sender("imported");
     let policy = policy(asked.overwrite);
     let (namespace, archive) = unpack(context, &sender, asked).await?;
-    let report = context.api.import_configs(&sender, &namespace, archive.configs, policy).await?;
-    let skipped = report.skipped.into_iter().map(|key| SkippedConfig { group: key.group, data_id: key.id });
-    Ok(ImportResponse { imported: report.imported, skipped: skipped.collect() })
+    let report = context
+        .api
+        .import_configs(&sender, &namespace, archive.configs, policy)
+        .await?;
+    let skipped = report.skipped.into_iter().map(|key| SkippedConfig {
+        group: key.group,
+        data_id: key.id,
+    });
+    Ok(ImportResponse {
+        imported: report.imported,
+        skipped: skipped.collect(),
+    })
 }

@@ -1,4 +1,5 @@
-//! Doctor, explain, and the searches for clients and subscribers. Responses name the nodes that did not respond.
+//! Doctor, explain, and the searches for clients and subscribers. Responses name the nodes that did
+//! not respond.
 
 use roster_engine::timeline::{Timeline, TimelineEvent};
 use roster_model::{ClientId, EventKind, Millis};
@@ -9,8 +10,8 @@ use roster_ops::{
     subscribers::PushStatus,
 };
 use roster_schema::{
-    ClientSearchResult, DoctorFinding, DoctorReport, ExplainResponse, FoundClient, RecordedEvent, RegisteredInstance,
-    ReplacedValues, ServiceSubscriber, SubscriberList,
+    ClientSearchResult, DoctorFinding, DoctorReport, ExplainResponse, FoundClient, RecordedEvent,
+    RegisteredInstance, ReplacedValues, ServiceSubscriber, SubscriberList,
 };
 use roster_wire::proto::operator::ServiceReader;
 
@@ -19,24 +20,50 @@ use crate::http::{ApiResult, bad_request, context::Context};
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
 
-/// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only with this node, and
-/// what to do.
+/// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only
+/// with this node, and what to do.
 pub(crate) async fn doctor(context: &Context) -> ApiResult<DoctorReport> {
     let recorded = context.params.flag("recorded", true)?;
     let here = context.params.flag("here", false)?;
-    let Diagnosis { findings, nodes } = context.api.diagnose(context.language(), here, recorded).await?;
-    let finding =
-        |(Finding { serious, kind, problem, advice }, nodes)| DoctorFinding { serious, kind, problem, advice, nodes };
-    Ok(DoctorReport { findings: findings.into_iter().map(finding).collect(), nodes })
+    let Diagnosis { findings, nodes } = context
+        .api
+        .diagnose(context.language(), here, recorded)
+        .await?;
+    let finding = |(
+        Finding {
+            serious,
+            kind,
+            problem,
+            advice,
+        },
+        nodes,
+    )| DoctorFinding {
+        serious,
+        kind,
+        problem,
+        advice,
+        nodes,
+    };
+    Ok(DoctorReport {
+        findings: findings.into_iter().map(finding).collect(),
+        nodes,
+    })
 }
 
-/// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: what happened to the matching
-/// instances and why, from the flight recorders of all nodes.
+/// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: what happened to
+/// the matching instances and why, from the flight recorders of all nodes.
 pub(crate) async fn explain(context: &Context) -> ApiResult<ExplainResponse> {
-    let Context { api, params, principal, .. } = context;
+    let Context {
+        api,
+        params,
+        principal,
+        ..
+    } = context;
     let text = |name| Some(params.text(name)).filter(|text| !text.is_empty());
     let query = ExplainQuery {
-        service: text("service").map(|_| context.service_in_query()).transpose()?,
+        service: text("service")
+            .map(|_| context.service_in_query())
+            .transpose()?,
         ip: text("ip").map(str::to_owned),
         port: params.number("port")?,
         within: params.number("within")?.unwrap_or(DAY),
@@ -44,21 +71,31 @@ pub(crate) async fn explain(context: &Context) -> ApiResult<ExplainResponse> {
         language: context.language(),
     };
     let found = api.explain(principal, query).await?;
-    let instances = found.instances.iter().take(MAX_EVENTS).map(|((service, address), instance)| RegisteredInstance {
-        namespace: service.namespace.clone(),
-        group: service.group.clone(),
-        service: service.name.clone(),
-        ip: address.ip.clone(),
-        port: address.port,
-        cluster_name: address.cluster.clone(),
-        healthy: instance.healthy,
-        enabled: instance.enabled,
-        origin: instance.origin.clone(),
-        weight: instance.weight,
-    });
+    let instances =
+        found
+            .instances
+            .iter()
+            .take(MAX_EVENTS)
+            .map(|((service, address), instance)| RegisteredInstance {
+                namespace: service.namespace.clone(),
+                group: service.group.clone(),
+                service: service.name.clone(),
+                ip: address.ip.clone(),
+                port: address.port,
+                cluster_name: address.cluster.clone(),
+                healthy: instance.healthy,
+                enabled: instance.enabled,
+                origin: instance.origin.clone(),
+                weight: instance.weight,
+            });
     Ok(ExplainResponse {
         instances: instances.collect(),
-        events: found.timeline.moments.iter().map(|moment| event(&found.timeline, moment)).collect(),
+        events: found
+            .timeline
+            .moments
+            .iter()
+            .map(|moment| event(&found.timeline, moment))
+            .collect(),
         answer: found.answer,
         begins: found.begins,
         now: found.now,
@@ -68,15 +105,23 @@ pub(crate) async fn explain(context: &Context) -> ApiResult<ExplainResponse> {
     })
 }
 
-/// The values before an operator's override or drain, so that the console can offer an undo. `None` for other events.
+/// The values before an operator's override or drain, so that the console can offer an undo. `None`
+/// for other events.
 fn replaced_values(kind: &EventKind) -> Option<ReplacedValues> {
     let values = match kind {
-        EventKind::Set { changes, by: Some(_), .. } => ReplacedValues {
+        EventKind::Set {
+            changes,
+            by: Some(_),
+            ..
+        } => ReplacedValues {
             weight: changes.weight.map(|(before, _)| before),
             enabled: changes.enabled.map(|now| !now),
             drained: None,
         },
-        EventKind::Drained { at: Some(_), .. } => ReplacedValues { drained: Some(false), ..ReplacedValues::default() },
+        EventKind::Drained { at: Some(_), .. } => ReplacedValues {
+            drained: Some(false),
+            ..ReplacedValues::default()
+        },
         _ => return None,
     };
     (values != ReplacedValues::default()).then_some(values)
@@ -95,7 +140,10 @@ fn event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
         port: address.map(|address| address.port),
         cluster_name: address.map(|address| address.cluster.clone()),
         event: moment.kind.name().into(),
-        cause: moment.kind.cause().map(|cause| cause.origin().0.name().into()),
+        cause: moment
+            .kind
+            .cause()
+            .map(|cause| cause.origin().0.name().into()),
         text: timeline.describe(moment),
         nodes: moment.seen.iter().map(|(node, _)| node.clone()).collect(),
         acknowledged: moment.acknowledged(),
@@ -104,29 +152,90 @@ fn event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
     }
 }
 
-/// `GET /roster/v1/clients?text=&ip=`: finds subscribing clients on all nodes by address or application.
+/// `GET /roster/v1/clients?text=&ip=`: finds subscribing clients on all nodes by address or
+/// application.
 pub(crate) async fn clients(context: &Context) -> ApiResult<ClientSearchResult> {
-    let Context { api, params, principal, .. } = context;
+    let Context {
+        api,
+        params,
+        principal,
+        ..
+    } = context;
     let text = params.text("text").to_owned();
     let ip = params.text("ip").to_owned();
     if text.trim().is_empty() && ip.is_empty() {
-        return Err(bad_request("name an IP address, or a part of the name of an application"));
+        return Err(bad_request(
+            "name an IP address, or a part of the name of an application",
+        ));
     }
     let found = api.find_clients(principal, text, ip).await?;
     let cut = found.entries.len() >= MAX_CLIENTS;
-    let clients = found.entries.into_iter().map(|(node, ClientMatch { client, agent, app, services, count })| {
-        FoundClient { node, client, agent, app, services: services.iter().map(Into::into).collect(), count }
-    });
-    Ok(ClientSearchResult { clients: clients.collect(), cut, silent_nodes: found.silent })
+    let clients = found.entries.into_iter().map(
+        |(
+            node,
+            ClientMatch {
+                client,
+                agent,
+                app,
+                services,
+                count,
+            },
+        )| {
+            FoundClient {
+                node,
+                client,
+                agent,
+                app,
+                services: services.iter().map(Into::into).collect(),
+                count,
+            }
+        },
+    );
+    Ok(ClientSearchResult {
+        clients: clients.collect(),
+        cut,
+        silent_nodes: found.silent,
+    })
 }
 
-/// `GET /roster/v1/services/subscribers?namespace=&group=&service=`: the subscribers of a service on all nodes, and
-/// which of them lack its newest list.
+/// `GET /roster/v1/services/subscribers?namespace=&group=&service=`: the subscribers of a service
+/// on all nodes, and which of them lack its newest list.
 pub(crate) async fn subscribers(context: &Context) -> ApiResult<SubscriberList> {
-    let PushStatus { listed, count, late } = context.api.push_status(&context.service_in_query()?).await?;
-    let subscribers = listed.entries.into_iter().map(|(node, ServiceReader { client, agent, app, clusters, late })| {
-        let polls = ClientId::from(client.as_str()).is_address();
-        ServiceSubscriber { node, client, agent, app, clusters, polls, late }
-    });
-    Ok(SubscriberList { count, late, subscribers: subscribers.collect(), silent_nodes: listed.silent })
+    let PushStatus {
+        listed,
+        count,
+        late,
+    } = context
+        .api
+        .push_status(&context.service_in_query()?)
+        .await?;
+    let subscribers = listed.entries.into_iter().map(
+        |(
+            node,
+            ServiceReader {
+                client,
+                agent,
+                app,
+                clusters,
+                late,
+            },
+        )| {
+            let polls = ClientId::from(client.as_str()).is_address();
+            ServiceSubscriber {
+                node,
+                client,
+                agent,
+                app,
+                clusters,
+                polls,
+                late,
+            }
+        },
+    );
+    Ok(SubscriberList {
+        count,
+        late,
+        subscribers: subscribers.collect(),
+        silent_nodes: listed.silent,
+    })
 }

@@ -20,29 +20,70 @@ const MAX_GRACE: Duration = Duration::from_secs(60);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 
-/// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The response names the
-/// clients that still may. With `undo` it puts the instance back.
+/// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The
+/// response names the clients that still may. With `undo` it puts the instance back.
 pub(crate) async fn drain(context: &Context, asked: DrainRequest) -> ApiResult<DrainResponse> {
-    let DrainRequest { service, ip, port, timeout, grace_millis, undo } = asked;
-    let target = DrainTarget { service: context.service(&service)?, ip: &ip, port };
+    let DrainRequest {
+        service,
+        ip,
+        port,
+        timeout,
+        grace_millis,
+        undo,
+    } = asked;
+    let target = DrainTarget {
+        service: context.service(&service)?,
+        ip: &ip,
+        port,
+    };
     let timeout = timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
     let grace = grace_millis.map_or(DEFAULT_GRACE, Duration::from_millis);
     if timeout > MAX_TIMEOUT {
-        return Err(bad_request(format!("timeout must be at most {} seconds", MAX_TIMEOUT.as_secs())));
+        return Err(bad_request(format!(
+            "timeout must be at most {} seconds",
+            MAX_TIMEOUT.as_secs()
+        )));
     }
     if grace > MAX_GRACE {
-        return Err(bad_request(format!("the grace period must be at most {} seconds", MAX_GRACE.as_secs())));
+        return Err(bad_request(format!(
+            "the grace period must be at most {} seconds",
+            MAX_GRACE.as_secs()
+        )));
     }
     // A drain may take minutes, so each proposal needs the permission of its own moment.
-    let propose = |proposal: Proposal| async move { context.propose(context.authorize(proposal)?).await }.boxed();
+    let propose = |proposal: Proposal| {
+        async move { context.propose(context.authorize(proposal)?).await }.boxed()
+    };
     if undo {
         let instances = context.api.undrain(&target, &propose).await?;
-        return Ok(DrainResponse { drained: false, instances, progress: None });
+        return Ok(DrainResponse {
+            drained: false,
+            instances,
+            progress: None,
+        });
     }
     let report = context.api.drain(&target, timeout, grace, &propose).await?;
-    let frozen =
-        context.api.origin_statuses(StatusDepth::Progress).await.into_iter().find_map(|origin| origin.frozen_until);
-    let waiting = |(node, Waiting { client, agent, app, millis })| WaitingClient { node, client, agent, app, millis };
+    let frozen = context
+        .api
+        .origin_statuses(StatusDepth::Progress)
+        .await
+        .into_iter()
+        .find_map(|origin| origin.frozen_until);
+    let waiting = |(
+        node,
+        Waiting {
+            client,
+            agent,
+            app,
+            millis,
+        },
+    )| WaitingClient {
+        node,
+        client,
+        agent,
+        app,
+        millis,
+    };
     let progress = DrainProgress {
         millis: report.elapsed.as_millis() as u64,
         waiting: report.waiting.into_iter().map(waiting).collect(),
@@ -50,8 +91,18 @@ pub(crate) async fn drain(context: &Context, asked: DrainRequest) -> ApiResult<D
         readers_millis: report.readers_millis,
         silent_nodes: report.silent_nodes,
         down_nodes: report.down_nodes,
-        unseen_origins: context.api.bridges.origins().into_iter().map(|origin| origin.name).collect(),
+        unseen_origins: context
+            .api
+            .bridges
+            .origins()
+            .into_iter()
+            .map(|origin| origin.name)
+            .collect(),
         warning: frozen.map(|until| frozen_notice(context.language(), until)),
     };
-    Ok(DrainResponse { drained: report.drained, instances: report.instances, progress: Some(progress) })
+    Ok(DrainResponse {
+        drained: report.drained,
+        instances: report.instances,
+        progress: Some(progress),
+    })
 }

@@ -1,8 +1,9 @@
-//! Roster's own API below `/roster/v1`. `routes.rs` lists its operations, from which the router and the description are
-//! made. The bodies of requests and responses are the types of `roster_schema`.
+//! Roster's own API below `/roster/v1`. `routes.rs` lists its operations, from which the router and
+//! the description are made. The bodies of requests and responses are the types of `roster_schema`.
 //!
-//! A POST has its parameters in a JSON object, and other requests have them in the query. Each has one spelling. A
-//! request with a parameter that its operation does not have is refused, so nothing is ignored in silence.
+//! A POST has its parameters in a JSON object, and other requests have them in the query. Each has
+//! one spelling. A request with a parameter that its operation does not have is refused, so nothing
+//! is ignored in silence.
 
 mod accounts;
 mod auth;
@@ -63,12 +64,18 @@ impl<T: Serialize + JsonSchema> ResponseBody for T {
     }
 }
 
-/// The JSON of a `T` that is encoded already, because it is cached or too large to encode on a worker.
+/// The JSON of a `T` that is encoded already, because it is cached or too large to encode on a
+/// worker.
 pub(crate) struct EncodedJson<T>(Bytes, PhantomData<T>);
 
 impl<T: Serialize> EncodedJson<T> {
     fn of(value: &T) -> Self {
-        Self(serde_json::to_vec(value).expect("the keys of all maps are strings").into(), PhantomData)
+        Self(
+            serde_json::to_vec(value)
+                .expect("the keys of all maps are strings")
+                .into(),
+            PhantomData,
+        )
     }
 }
 
@@ -82,7 +89,8 @@ impl<T: JsonSchema> ResponseBody for EncodedJson<T> {
     }
 }
 
-/// A response that no schema describes: a stream of events, a file, or the OpenAPI description itself.
+/// A response that no schema describes: a stream of events, a file, or the OpenAPI description
+/// itself.
 pub(crate) struct RawResponse(pub(crate) Response);
 
 impl ResponseBody for RawResponse {
@@ -95,13 +103,16 @@ impl ResponseBody for RawResponse {
     }
 }
 
-/// Converts a small value to another type with the same JSON. Roster's own API has some values in the form of Nacos.
+/// Converts a small value to another type with the same JSON. Roster's own API has some values in
+/// the form of Nacos.
 fn transcode<T: DeserializeOwned>(value: &impl Serialize) -> T {
-    serde_json::to_value(value).and_then(T::deserialize).expect("both types describe the same JSON")
+    serde_json::to_value(value)
+        .and_then(T::deserialize)
+        .expect("both types describe the same JSON")
 }
 
-/// Fails with status 503 while the node is loading the instances of the others, unless the route is marked
-/// `while_loading`.
+/// Fails with status 503 while the node is loading the instances of the others, unless the route is
+/// marked `while_loading`.
 pub(super) fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
     if !route.while_loading && api.cluster().phase == Phase::Loading {
         return Err(ApiError::unavailable(STARTING));
@@ -113,7 +124,15 @@ pub(super) fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
 static BODY_MEMBERS: LazyLock<BTreeMap<&str, Vec<String>>> = LazyLock::new(|| {
     let members = |route: &Route| {
         let schema = route.request_schema()?;
-        Some((route.path, schema.get("properties")?.as_object()?.keys().cloned().collect()))
+        Some((
+            route.path,
+            schema
+                .get("properties")?
+                .as_object()?
+                .keys()
+                .cloned()
+                .collect(),
+        ))
     };
     ROUTES.iter().filter_map(members).collect()
 });
@@ -121,20 +140,36 @@ static BODY_MEMBERS: LazyLock<BTreeMap<&str, Vec<String>>> = LazyLock::new(|| {
 /// Refuses parameters that are unknown, in the wrong place, or repeated.
 pub(super) fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
     let has_body = route.method == Method::Post;
-    let members = BODY_MEMBERS.get(route.path).filter(|_| has_body).into_iter().flatten();
-    let known = members.map(String::as_str).chain(route.params.iter().map(|param| param.name));
+    let members = BODY_MEMBERS
+        .get(route.path)
+        .filter(|_| has_body)
+        .into_iter()
+        .flatten();
+    let known = members
+        .map(String::as_str)
+        .chain(route.params.iter().map(|param| param.name));
     let body = context.members()?.into_iter().flat_map(Map::keys);
-    let in_query = context.params.names().filter(|name| *name != "accessToken").map(|name| (name, false));
+    let in_query = context
+        .params
+        .names()
+        .filter(|name| *name != "accessToken")
+        .map(|name| (name, false));
     let mut seen = BTreeSet::new();
     for (name, is_in_body) in in_query.chain(body.map(|name| (name.as_str(), true))) {
         if !known.clone().any(|one| one == name) {
             let known = known.collect::<Vec<_>>().join(", ");
-            return Err(ApiError::invalid(ErrorCode::UnknownParameter).with("name", name).with("known", known));
+            return Err(ApiError::invalid(ErrorCode::UnknownParameter)
+                .with("name", name)
+                .with("known", known));
         } else if is_in_body != has_body {
             let place = if has_body { "JSON body" } else { "query" };
-            return Err(bad_request(format!("the parameter `{name}` belongs in the {place}")));
+            return Err(bad_request(format!(
+                "the parameter `{name}` belongs in the {place}"
+            )));
         } else if !seen.insert(name) {
-            return Err(bad_request(format!("the parameter `{name}` is given twice")));
+            return Err(bad_request(format!(
+                "the parameter `{name}` is given twice"
+            )));
         }
     }
     Ok(())
@@ -142,14 +177,22 @@ pub(super) fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
 
 /// Returns `value`, or the error that the parameter `name` is blank.
 fn not_blank<'a>(name: &'static str, value: &'a str) -> ApiResult<&'a str> {
-    if value.trim().is_empty() { Err(ParamError::Blank(name).into()) } else { Ok(value) }
+    if value.trim().is_empty() {
+        Err(ParamError::Blank(name).into())
+    } else {
+        Ok(value)
+    }
 }
 
 impl Context {
     /// The members of the JSON body. `None` without a body, and an error if it is no JSON object.
     fn members(&self) -> ApiResult<Option<&Map<String, Value>>> {
         let body = self.params.json().map_err(bad_request)?;
-        body.map(|body| body.as_object().ok_or_else(|| bad_request("the body must be a JSON object"))).transpose()
+        body.map(|body| {
+            body.as_object()
+                .ok_or_else(|| bad_request("the body must be a JSON object"))
+        })
+        .transpose()
     }
 
     /// Decodes the JSON body. No body is like an empty object.
@@ -157,33 +200,64 @@ impl Context {
         T::deserialize(self.members()?.unwrap_or(&Map::new())).map_err(bad_request)
     }
 
-    /// Validates the names of a service, and checks the sender's permission for it. The service need not exist.
+    /// Validates the names of a service, and checks the sender's permission for it. The service
+    /// need not exist.
     fn service(
         &self,
-        ServiceReference { namespace, group, service }: &ServiceReference,
+        ServiceReference {
+            namespace,
+            group,
+            service,
+        }: &ServiceReference,
     ) -> ApiResult<Authorized<ServiceKey>> {
-        Ok(self.authorize(ServiceKey::new(namespace, group, not_blank("service", service)?)?)?)
+        Ok(self.authorize(ServiceKey::new(
+            namespace,
+            group,
+            not_blank("service", service)?,
+        )?)?)
     }
 
-    /// Like [`Context::service`], for the parameters `namespace`, `group` and `service` in the query.
+    /// Like [`Context::service`], for the parameters `namespace`, `group` and `service` in the
+    /// query.
     fn service_in_query(&self) -> ApiResult<Authorized<ServiceKey>> {
-        let [namespace, group, service] = ["namespace", "group", "service"].map(|name| self.params.text(name).into());
-        self.service(&ServiceReference { namespace, group, service })
+        let [namespace, group, service] =
+            ["namespace", "group", "service"].map(|name| self.params.text(name).into());
+        self.service(&ServiceReference {
+            namespace,
+            group,
+            service,
+        })
     }
 
-    /// Validates the names of a config, and checks the sender's permission for it. The config need not exist.
+    /// Validates the names of a config, and checks the sender's permission for it. The config need
+    /// not exist.
     fn config(&self, names: &ConfigReference) -> ApiResult<Authorized<ConfigKey>> {
         Ok(self.authorize(config_key(names)?)?)
     }
 
     /// Like [`Context::config`], for the parameters `namespace`, `group` and `dataId` in the query.
     fn config_in_query(&self) -> ApiResult<Authorized<ConfigKey>> {
-        let [namespace, group, data_id] = ["namespace", "group", "dataId"].map(|name| self.params.text(name).into());
-        self.config(&ConfigReference { namespace, group, data_id })
+        let [namespace, group, data_id] =
+            ["namespace", "group", "dataId"].map(|name| self.params.text(name).into());
+        self.config(&ConfigReference {
+            namespace,
+            group,
+            data_id,
+        })
     }
 }
 
 /// Validates the names of a config.
-fn config_key(ConfigReference { namespace, group, data_id }: &ConfigReference) -> ApiResult<ConfigKey> {
-    Ok(ConfigKey::new(namespace, group, not_blank("dataId", data_id)?)?)
+fn config_key(
+    ConfigReference {
+        namespace,
+        group,
+        data_id,
+    }: &ConfigReference,
+) -> ApiResult<ConfigKey> {
+    Ok(ConfigKey::new(
+        namespace,
+        group,
+        not_blank("dataId", data_id)?,
+    )?)
 }

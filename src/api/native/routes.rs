@@ -2,7 +2,9 @@
 
 use roster_bridge::nacos::check::SourceInventory;
 use roster_engine::acl::OperationId;
-use roster_model::limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT};
+use roster_model::limits::{
+    BATCH_TIMEOUT, CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT,
+};
 use roster_ops::{audit::AuditReport, origins::OriginStatus};
 use roster_schema::*;
 use schemars::JsonSchema;
@@ -16,59 +18,132 @@ use crate::{
         },
     },
     native::{
-        EncodedJson, RawResponse, ResponseBody, accounts, auth, cluster_admin, cluster_status, config_copies, configs,
-        diagnostics, drain, insight, namespaces, naming, origins, overrides, probes, search, service_instances,
-        watch_sse,
+        EncodedJson, RawResponse, ResponseBody, accounts, auth, cluster_admin, cluster_status,
+        config_copies, configs, diagnostics, drain, insight, namespaces, naming, origins,
+        overrides, probes, search, service_instances, watch_sse,
     },
 };
 
-const NAMESPACE: Param = Param { name: "namespace", ..param::NAMESPACE };
-const GROUP: Param = Param { name: "group", ..param::GROUP };
-const ANY_SERVICE: Param = Param::text("service", "orders", "Name of the service, without its group.");
+const NAMESPACE: Param = Param {
+    name: "namespace",
+    ..param::NAMESPACE
+};
+const GROUP: Param = Param {
+    name: "group",
+    ..param::GROUP
+};
+const ANY_SERVICE: Param = Param::text(
+    "service",
+    "orders",
+    "Name of the service, without its group.",
+);
 const SERVICE: Param = ANY_SERVICE.required();
-const CLUSTER: Param = Param { name: "cluster", ..param::CLUSTER };
-const CLUSTERS: Param = Param::text("clusters", "DEFAULT", "Only these clusters, separated by commas.");
-const ANY_IP: Param = Param { required: false, about: "Only this IP address.", ..IP };
-const ANY_PORT: Param = Param { required: false, about: "Only this port.", ..PORT };
-const ADDRESSES: Param = Param::text("address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
+const CLUSTER: Param = Param {
+    name: "cluster",
+    ..param::CLUSTER
+};
+const CLUSTERS: Param = Param::text(
+    "clusters",
+    "DEFAULT",
+    "Only these clusters, separated by commas.",
+);
+const ANY_IP: Param = Param {
+    required: false,
+    about: "Only this IP address.",
+    ..IP
+};
+const ANY_PORT: Param = Param {
+    required: false,
+    about: "Only this port.",
+    ..PORT
+};
+const ADDRESSES: Param = Param::text(
+    "address",
+    "10.0.",
+    "Parts of `ip:port` to look for, separated by commas.",
+);
 const WORDS: Param = Param::text("text", "10.0.", "Beginnings of words.");
-const FAILING: Param = Param::boolean("failing", "false", "Only services that lack usable instances.");
-const UNHEALTHY: Param =
-    Param::boolean("unhealthy", "false", "Only services with unhealthy instances, which are named.");
-const NAME_WORDS: Param = Param::text("words", "orders", "Parts of the name or the group, in any case.");
+const FAILING: Param = Param::boolean(
+    "failing",
+    "false",
+    "Only services that lack usable instances.",
+);
+const UNHEALTHY: Param = Param::boolean(
+    "unhealthy",
+    "false",
+    "Only services with unhealthy instances, which are named.",
+);
+const NAME_WORDS: Param = Param::text(
+    "words",
+    "orders",
+    "Parts of the name or the group, in any case.",
+);
 const ROLE: Param = Param::text("role", "team-b", "Name of a role.").required();
-const ACTION: Param = Param::text("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
+const ACTION: Param =
+    Param::text("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
 const AFTER: Param = Param::text("after", "", "The value `next` of the page before.");
 const SIZE: Param = Param::integer("size", "50", "Entries per page.");
-const SINCE: Param = Param::text("revision", "", "The last revision that the caller got, or `now`.");
+const SINCE: Param = Param::text(
+    "revision",
+    "",
+    "The last revision that the caller got, or `now`.",
+);
 const WITHIN: Param = Param::integer("within", "3600000", "Milliseconds until now.");
 const LIMIT: Param = Param::integer("limit", "100", "The most entries.");
 const DATA_ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
-const PATTERN: Param = Param::text("dataId", "orders*", "`*` stands for any text, here and in `group`.");
+const PATTERN: Param = Param::text(
+    "dataId",
+    "orders*",
+    "`*` stands for any text, here and in `group`.",
+);
 const REVISION: Param = Param::integer("revision", "1", "A version of the config.");
 const FORMATS: Param = Param::text("format", "yaml", "Only these formats, separated by commas.");
 const APP: Param = Param::text("app", "", "Its application.");
-const TAGS: Param = Param::text("tags", "", "Its tags, separated by commas. A search needs one of them.");
+const TAGS: Param = Param::text(
+    "tags",
+    "",
+    "Its tags, separated by commas. A search needs one of them.",
+);
 const CONTAINS: Param = Param::text("text", "*", "Only this content. `*` stands for any text.");
-const GRAY: Param = Param::text("gray", "", "Name of a gray release: `beta`, or `tag_` and its tag.");
-const MESSAGE: Param = Param::text("message", "More time for the bank", "The reason for the change.");
-const EXPECTED: Param =
-    Param::text("expectedMd5", "", "Only if the content has this MD5. Empty: only if there is none.");
+const GRAY: Param = Param::text(
+    "gray",
+    "",
+    "Name of a gray release: `beta`, or `tag_` and its tag.",
+);
+const MESSAGE: Param = Param::text(
+    "message",
+    "More time for the bank",
+    "The reason for the change.",
+);
+const EXPECTED: Param = Param::text(
+    "expectedMd5",
+    "",
+    "Only if the content has this MD5. Empty: only if there is none.",
+);
 const NODE: Param = Param::text("address", "127.0.0.1:1", "Main address of a node.");
 const HERE: Param = Param::boolean("here", "true", "Ask no other nodes.");
-const RECORDED: Param = Param::boolean("recorded", "true", "Also look at the events of the last hour.");
+const RECORDED: Param = Param::boolean(
+    "recorded",
+    "true",
+    "Also look at the events of the last hour.",
+);
 const USER: Param = Param::text("user", "bob", "Name of a user.");
 const TARGET: Param = Param::text("target", "orders", "A part of what was changed.");
-const MEMBER: Param = Param { name: "username", ..USER }.required();
-const RESOURCE: Param = Param::text("resource", "dev:*:*", "What the permission is for.").required();
+const MEMBER: Param = Param {
+    name: "username",
+    ..USER
+}
+.required();
+const RESOURCE: Param =
+    Param::text("resource", "dev:*:*", "What the permission is for.").required();
 const NAMESPACE_ID: Param = Param::text("id", "staging", "Id of the namespace.").required();
 const KIND: Param = Param::text("operation", "updateService", "Name of an operation.");
 
 /// Limit for the bodies that anybody may send.
 const LOGIN_BYTES: usize = 32 * 1024;
 
-/// Builds the route of one entry of [`routes!`]. Its input is either the parameters in the query, or the type of the
-/// JSON body, which the handler gets as its second argument.
+/// Builds the route of one entry of [`routes!`]. Its input is either the parameters in the query,
+/// or the type of the JSON body, which the handler gets as its second argument.
 macro_rules! route {
     ($method:ident $path:literal $id:ident $handler:path, [$($param:expr),*] => $response:ty) => {
         Route { params: &[$($param),*], ..route!($method $path $id |context| $handler(context) => $response) }
@@ -95,12 +170,14 @@ macro_rules! route {
     };
 }
 
-/// Each entry: method, path, operation, handler, input, the type of the response, and what else differs from most routes.
+/// Each entry: method, path, operation, handler, input, the type of the response, and what else
+/// differs from most routes.
 macro_rules! routes {
     ($($method:ident $path:literal $id:ident $handler:path, $input:tt => $response:ty $(, $field:ident: $value:expr)*;)*) => {
         /// All operations.
         pub(crate) const ROUTES: &[Route] = &[$({
-            // The compiler checks each constant on its own. All async blocks in one constant need 1.4 GB of its memory.
+            // The compiler checks each constant on its own. All async blocks in one constant need
+            // 1.4 GB of its memory.
             const ROUTE: Route = Route { $($field: $value,)* ..route!($method $path $id $handler, $input => $response) };
             ROUTE
         }),*];

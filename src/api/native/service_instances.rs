@@ -1,5 +1,5 @@
-//! `GET /roster/v1/services/instances`: the instances of a service for operators, in pages: also disabled ones, and
-//! where each comes from.
+//! `GET /roster/v1/services/instances`: the instances of a service for operators, in pages: also
+//! disabled ones, and where each comes from.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,9 +8,13 @@ use roster_engine::{
     node::{Input, NodeError, Reply},
     registry::{ServiceView, address},
 };
-use roster_model::{Address, ClientId, Incarnation, Instance, PublicationId, ServiceKey, numeric_order};
+use roster_model::{
+    Address, ClientId, Incarnation, Instance, PublicationId, ServiceKey, numeric_order,
+};
 use roster_ops::losses::Departure;
-use roster_schema::{ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, MissingInstance};
+use roster_schema::{
+    ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, MissingInstance,
+};
 use roster_wire::SelectorJson;
 
 use crate::{
@@ -29,30 +33,46 @@ struct PagedInstance {
     address: Address,
 }
 
-/// Parses the parameter `name`, with `default` if it is missing or empty. Fails unless it is a positive integer.
+/// Parses the parameter `name`, with `default` if it is missing or empty. Fails unless it is a
+/// positive integer.
 fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError> {
     match params.text(name) {
         "" => Ok(default),
         text => match text.parse() {
             Ok(number) if number > 0 => Ok(number),
-            _ => Err(bad_request(format!("{name} must be a number from 1, not '{text}'"))),
+            _ => Err(bad_request(format!(
+                "{name} must be a number from 1, not '{text}'"
+            ))),
         },
     }
 }
 
-/// `GET /roster/v1/services/instances`: one page of a service's instances, including disabled ones, the unhealthy ones
-/// first. `address` keeps those whose `ip:port` contains one of its comma-separated texts, but the totals count all. On
-/// the first page, `missing` has the instances that the service lost.
+/// `GET /roster/v1/services/instances`: one page of a service's instances, including disabled ones,
+/// the unhealthy ones first. `address` keeps those whose `ip:port` contains one of its
+/// comma-separated texts, but the totals count all. On the first page, `missing` has the instances
+/// that the service lost.
 pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
     let Context { api, params, .. } = context;
     let service = context.service_in_query()?;
-    let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-    let is_wanted =
-        |ip: &str, port| wanted.is_empty() || wanted.iter().any(|part| format!("{ip}:{port}").contains(part));
+    let wanted: Vec<&str> = params
+        .text("address")
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+        .collect();
+    let is_wanted = |ip: &str, port| {
+        wanted.is_empty()
+            || wanted
+                .iter()
+                .any(|part| format!("{ip}:{port}").contains(part))
+    };
     let page = number(params, "pageNo", 1)?;
     let size = number(params, "pageSize", DEFAULT_PAGE_SIZE)?.min(MAX_PAGE_SIZE);
     let mut lost = api.lost_instances(&service, context.language()).await?;
-    let found = api.service(&service)?.map(|(_, view)| view).filter(|view| view.listed);
+    let found = api
+        .service(&service)?
+        .map(|(_, view)| view)
+        .filter(|view| view.listed);
     let Some(view) = found.or_else(|| (!lost.is_empty()).then(ServiceView::empty)) else {
         return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service));
     };
@@ -65,9 +85,14 @@ pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
         totals.callable += usize::from(instance.is_callable());
     }
     all.retain(|(_, instance)| is_wanted(&instance.ip, instance.port));
-    all.sort_by_cached_key(|(_, instance)| (instance.healthy, numeric_order(&instance.ip, instance.port)));
+    all.sort_by_cached_key(|(_, instance)| {
+        (instance.healthy, numeric_order(&instance.ip, instance.port))
+    });
     let count = all.len();
-    let on_page = all.into_iter().skip((page - 1).saturating_mul(size)).take(size);
+    let on_page = all
+        .into_iter()
+        .skip((page - 1).saturating_mul(size))
+        .take(size);
     let listed = on_page.map(|(client, instance)| PagedInstance {
         client: client.clone(),
         address: address(&instance),
@@ -78,13 +103,16 @@ pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
     totals.missing = lost.len();
     lost.retain(|(one, _)| page == 1 && is_wanted(&one.address.ip, one.address.port));
     lost.sort_by_cached_key(|(one, _)| numeric_order(&one.address.ip, one.address.port));
-    let missing = lost.into_iter().take(size).map(|(Departure { address, at, .. }, reason)| MissingInstance {
-        ip: address.ip,
-        port: address.port,
-        cluster_name: address.cluster,
-        since: at,
-        reason,
-    });
+    let missing = lost
+        .into_iter()
+        .take(size)
+        .map(|(Departure { address, at, .. }, reason)| MissingInstance {
+            ip: address.ip,
+            port: address.port,
+            cluster_name: address.cluster,
+            since: at,
+            reason,
+        });
     let cluster = api.cluster();
     let owners = api.owners(&service, &listed)?;
     let detail = view.detail();
@@ -100,21 +128,32 @@ pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
         count,
         page_no: page,
         page_size: size,
-        instances: listed.iter().map(|one| instance_detail(&service, &view, &cluster, &owners, one)).collect(),
+        instances: listed
+            .iter()
+            .map(|one| instance_detail(&service, &view, &cluster, &owners, one))
+            .collect(),
         missing: missing.collect(),
     })
 }
 
-/// An instance with the details for operators: probe status, drain, client, registration time and owning node.
+/// An instance with the details for operators: probe status, drain, client, registration time and
+/// owning node.
 fn instance_detail(
     service: &ServiceKey,
     view: &ServiceView,
     cluster: &Cluster,
     owners: &BTreeMap<&ClientId, Incarnation>,
-    PagedInstance { client, instance, address }: &PagedInstance,
+    PagedInstance {
+        client,
+        instance,
+        address,
+    }: &PagedInstance,
 ) -> InstanceDetail {
     let status = view.status_at(address);
-    let published = view.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
+    let published = view
+        .publisher_at(address)
+        .map(|publisher| publisher.publication.published)
+        .unwrap_or_default();
     InstanceDetail {
         host: Host::new(service, instance, !client.is_persistent()),
         health_reason: status.map(|status| status.reason.clone()),
@@ -122,7 +161,10 @@ fn instance_detail(
         drained: view.is_drained(address),
         client: client.as_str().into(),
         registered_at: (!client.is_persistent()).then_some(published.millis()),
-        node: owners.get(client).and_then(|owner| main_address(cluster, *owner)).map(Into::into),
+        node: owners
+            .get(client)
+            .and_then(|owner| main_address(cluster, *owner))
+            .map(Into::into),
     }
 }
 
@@ -132,14 +174,19 @@ fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
         return Some(&cluster.address);
     }
     let is_owner = |peer: &&roster_engine::membership::Peer| {
-        peer.incarnation.is_some_and(|incarnation| incarnation.node == owner.node)
+        peer.incarnation
+            .is_some_and(|incarnation| incarnation.node == owner.node)
     };
-    cluster.peers.iter().find(is_owner).map(|peer| peer.address.as_str())
+    cluster
+        .peers
+        .iter()
+        .find(is_owner)
+        .map(|peer| peer.address.as_str())
 }
 
 impl Api {
-    /// Asks the engine which node owns each client's publication of `service`, for the clients of the instances in
-    /// `found`. Clients of persistent instances have no owner, and are left out.
+    /// Asks the engine which node owns each client's publication of `service`, for the clients of
+    /// the instances in `found`. Clients of persistent instances have no owner, and are left out.
     fn owners<'a>(
         &self,
         service: &ServiceKey,
@@ -151,7 +198,10 @@ impl Api {
             if owners.contains_key(client) {
                 continue;
             }
-            let asked = Input::State(PublicationId { client: client.clone(), service: service.clone() });
+            let asked = Input::State(PublicationId {
+                client: client.clone(),
+                service: service.clone(),
+            });
             if let Reply::State(Some(state)) = self.connections.runtime().handle(asked)? {
                 owners.insert(client, state.owner);
             }

@@ -8,7 +8,9 @@ use roster_auth::Principal;
 use roster_engine::registry::{RevisionError, WatchScope};
 use roster_model::{Address, Metadata, ServiceKey, ServiceMetadata};
 use roster_net::grpc::service_watch_server;
-use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches};
+use roster_ops::watch::{
+    ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches,
+};
 use roster_runtime::connection::Connection;
 use roster_wire::proto::{
     watch as proto,
@@ -27,25 +29,50 @@ type WatchEventStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + 
 impl service_watch_server::ServiceWatch for ServiceWatch {
     type WatchStream = WatchEventStream;
 
-    /// Starts a watch of the requested services from the client's revision, and streams its messages.
-    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchEventStream>, Status> {
-        let principal =
-            request.extensions().get::<Principal>().cloned().ok_or_else(|| Status::internal("no principal"))?;
+    /// Starts a watch of the requested services from the client's revision, and streams its
+    /// messages.
+    async fn watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<WatchEventStream>, Status> {
+        let principal = request
+            .extensions()
+            .get::<Principal>()
+            .cloned()
+            .ok_or_else(|| Status::internal("no principal"))?;
         // The client needs no other stream on this connection.
-        request.extensions().get::<Arc<Connection>>().inspect(|connection| connection.set_discovery());
-        let WatchRequest { namespace, group, service, revision } = request.into_inner();
+        request
+            .extensions()
+            .get::<Arc<Connection>>()
+            .inspect(|connection| connection.set_discovery());
+        let WatchRequest {
+            namespace,
+            group,
+            service,
+            revision,
+        } = request.into_inner();
         let scope = WatchScope::parse(&namespace, &group, &service);
         let scope = scope.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let known: WatchStart =
-            revision.parse().map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
-        let watch = self.watches.begin(scope, known, principal).await.map_err(|why| match why {
-            WatchError::TooMany => Status::resource_exhausted(why.to_string()),
-            WatchError::Stopping => Status::unavailable(why.to_string()),
-        })?;
+        let known: WatchStart = revision
+            .parse()
+            .map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
+        let watch = self
+            .watches
+            .begin(scope, known, principal)
+            .await
+            .map_err(|why| match why {
+                WatchError::TooMany => Status::resource_exhausted(why.to_string()),
+                WatchError::Stopping => Status::unavailable(why.to_string()),
+            })?;
         let events = stream::unfold(watch, |mut watch| async {
             let update = watch.next().await?;
             // The transport has its own messages that keep a connection alive.
-            Some((Ok(WatchEvent { event: event(update) }), watch))
+            Some((
+                Ok(WatchEvent {
+                    event: event(update),
+                }),
+                watch,
+            ))
         });
         Ok(Response::new(Box::pin(events)))
     }
@@ -54,7 +81,9 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
 /// Converts a watch message to protobuf. `None` for a keep-alive, which is sent as an empty event.
 fn event(update: WatchMessage) -> Option<Event> {
     Some(match update {
-        WatchMessage::Reset(reason) => Event::Reset(proto::Reset { reason: reason.to_owned() }),
+        WatchMessage::Reset(reason) => Event::Reset(proto::Reset {
+            reason: reason.to_owned(),
+        }),
         WatchMessage::Service(update) => Event::Service(changed(update)),
         WatchMessage::Gone(service) => Event::Gone(name(&service)),
         WatchMessage::Revision(state) => Event::Revision(state.to_string()),
@@ -63,22 +92,45 @@ fn event(update: WatchMessage) -> Option<Event> {
 }
 
 /// Converts the key of a service to protobuf.
-fn name(ServiceKey { namespace, group, name }: &ServiceKey) -> proto::ServiceName {
+fn name(
+    ServiceKey {
+        namespace,
+        group,
+        name,
+    }: &ServiceKey,
+) -> proto::ServiceName {
     let [namespace, group, name] = [namespace, group, name].map(CompactString::to_string);
-    proto::ServiceName { namespace, group, name }
+    proto::ServiceName {
+        namespace,
+        group,
+        name,
+    }
 }
 
 /// Converts metadata to a protobuf map.
 fn labels(metadata: &Metadata) -> std::collections::HashMap<String, String> {
-    metadata.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    metadata
+        .iter()
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
 }
 
 fn address(ip: &str, port: u16, cluster: &str) -> proto::Address {
-    proto::Address { ip: ip.to_owned(), port: port.into(), cluster: cluster.to_owned() }
+    proto::Address {
+        ip: ip.to_owned(),
+        port: port.into(),
+        cluster: cluster.to_owned(),
+    }
 }
 
 /// Converts an instance and its probe status to protobuf.
-fn instance(WatchedInstance { instance, ephemeral, status }: &WatchedInstance) -> proto::Instance {
+fn instance(
+    WatchedInstance {
+        instance,
+        ephemeral,
+        status,
+    }: &WatchedInstance,
+) -> proto::Instance {
     proto::Instance {
         address: Some(address(&instance.ip, instance.port, &instance.cluster)),
         weight: instance.weight,
@@ -86,8 +138,14 @@ fn instance(WatchedInstance { instance, ephemeral, status }: &WatchedInstance) -
         enabled: instance.enabled,
         ephemeral: *ephemeral,
         metadata: labels(&instance.metadata),
-        health_reason: status.as_ref().map(|status| status.reason.to_string()).unwrap_or_default(),
-        health_since: status.as_ref().map(|status| status.since.millis()).unwrap_or_default(),
+        health_reason: status
+            .as_ref()
+            .map(|status| status.reason.to_string())
+            .unwrap_or_default(),
+        health_since: status
+            .as_ref()
+            .map(|status| status.since.millis())
+            .unwrap_or_default(),
     }
 }
 
@@ -98,7 +156,10 @@ fn changed(update: ServiceUpdate) -> proto::ServiceUpdate {
         protect_threshold: set.protect_threshold.unwrap_or_default(),
         metadata: labels(&set.metadata),
     };
-    let removed = update.removed.iter().map(|Address { ip, port, cluster }| address(ip, *port, cluster));
+    let removed = update
+        .removed
+        .iter()
+        .map(|Address { ip, port, cluster }| address(ip, *port, cluster));
     proto::ServiceUpdate {
         service: Some(name(&update.service)),
         replace: update.replace,

@@ -72,24 +72,48 @@ struct RemovedHostJson<'a> {
 }
 
 impl<'a> From<&'a ServiceKey> for ServiceNameJson<'a> {
-    fn from(ServiceKey { namespace, group, name }: &'a ServiceKey) -> Self {
-        Self { namespace, group, service: name }
+    fn from(
+        ServiceKey {
+            namespace,
+            group,
+            name,
+        }: &'a ServiceKey,
+    ) -> Self {
+        Self {
+            namespace,
+            group,
+            service: name,
+        }
     }
 }
 
 impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
     fn from(update: &'a ServiceUpdate) -> Self {
-        let ServiceUpdate { service, replace, settings, instances, removed } = update;
-        let hosts = instances.iter().map(|WatchedInstance { instance, ephemeral, status }| WatchedHostJson {
-            host: HostJson::new(service, instance, instance.healthy, *ephemeral),
-            health_reason: status.as_ref().map(|status| &*status.reason),
-            health_since: status.as_ref().map(|status| status.since.millis()),
-        });
-        let removed = removed.iter().map(|Address { ip, port, cluster }| RemovedHostJson {
-            ip,
-            port: *port,
-            cluster_name: cluster,
-        });
+        let ServiceUpdate {
+            service,
+            replace,
+            settings,
+            instances,
+            removed,
+        } = update;
+        let hosts = instances.iter().map(
+            |WatchedInstance {
+                 instance,
+                 ephemeral,
+                 status,
+             }| WatchedHostJson {
+                host: HostJson::new(service, instance, instance.healthy, *ephemeral),
+                health_reason: status.as_ref().map(|status| &*status.reason),
+                health_since: status.as_ref().map(|status| status.since.millis()),
+            },
+        );
+        let removed = removed
+            .iter()
+            .map(|Address { ip, port, cluster }| RemovedHostJson {
+                ip,
+                port: *port,
+                cluster_name: cluster,
+            });
         let settings = settings.as_ref();
         Self {
             name: ServiceNameJson::from(&**service),
@@ -103,34 +127,58 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
     }
 }
 
-/// Converts a watch message to a server-sent event. A revision also becomes the event id, from which browsers resume.
+/// Converts a watch message to a server-sent event. A revision also becomes the event id, from
+/// which browsers resume.
 fn event(update: &WatchMessage) -> Event {
     let encoded = |kind: &str, data: serde_json::Result<String>| {
-        Event::default().event(kind).data(data.expect("own types have text keys and finite numbers"))
+        Event::default()
+            .event(kind)
+            .data(data.expect("own types have text keys and finite numbers"))
     };
     match update {
-        WatchMessage::Reset(reason) => encoded("reset", serde_json::to_string(&BTreeMap::from([("reason", reason)]))),
-        WatchMessage::Service(update) => encoded("service", serde_json::to_string(&ServiceUpdateJson::from(update))),
-        WatchMessage::Gone(service) => encoded("gone", serde_json::to_string(&ServiceNameJson::from(&**service))),
-        WatchMessage::Revision(state) => {
-            encoded("revision", serde_json::to_string(&BTreeMap::from([("revision", state.to_string())])))
-                .id(state.to_string())
-        }
+        WatchMessage::Reset(reason) => encoded(
+            "reset",
+            serde_json::to_string(&BTreeMap::from([("reason", reason)])),
+        ),
+        WatchMessage::Service(update) => encoded(
+            "service",
+            serde_json::to_string(&ServiceUpdateJson::from(update)),
+        ),
+        WatchMessage::Gone(service) => encoded(
+            "gone",
+            serde_json::to_string(&ServiceNameJson::from(&**service)),
+        ),
+        WatchMessage::Revision(state) => encoded(
+            "revision",
+            serde_json::to_string(&BTreeMap::from([("revision", state.to_string())])),
+        )
+        .id(state.to_string()),
         WatchMessage::KeepAlive => Event::default().comment("nothing changed"),
     }
 }
 
-/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as server-sent events, and
-/// then their changes. A client resumes by naming its last revision in the header `Last-Event-ID`, or else in
-/// `revision`.
+/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as
+/// server-sent events, and then their changes. A client resumes by naming its last revision in the
+/// header `Last-Event-ID`, or else in `revision`.
 pub(crate) async fn watch(context: &Context) -> ApiResult<RawResponse> {
     let Context { api, params, .. } = context;
-    let names = [params.text("namespace"), params.text("group"), params.text("service")];
+    let names = [
+        params.text("namespace"),
+        params.text("group"),
+        params.text("service"),
+    ];
     let scope = WatchScope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
-    let last =
-        context.head.headers.get(LAST_EVENT).and_then(|value| value.to_str().ok()).unwrap_or(params.text("revision"));
+    let last = context
+        .head
+        .headers
+        .get(LAST_EVENT)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or(params.text("revision"));
     let known: WatchStart = last.parse().map_err(bad_request)?;
-    let watch = api.watches.begin(scope, known, context.principal.clone()).await?;
+    let watch = api
+        .watches
+        .begin(scope, known, context.principal.clone())
+        .await?;
     let events = stream::unfold(watch, |mut watch| async {
         let update = watch.next().await?;
         Some((Ok::<_, Infallible>(event(&update)), watch))

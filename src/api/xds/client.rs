@@ -54,9 +54,13 @@ pub(super) struct XdsClient {
 }
 
 impl XdsClient {
-    /// The state of a new stream, without subscriptions. `reader` records which endpoints the client has acknowledged,
-    /// so that drains can wait for it.
-    pub(super) fn new(source: Arc<ResourceSource>, principal: Principal, reader: DiscoveryReader) -> Self {
+    /// The state of a new stream, without subscriptions. `reader` records which endpoints the
+    /// client has acknowledged, so that drains can wait for it.
+    pub(super) fn new(
+        source: Arc<ResourceSource>,
+        principal: Principal,
+        reader: DiscoveryReader,
+    ) -> Self {
         let watch = source.connections.service_watches().begin();
         let names = BTreeMap::new();
         let subscriptions = Default::default();
@@ -78,9 +82,9 @@ impl XdsClient {
         &mut self.subscriptions[kind as usize]
     }
 
-    /// Updates the watches of the registry after the client's subscription to `kind` has changed. A new wildcard
-    /// subscription to clusters also subscribes to each service that the client may read, and fails if these are too
-    /// many.
+    /// Updates the watches of the registry after the client's subscription to `kind` has changed. A
+    /// new wildcard subscription to clusters also subscribes to each service that the client may
+    /// read, and fails if these are too many.
     pub(super) fn follow(&mut self, kind: ResourceType) -> Result<(), TooManyNamesError> {
         let moved = self.subscription(kind).take_moved();
         let everything = self.subscription(kind).everything;
@@ -88,10 +92,14 @@ impl XdsClient {
             self.has_everything = true;
             // First watches and then reads, so that no service is missed.
             self.watch.add_everything();
-            let all: Vec<ServiceKey> =
-                self.source.services().filter(|service| self.principal.may_read(service)).collect();
+            let all: Vec<ServiceKey> = self
+                .source
+                .services()
+                .filter(|service| self.principal.may_read(service))
+                .collect();
             for service in all {
-                self.subscription(kind).add(name::of(&service).into(), None, false)?;
+                self.subscription(kind)
+                    .add(name::of(&service).into(), None, false)?;
             }
         }
         if kind == ResourceType::Endpoints {
@@ -102,10 +110,12 @@ impl XdsClient {
         Ok(())
     }
 
-    /// Starts or stops watching the service behind an endpoints name. A service can have several names, and is watched
-    /// until the client has dropped the last one.
+    /// Starts or stops watching the service behind an endpoints name. A service can have several
+    /// names, and is watched until the client has dropped the last one.
     fn watch_endpoints(&mut self, name: CompactString, is_there: bool) {
-        let Ok(service) = name::service(&name).map(Arc::new) else { return };
+        let Ok(service) = name::service(&name).map(Arc::new) else {
+            return;
+        };
         if is_there {
             self.watch.add(service.clone());
             self.reader.follow(&service);
@@ -120,8 +130,8 @@ impl XdsClient {
         }
     }
 
-    /// Waits until watched services change, at least [`PAUSE`] after the last time, and marks their endpoints as due. A
-    /// wildcard subscription also gets the clusters of new services.
+    /// Waits until watched services change, at least [`PAUSE`] after the last time, and marks their
+    /// endpoints as due. A wildcard subscription also gets the clusters of new services.
     pub(super) async fn changed(&mut self) {
         sleep_until(self.quiet_until).await;
         for service in self.watch.changed().await {
@@ -129,16 +139,23 @@ impl XdsClient {
                 self.subscriptions[ResourceType::Endpoints as usize].changed(name);
             }
             let clusters = &self.subscriptions[ResourceType::Cluster as usize];
-            if clusters.everything && self.source.is_listed(&service) && self.principal.may_read(&service) {
+            if clusters.everything
+                && self.source.is_listed(&service)
+                && self.principal.may_read(&service)
+            {
                 // A client with too many names gets no more.
-                let _ = self.subscription(ResourceType::Cluster).add(name::of(&service).into(), None, false);
+                let _ = self.subscription(ResourceType::Cluster).add(
+                    name::of(&service).into(),
+                    None,
+                    false,
+                );
             }
         }
         self.quiet_until = Instant::now() + PAUSE;
     }
 
-    /// Takes the next response to send: its type, its number, and the resources whose versions the client lacks.
-    /// Records them as sent. `None` if nothing is due.
+    /// Takes the next response to send: its type, its number, and the resources whose versions the
+    /// client lacks. Records them as sent. `None` if nothing is due.
     pub(super) fn due(&mut self) -> Option<(ResourceType, u64, Vec<VersionedResource>)> {
         for kind in ResourceType::ALL {
             if !self.subscriptions[kind as usize].is_due() {
@@ -150,18 +167,33 @@ impl XdsClient {
                 && let Some((name, known)) = self.subscription(kind).take_due()
             {
                 // First the revision and then the endpoints, so that the endpoints are never older.
-                let revision = if kind == ResourceType::Endpoints { self.revision(&name) } else { None };
+                let revision = if kind == ResourceType::Endpoints {
+                    self.revision(&name)
+                } else {
+                    None
+                };
                 let (content, version) = self.resource(kind, &name);
                 match revision {
-                    Some((service, revision)) if known == Some(version) => self.reader.unchanged(&service, revision),
-                    Some((service, revision)) => self.reader.sent(&service, self.last + 1, revision),
+                    Some((service, revision)) if known == Some(version) => {
+                        self.reader.unchanged(&service, revision)
+                    }
+                    Some((service, revision)) => {
+                        self.reader.sent(&service, self.last + 1, revision)
+                    }
                     None => {}
                 }
                 if known != Some(version) {
                     bytes += content.value.len();
                     self.subscription(kind).sent(&name, version);
-                    let is_emptied = kind == ResourceType::Endpoints && known.is_some() && version == xxh3_64(&[]);
-                    resources.push(VersionedResource { name, version, content, is_emptied });
+                    let is_emptied = kind == ResourceType::Endpoints
+                        && known.is_some()
+                        && version == xxh3_64(&[]);
+                    resources.push(VersionedResource {
+                        name,
+                        version,
+                        content,
+                        is_emptied,
+                    });
                 }
             }
             let must_answer = std::mem::take(&mut self.subscription(kind).unanswered);
@@ -174,34 +206,54 @@ impl XdsClient {
         None
     }
 
-    /// Records the ack of endpoints in a request, for which drains wait. A refusal (NACK) is only logged. Returns the
-    /// request's resource type, or `None` if Roster does not serve that type.
-    pub(super) fn acked(&mut self, type_url: &str, nonce: &str, error: Option<ErrorDetail>) -> Option<ResourceType> {
+    /// Records the ack of endpoints in a request, for which drains wait. A refusal (NACK) is only
+    /// logged. Returns the request's resource type, or `None` if Roster does not serve that type.
+    pub(super) fn acked(
+        &mut self,
+        type_url: &str,
+        nonce: &str,
+        error: Option<ErrorDetail>,
+    ) -> Option<ResourceType> {
         let kind = ResourceType::of(type_url);
         if let Some(ErrorDetail { message: error, .. }) = error {
-            tracing::warn!(kind = type_url, error, "an xDS client refused resources; it keeps the old ones");
+            tracing::warn!(
+                kind = type_url,
+                error,
+                "an xDS client refused resources; it keeps the old ones"
+            );
         } else if let (Some(ResourceType::Endpoints), Ok(number)) = (kind, nonce.parse()) {
             self.reader.acked(number);
         }
         kind
     }
 
-    /// The service that an endpoints resource names, and its current revision. `None` if the name is invalid, or the
-    /// service is unknown or cannot be read now.
+    /// The service that an endpoints resource names, and its current revision. `None` if the name
+    /// is invalid, or the service is unknown or cannot be read now.
     fn revision(&self, name: &str) -> Option<(Arc<ServiceKey>, HybridTime)> {
         let service = Arc::new(name::service(name).ok()?);
-        let found = self.source.connections.runtime().reader().service(&service).ok()?;
+        let found = self
+            .source
+            .connections
+            .runtime()
+            .reader()
+            .service(&service)
+            .ok()?;
         Some((service, found?.1.revision))
     }
 
-    /// Builds the resource with this name, and its version. A service that the client may not read has no endpoints.
+    /// Builds the resource with this name, and its version. A service that the client may not read
+    /// has no endpoints.
     pub(super) fn resource(&self, kind: ResourceType, name: &str) -> (Any, u64) {
         match kind {
             ResourceType::Listener => (resource::listener(name), FIXED),
             ResourceType::Cluster => (resource::cluster(name), FIXED),
             ResourceType::Endpoints => {
-                let service = name::service(name).ok().filter(|service| self.principal.may_read(service));
-                let endpoints = service.map(|service| self.source.endpoints(&service)).unwrap_or_default();
+                let service = name::service(name)
+                    .ok()
+                    .filter(|service| self.principal.may_read(service));
+                let endpoints = service
+                    .map(|service| self.source.endpoints(&service))
+                    .unwrap_or_default();
                 (resource::assignment(name, &endpoints), xxh3_64(&endpoints))
             }
         }

@@ -1,8 +1,11 @@
-//! The "delta" variant, which Envoy uses. A request adds and removes names, and a response has what changed.
+//! The "delta" variant, which Envoy uses. A request adds and removes names, and a response has what
+//! changed.
 
 use roster_wire::proto::xds::{self, DeltaDiscoveryRequest, DeltaDiscoveryResponse};
 
-use crate::xds::{client::XdsClient, resource::ResourceType, stream::XdsVariant, subscription::TooManyNamesError};
+use crate::xds::{
+    client::XdsClient, resource::ResourceType, stream::XdsVariant, subscription::TooManyNamesError,
+};
 
 pub(super) struct DeltaState(pub(super) XdsClient);
 
@@ -14,15 +17,19 @@ impl XdsVariant for DeltaState {
         &mut self.0
     }
 
-    /// Applies a delta request: its ack, the versions that a reconnecting client has, and the names that it adds and
-    /// removes.
+    /// Applies a delta request: its ack, the versions that a reconnecting client has, and the names
+    /// that it adds and removes.
     fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
-        let kind = self.0.acked(&request.type_url, &request.response_nonce, request.error_detail);
+        let kind = self.0.acked(
+            &request.type_url,
+            &request.response_nonce,
+            request.error_detail,
+        );
         let Some(kind) = kind else { return Ok(()) };
         let subscription = self.0.subscription(kind);
         let is_first = subscription.last == 0 && request.response_nonce.is_empty();
-        let names_nothing =
-            request.resource_names_subscribe.is_empty() && request.resource_names_unsubscribe.is_empty();
+        let names_nothing = request.resource_names_subscribe.is_empty()
+            && request.resource_names_unsubscribe.is_empty();
         if is_first {
             let everything = names_nothing && kind != ResourceType::Endpoints;
             subscription.everything |= everything;

@@ -1,7 +1,8 @@
 //! xDS: gRPC clients find services with `xds:///orders`, and Envoy gets all of them on one stream.
 //!
-//! The services are read-only views of the registry, without the node's lock. A stream has no queue: it knows which
-//! names may have changed, and reads their newest state when the client takes the next response.
+//! The services are read-only views of the registry, without the node's lock. A stream has no
+//! queue: it knows which names may have changed, and reads their newest state when the client takes
+//! the next response.
 //!
 //! - `name.rs`: the names of services.
 //! - `resource.rs`: what is sent.
@@ -36,7 +37,9 @@ use roster_runtime::{
 };
 use roster_wire::{
     peer::Phase,
-    proto::xds::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse},
+    proto::xds::{
+        DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse,
+    },
 };
 pub use subscription::{TooManyNamesError, XdsSubscription};
 use tonic::{Request, Response, Status, Streaming, async_trait};
@@ -56,10 +59,13 @@ const AGGREGATED: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService
 /// The same methods for clients that ask for endpoints only.
 const ENDPOINTS: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/";
 
-/// Maps the path of an xDS method to the one at which [`Xds::service`] serves it. So the methods for endpoints only
-/// (EDS) are served by the aggregated service (ADS). `None` if `path` is no xDS method that Roster serves.
+/// Maps the path of an xDS method to the one at which [`Xds::service`] serves it. So the methods
+/// for endpoints only (EDS) are served by the aggregated service (ADS). `None` if `path` is no xDS
+/// method that Roster serves.
 pub(crate) fn served_path(path: &str) -> Option<&'static str> {
-    let method = path.strip_prefix(AGGREGATED).or_else(|| path.strip_prefix(ENDPOINTS))?;
+    let method = path
+        .strip_prefix(AGGREGATED)
+        .or_else(|| path.strip_prefix(ENDPOINTS))?;
     match method {
         "StreamAggregatedResources" | "StreamEndpoints" => {
             Some("/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources")
@@ -80,11 +86,13 @@ struct ResourceSource {
 }
 
 impl ResourceSource {
-    /// The listed services of all namespaces, without a permission check. Empty while this node does not have all data.
+    /// The listed services of all namespaces, without a permission check. Empty while this node
+    /// does not have all data.
     fn services(&self) -> impl Iterator<Item = ServiceKey> {
         let views = self.connections.runtime().reader().complete();
         let all = views.into_iter().flat_map(|views| views.services(None));
-        all.filter(|service| service.view().listed).map(|service| ServiceKey::clone(&service.key))
+        all.filter(|service| service.view().listed)
+            .map(|service| ServiceKey::clone(&service.key))
     }
 
     /// Whether a service exists and lists of services show it.
@@ -93,10 +101,12 @@ impl ResourceSource {
         found.is_ok_and(|found| found.is_some_and(|(_, view)| view.listed))
     }
 
-    /// The callable instances of a service as encoded xDS endpoints, cached for all streams until the service changes.
-    /// Empty if the service does not exist, or cannot be read now.
+    /// The callable instances of a service as encoded xDS endpoints, cached for all streams until
+    /// the service changes. Empty if the service does not exist, or cannot be read now.
     fn endpoints(&self, service: &ServiceKey) -> Bytes {
-        let Ok(Some((_, view))) = self.connections.runtime().reader().service(service) else { return Bytes::new() };
+        let Ok(Some((_, view))) = self.connections.runtime().reader().service(service) else {
+            return Bytes::new();
+        };
         if let Some((revision, endpoints)) = self.encoded.lock().get(service)
             && *revision == view.revision
         {
@@ -126,28 +136,51 @@ impl Xds {
         group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
     ) -> AggregatedDiscoveryServiceServer<Self> {
-        let source = Arc::new(ResourceSource { connections, authorizer, encoded: Mutex::default() });
+        let source = Arc::new(ResourceSource {
+            connections,
+            authorizer,
+            encoded: Mutex::default(),
+        });
         let streams = Quota::new(limits::XDS_STREAMS);
-        AggregatedDiscoveryServiceServer::new(Self { source, group, streams })
+        AggregatedDiscoveryServiceServer::new(Self {
+            source,
+            group,
+            streams,
+        })
     }
 
-    /// Admits a new xDS stream: waits until this node has loaded all data, authorizes the client, and counts the stream
-    /// against its quota until the guard is dropped. During the wait, clients go on with the endpoints that they have.
+    /// Admits a new xDS stream: waits until this node has loaded all data, authorizes the client,
+    /// and counts the stream against its quota until the guard is dropped. During the wait, clients
+    /// go on with the endpoints that they have.
     async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
-        let connection =
-            request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
+        let connection = request
+            .extensions()
+            .get::<Arc<Connection>>()
+            .ok_or_else(|| Status::internal("no connection"))?;
         let runtime = self.source.connections.runtime();
         let mut cluster = runtime.cluster_changes();
-        let served = cluster.wait_for(|cluster| cluster.phase != Phase::Loading).await;
+        let served = cluster
+            .wait_for(|cluster| cluster.phase != Phase::Loading)
+            .await;
         served.map_err(|_| Status::unavailable("this node stops"))?;
         self.group.recovered().await;
-        let principal =
-            authorization::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions()).await?;
+        let principal = authorization::watcher(
+            &self.source.authorizer,
+            request.metadata().as_ref(),
+            request.extensions(),
+        )
+        .await?;
         let permit = self.streams.take(principal.party(), 1);
-        let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
+        let permit = permit.ok_or_else(|| {
+            Status::resource_exhausted("this caller has too many streams for xDS")
+        })?;
         let open = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
         connection.set_discovery();
-        let reader = self.source.connections.discovery_readers().begin(connection.id().as_str());
+        let reader = self
+            .source
+            .connections
+            .discovery_readers()
+            .begin(connection.id().as_str());
         Ok((XdsClient::new(self.source.clone(), principal, reader), open))
     }
 }
@@ -157,21 +190,31 @@ impl AggregatedDiscoveryService for Xds {
     type StreamAggregatedResourcesStream = ResponseStream<DiscoveryResponse>;
     type DeltaAggregatedResourcesStream = ResponseStream<DeltaDiscoveryResponse>;
 
-    /// Opens an xDS stream in the "state of the world" variant, once the node has loaded and the client is authorized.
+    /// Opens an xDS stream in the "state of the world" variant, once the node has loaded and the
+    /// client is authorized.
     async fn stream_aggregated_resources(
         &self,
         request: Request<Streaming<DiscoveryRequest>>,
     ) -> Result<Response<Self::StreamAggregatedResourcesStream>, Status> {
         let (client, open) = self.authorize(&request).await?;
-        Ok(Response::new(respond(SotwState::new(client), request.into_inner(), open)))
+        Ok(Response::new(respond(
+            SotwState::new(client),
+            request.into_inner(),
+            open,
+        )))
     }
 
-    /// Opens an xDS stream in the "delta" variant, once the node has loaded and the client is authorized.
+    /// Opens an xDS stream in the "delta" variant, once the node has loaded and the client is
+    /// authorized.
     async fn delta_aggregated_resources(
         &self,
         request: Request<Streaming<DeltaDiscoveryRequest>>,
     ) -> Result<Response<Self::DeltaAggregatedResourcesStream>, Status> {
         let (client, open) = self.authorize(&request).await?;
-        Ok(Response::new(respond(DeltaState(client), request.into_inner(), open)))
+        Ok(Response::new(respond(
+            DeltaState(client),
+            request.into_inner(),
+            open,
+        )))
     }
 }

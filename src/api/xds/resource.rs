@@ -1,8 +1,8 @@
 //! Builds the xDS resources: a listener, a cluster and the endpoints for each name.
 //!
-//! Listeners and clusters depend on the name only. So they always exist, and are never taken back. What changes is in
-//! the endpoints. Clients fail at once for a service without endpoints, and would wait 15 s for a listener that does
-//! not exist.
+//! Listeners and clusters depend on the name only. So they always exist, and are never taken back.
+//! What changes is in the endpoints. Clients fail at once for a service without endpoints, and
+//! would wait 15 s for a listener that does not exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +15,13 @@ use roster_model::{Instance, limits};
 use roster_wire::proto::{
     google::protobuf::{Any, UInt32Value},
     xds::{
-        Address, AggregatedConfigSource, ApiListener, Cluster, ClusterLoadAssignment, CommonLbConfig, ConfigSource,
-        EdsClusterConfig, Endpoint, Http2ProtocolOptions, HttpConnectionManager, HttpFilter, HttpProtocolOptions,
-        LbEndpoint, Listener, Locality, LocalityLbEndpoints, Percent, Route, RouteAction, RouteConfiguration,
-        RouteMatch, SocketAddress, VirtualHost, address, cluster, config_source,
-        http_protocol_options::ExplicitHttpConfig, lb_endpoint, route_action, route_match, socket_address,
+        Address, AggregatedConfigSource, ApiListener, Cluster, ClusterLoadAssignment,
+        CommonLbConfig, ConfigSource, EdsClusterConfig, Endpoint, Http2ProtocolOptions,
+        HttpConnectionManager, HttpFilter, HttpProtocolOptions, LbEndpoint, Listener, Locality,
+        LocalityLbEndpoints, Percent, Route, RouteAction, RouteConfiguration, RouteMatch,
+        SocketAddress, VirtualHost, address, cluster, config_source,
+        http_protocol_options::ExplicitHttpConfig, lb_endpoint, route_action, route_match,
+        socket_address,
     },
 };
 
@@ -51,109 +53,195 @@ impl ResourceType {
 
     /// The kind with this type URL.
     pub fn of(type_url: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.type_url() == type_url)
+        Self::ALL
+            .into_iter()
+            .find(|kind| kind.type_url() == type_url)
     }
 }
 
 const ROUTER: &str = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router";
-const CONNECTION_MANAGER: &str =
-    "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
-const HTTP_OPTIONS: &str = "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
+const CONNECTION_MANAGER: &str = "type.googleapis.com/envoy.extensions.filters.network.\
+                                  http_connection_manager.v3.HttpConnectionManager";
+const HTTP_OPTIONS: &str =
+    "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 
 /// Packs a message into a protobuf `Any` with this type URL.
 fn any(type_url: &str, message: &impl Message) -> Any {
-    Any { type_url: type_url.to_owned(), value: message.encode_to_vec().into() }
+    Any {
+        type_url: type_url.to_owned(),
+        value: message.encode_to_vec().into(),
+    }
 }
 
-/// The name of the xDS cluster to which the listener `asked` routes: the canonical name of its service. An illegal name
-/// stays as it is, and that cluster has no endpoints.
+/// The name of the xDS cluster to which the listener `asked` routes: the canonical name of its
+/// service. An illegal name stays as it is, and that cluster has no endpoints.
 fn cluster_of(asked: &str) -> String {
     name::service(asked).map_or_else(|_| asked.to_owned(), |service| name::of(&service))
 }
 
-/// Builds the xDS listener with exactly the name `asked`. It routes all calls to the cluster of the service with that
-/// name.
+/// Builds the xDS listener with exactly the name `asked`. It routes all calls to the cluster of the
+/// service with that name.
 pub fn listener(asked: &str) -> Any {
     let path = route_match::PathSpecifier::Prefix(String::new());
     let route = Route {
-        r#match: Some(RouteMatch { path_specifier: Some(path) }),
+        r#match: Some(RouteMatch {
+            path_specifier: Some(path),
+        }),
         route: Some(RouteAction {
             cluster_specifier: Some(route_action::ClusterSpecifier::Cluster(cluster_of(asked))),
         }),
     };
-    let host = VirtualHost { name: "all".into(), domains: vec!["*".into()], routes: vec![route] };
-    let router = Any { type_url: ROUTER.into(), value: Bytes::new() };
-    let manager = HttpConnectionManager {
-        route_config: Some(RouteConfiguration { name: "all".into(), virtual_hosts: vec![host] }),
-        http_filters: vec![HttpFilter { name: "router".into(), typed_config: Some(router) }],
+    let host = VirtualHost {
+        name: "all".into(),
+        domains: vec!["*".into()],
+        routes: vec![route],
     };
-    let api_listener = Some(ApiListener { api_listener: Some(any(CONNECTION_MANAGER, &manager)) });
-    any(ResourceType::Listener.type_url(), &Listener { name: asked.into(), api_listener })
+    let router = Any {
+        type_url: ROUTER.into(),
+        value: Bytes::new(),
+    };
+    let manager = HttpConnectionManager {
+        route_config: Some(RouteConfiguration {
+            name: "all".into(),
+            virtual_hosts: vec![host],
+        }),
+        http_filters: vec![HttpFilter {
+            name: "router".into(),
+            typed_config: Some(router),
+        }],
+    };
+    let api_listener = Some(ApiListener {
+        api_listener: Some(any(CONNECTION_MANAGER, &manager)),
+    });
+    any(
+        ResourceType::Listener.type_url(),
+        &Listener {
+            name: asked.into(),
+            api_listener,
+        },
+    )
 }
 
-/// Builds the xDS cluster with the name `asked`, whose endpoints come over the same stream. Envoy uses HTTP/2 for it,
-/// and calls no unhealthy endpoints.
+/// Builds the xDS cluster with the name `asked`, whose endpoints come over the same stream. Envoy
+/// uses HTTP/2 for it, and calls no unhealthy endpoints.
 pub fn cluster(asked: &str) -> Any {
     let specifier = config_source::ConfigSourceSpecifier::Ads(AggregatedConfigSource {});
-    let source = ConfigSource { config_source_specifier: Some(specifier), resource_api_version: 2 };
-    let http2 = ExplicitHttpConfig { http2_protocol_options: Some(Http2ProtocolOptions {}) };
-    let options = any(HTTP_OPTIONS, &HttpProtocolOptions { explicit_http_config: Some(http2) });
+    let source = ConfigSource {
+        config_source_specifier: Some(specifier),
+        resource_api_version: 2,
+    };
+    let http2 = ExplicitHttpConfig {
+        http2_protocol_options: Some(Http2ProtocolOptions {}),
+    };
+    let options = any(
+        HTTP_OPTIONS,
+        &HttpProtocolOptions {
+            explicit_http_config: Some(http2),
+        },
+    );
     let cluster = Cluster {
         name: asked.into(),
-        cluster_discovery_type: Some(cluster::ClusterDiscoveryType::Type(cluster::DiscoveryType::Eds.into())),
-        eds_cluster_config: Some(EdsClusterConfig { eds_config: Some(source) }),
-        common_lb_config: Some(CommonLbConfig { healthy_panic_threshold: Some(Percent { value: 0.0 }) }),
-        typed_extension_protocol_options: [("envoy.extensions.upstreams.http.v3.HttpProtocolOptions".into(), options)]
-            .into(),
+        cluster_discovery_type: Some(cluster::ClusterDiscoveryType::Type(
+            cluster::DiscoveryType::Eds.into(),
+        )),
+        eds_cluster_config: Some(EdsClusterConfig {
+            eds_config: Some(source),
+        }),
+        common_lb_config: Some(CommonLbConfig {
+            healthy_panic_threshold: Some(Percent { value: 0.0 }),
+        }),
+        typed_extension_protocol_options: [(
+            "envoy.extensions.upstreams.http.v3.HttpProtocolOptions".into(),
+            options,
+        )]
+        .into(),
     };
     any(ResourceType::Cluster.type_url(), &cluster)
 }
 
-/// Encodes instances as a `ClusterLoadAssignment` without a cluster name, with one locality for each weight. Leaves out
-/// host names and repeated addresses, which clients refuse, and all beyond `limits::XDS_ENDPOINTS`.
+/// Encodes instances as a `ClusterLoadAssignment` without a cluster name, with one locality for
+/// each weight. Leaves out host names and repeated addresses, which clients refuse, and all beyond
+/// `limits::XDS_ENDPOINTS`.
 pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> Bytes {
     let mut known = BTreeSet::new();
     let mut by_weight: BTreeMap<u32, Vec<(IpAddr, u16)>> = BTreeMap::new();
     for instance in instances {
-        // gRPC clients and Envoy refuse host names and repeated addresses. Envoy then refuses all other services, too.
-        let Ok(ip) = instance.ip.parse::<IpAddr>() else { continue };
+        // gRPC clients and Envoy refuse host names and repeated addresses. Envoy then refuses all
+        // other services, too.
+        let Ok(ip) = instance.ip.parse::<IpAddr>() else {
+            continue;
+        };
         if known.len() < limits::XDS_ENDPOINTS && known.insert((ip, instance.port)) {
             let weight = (instance.weight * 100.0).ceil().clamp(1.0, 1e6) as u32;
-            by_weight.entry(weight).or_default().push((ip, instance.port));
+            by_weight
+                .entry(weight)
+                .or_default()
+                .push((ip, instance.port));
         }
     }
     // The sum of all weights must fit into 32 bits.
-    let total: u64 = by_weight.iter().map(|(weight, all)| u64::from(*weight) * all.len() as u64).sum();
+    let total: u64 = by_weight
+        .iter()
+        .map(|(weight, all)| u64::from(*weight) * all.len() as u64)
+        .sum();
     let shrink = u32::try_from(total / u64::from(u32::MAX / 2) + 1).unwrap_or(u32::MAX);
-    let localities = by_weight.into_iter().map(|(weight, all)| locality((weight / shrink).max(1), weight, all));
-    ClusterLoadAssignment { cluster_name: String::new(), endpoints: localities.collect() }.encode_to_vec().into()
+    let localities = by_weight
+        .into_iter()
+        .map(|(weight, all)| locality((weight / shrink).max(1), weight, all));
+    ClusterLoadAssignment {
+        cluster_name: String::new(),
+        endpoints: localities.collect(),
+    }
+    .encode_to_vec()
+    .into()
 }
 
-/// Builds the xDS locality `weight-{name}` for endpoints that each have `weight`. Its own weight is their sum, because
-/// gRPC clients use only the weight of the locality, and Envoy only those of the endpoints.
+/// Builds the xDS locality `weight-{name}` for endpoints that each have `weight`. Its own weight is
+/// their sum, because gRPC clients use only the weight of the locality, and Envoy only those of the
+/// endpoints.
 fn locality(weight: u32, name: u32, mut endpoints: Vec<(IpAddr, u16)>) -> LocalityLbEndpoints {
     endpoints.sort_unstable();
     let together = weight.saturating_mul(u32::try_from(endpoints.len()).unwrap_or(u32::MAX));
     let endpoint = |(ip, port): (IpAddr, u16)| {
         let port = socket_address::PortSpecifier::PortValue(port.into());
-        let address = SocketAddress { address: ip.to_string(), port_specifier: Some(port) };
-        let address = Address { address: Some(address::Address::SocketAddress(address)) };
-        let endpoint = lb_endpoint::HostIdentifier::Endpoint(Endpoint { address: Some(address) });
-        LbEndpoint { host_identifier: Some(endpoint), load_balancing_weight: Some(UInt32Value { value: weight }) }
+        let address = SocketAddress {
+            address: ip.to_string(),
+            port_specifier: Some(port),
+        };
+        let address = Address {
+            address: Some(address::Address::SocketAddress(address)),
+        };
+        let endpoint = lb_endpoint::HostIdentifier::Endpoint(Endpoint {
+            address: Some(address),
+        });
+        LbEndpoint {
+            host_identifier: Some(endpoint),
+            load_balancing_weight: Some(UInt32Value { value: weight }),
+        }
     };
     LocalityLbEndpoints {
-        locality: Some(Locality { sub_zone: format!("weight-{name}") }),
+        locality: Some(Locality {
+            sub_zone: format!("weight-{name}"),
+        }),
         lb_endpoints: endpoints.into_iter().map(endpoint).collect(),
         load_balancing_weight: Some(UInt32Value { value: together }),
     }
 }
 
-/// Builds the EDS resource for the cluster `asked` from `endpoints`, an encoded `ClusterLoadAssignment` without a name.
+/// Builds the EDS resource for the cluster `asked` from `endpoints`, an encoded
+/// `ClusterLoadAssignment` without a name.
 pub fn assignment(asked: &str, endpoints: &Bytes) -> Any {
     // Encoded messages can be concatenated. So the endpoints are encoded once for all clients.
-    let mut value = ClusterLoadAssignment { cluster_name: asked.into(), endpoints: Vec::new() }.encode_to_vec();
+    let mut value = ClusterLoadAssignment {
+        cluster_name: asked.into(),
+        endpoints: Vec::new(),
+    }
+    .encode_to_vec();
     value.extend_from_slice(endpoints);
-    Any { type_url: ResourceType::Endpoints.type_url().into(), value: value.into() }
+    Any {
+        type_url: ResourceType::Endpoints.type_url().into(),
+        value: value.into(),
+    }
 }
 
 #[cfg(test)]
@@ -161,7 +249,12 @@ mod tests {
     use super::*;
 
     fn instance(ip: &str, port: u16, weight: f64) -> Instance {
-        Instance { ip: ip.into(), port, weight, ..Instance::default() }
+        Instance {
+            ip: ip.into(),
+            port,
+            weight,
+            ..Instance::default()
+        }
     }
 
     fn decoded(instances: &[Instance]) -> ClusterLoadAssignment {
@@ -182,11 +275,19 @@ mod tests {
         let decoded = decoded(&all);
         assert_eq!(decoded.cluster_name, "orders");
         let weight = |one: &LocalityLbEndpoints| {
-            one.load_balancing_weight.expect("without it clients ignore the locality").value
+            one.load_balancing_weight
+                .expect("without it clients ignore the locality")
+                .value
         };
-        let weights = decoded.endpoints.iter().map(|one| (weight(one), one.lb_endpoints.len()));
+        let weights = decoded
+            .endpoints
+            .iter()
+            .map(|one| (weight(one), one.lb_endpoints.len()));
         assert_eq!(weights.collect::<Vec<_>>(), [(1, 1), (200, 2), (900, 1)]);
-        assert!(decoded.endpoints.iter().all(|one| one.locality.is_some()), "grpcio, Go and Node refuse it missing");
+        assert!(
+            decoded.endpoints.iter().all(|one| one.locality.is_some()),
+            "grpcio, Go and Node refuse it missing"
+        );
     }
 
     #[test]
@@ -194,14 +295,23 @@ mod tests {
         let all: Vec<Instance> = (0..60_000_u32)
             .map(|number| instance(&std::net::Ipv4Addr::from(number).to_string(), 1, 10_000.0))
             .collect();
-        let sum: u64 =
-            decoded(&all).endpoints.iter().map(|one| u64::from(one.load_balancing_weight.expect("set").value)).sum();
+        let sum: u64 = decoded(&all)
+            .endpoints
+            .iter()
+            .map(|one| u64::from(one.load_balancing_weight.expect("set").value))
+            .sum();
         assert!(sum > 0 && sum < u64::from(u32::MAX), "{sum}");
     }
 
     #[test]
     fn a_service_without_instances_has_a_name_and_no_localities() {
-        assert_eq!(decoded(&[]), ClusterLoadAssignment { cluster_name: "orders".into(), endpoints: Vec::new() });
+        assert_eq!(
+            decoded(&[]),
+            ClusterLoadAssignment {
+                cluster_name: "orders".into(),
+                endpoints: Vec::new()
+            }
+        );
         assert_eq!(endpoints([].iter()), "");
     }
 
@@ -209,8 +319,14 @@ mod tests {
     fn a_listener_has_the_name_that_was_asked_for() {
         let listener = Listener::decode(listener("pay@@orders").value).expect("valid");
         assert_eq!(listener.name, "pay@@orders");
-        let manager = listener.api_listener.and_then(|api| api.api_listener).expect("set");
+        let manager = listener
+            .api_listener
+            .and_then(|api| api.api_listener)
+            .expect("set");
         let manager = HttpConnectionManager::decode(manager.value).expect("valid");
-        assert!(format!("{manager:?}").contains("public~pay~orders"), "{manager:?}");
+        assert!(
+            format!("{manager:?}").contains("public~pay~orders"),
+            "{manager:?}"
+        );
     }
 }

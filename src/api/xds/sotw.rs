@@ -1,5 +1,5 @@
-//! The "state of the world" variant, which all gRPC clients use. A request has all names of one kind. A response has
-//! all listeners or clusters, but only those endpoints that changed.
+//! The "state of the world" variant, which all gRPC clients use. A request has all names of one
+//! kind. A response has all listeners or clusters, but only those endpoints that changed.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,8 @@ use crate::xds::{
 
 pub(super) struct SotwState {
     client: XdsClient,
-    /// grpc-java goes on calling the last endpoints of a service, until its cluster is gone for one response.
+    /// grpc-java goes on calling the last endpoints of a service, until its cluster is gone for one
+    /// response.
     forgets_slowly: bool,
     /// Clusters to leave out of the next response.
     hidden: BTreeSet<CompactString>,
@@ -31,47 +32,78 @@ impl XdsVariant for SotwState {
 
     /// Applies a request: its ack, and its names, which replace the subscription to that type.
     fn take(&mut self, request: DiscoveryRequest) -> Result<(), TooManyNamesError> {
-        self.forgets_slowly |= request.node.is_some_and(|node| node.user_agent_name == "gRPC Java");
-        let kind = self.client.acked(&request.type_url, &request.response_nonce, request.error_detail);
+        self.forgets_slowly |= request
+            .node
+            .is_some_and(|node| node.user_agent_name == "gRPC Java");
+        let kind = self.client.acked(
+            &request.type_url,
+            &request.response_nonce,
+            request.error_detail,
+        );
         // Clients also ask for kinds that Roster does not have. Nobody waits for an answer.
         let Some(kind) = kind else { return Ok(()) };
-        self.client.subscription(kind).set(kind, &request.response_nonce, request.resource_names)?;
+        self.client.subscription(kind).set(
+            kind,
+            &request.response_nonce,
+            request.resource_names,
+        )?;
         self.client.follow(kind)
     }
 
-    /// The next response that is due: the changed endpoints, or all subscribed listeners or clusters.
+    /// The next response that is due: the changed endpoints, or all subscribed listeners or
+    /// clusters.
     fn response(&mut self) -> Option<DiscoveryResponse> {
         let (kind, number, changed) = self.client.due()?;
         let resources = if kind == ResourceType::Endpoints {
             self.hide_emptied(&changed);
-            changed.into_iter().map(|resource| resource.content).collect()
+            changed
+                .into_iter()
+                .map(|resource| resource.content)
+                .collect()
         } else {
             // Whatever is missing counts as deleted.
-            let hidden = if kind == ResourceType::Cluster { std::mem::take(&mut self.hidden) } else { BTreeSet::new() };
+            let hidden = if kind == ResourceType::Cluster {
+                std::mem::take(&mut self.hidden)
+            } else {
+                BTreeSet::new()
+            };
             let subscription = self.client.subscription(kind);
             subscription.answer_all();
             subscription.unanswered = !hidden.is_empty();
             let names: Vec<CompactString> = subscription.names().cloned().collect();
             let shown = names.iter().filter(|name| !hidden.contains(*name));
-            shown.map(|name| self.client.resource(kind, name).0).collect()
+            shown
+                .map(|name| self.client.resource(kind, name).0)
+                .collect()
         };
         let version_info = number.to_string();
         let type_url = kind.type_url().to_owned();
-        Some(DiscoveryResponse { nonce: version_info.clone(), version_info, resources, type_url })
+        Some(DiscoveryResponse {
+            nonce: version_info.clone(),
+            version_info,
+            resources,
+            type_url,
+        })
     }
 }
 
 impl SotwState {
     pub(super) fn new(client: XdsClient) -> Self {
-        Self { client, forgets_slowly: false, hidden: BTreeSet::new() }
+        Self {
+            client,
+            forgets_slowly: false,
+            hidden: BTreeSet::new(),
+        }
     }
 
-    /// For grpc-java only: makes a cluster response due that leaves out the services that just lost their last
-    /// endpoint. Otherwise that client goes on calling the old endpoints. The response after it has these clusters
-    /// again.
+    /// For grpc-java only: makes a cluster response due that leaves out the services that just lost
+    /// their last endpoint. Otherwise that client goes on calling the old endpoints. The response
+    /// after it has these clusters again.
     fn hide_emptied(&mut self, changed: &[VersionedResource]) {
         let clusters = self.client.subscription(ResourceType::Cluster);
-        let emptied = changed.iter().filter(|one| self.forgets_slowly && one.is_emptied && clusters.has(&one.name));
+        let emptied = changed
+            .iter()
+            .filter(|one| self.forgets_slowly && one.is_emptied && clusters.has(&one.name));
         self.hidden.extend(emptied.map(|one| one.name.clone()));
         clusters.unanswered |= !self.hidden.is_empty();
     }

@@ -1,4 +1,5 @@
-//! The loop of an xDS stream: answers requests, and sends changes. Both variants of the protocol use it.
+//! The loop of an xDS stream: answers requests, and sends changes. Both variants of the protocol
+//! use it.
 
 use std::pin::Pin;
 
@@ -15,7 +16,8 @@ pub(super) trait XdsVariant: Send + 'static {
     /// What it gets.
     type Response: Send + 'static;
 
-    /// The state of the stream that both variants share: the client's principal, subscriptions and watches.
+    /// The state of the stream that both variants share: the client's principal, subscriptions and
+    /// watches.
     fn client(&mut self) -> &mut XdsClient;
 
     /// Applies a request of the client to its subscriptions.
@@ -28,26 +30,30 @@ pub(super) trait XdsVariant: Send + 'static {
 /// The responses of one stream.
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Turns an xDS client's requests into the stream of responses, which also carries later changes of its services.
-/// Yields an error status if the client's login ends or it subscribes to too many names. `open` counts the stream
-/// against its quota until the stream is dropped.
+/// Turns an xDS client's requests into the stream of responses, which also carries later changes of
+/// its services. Yields an error status if the client's login ends or it subscribes to too many
+/// names. `open` counts the stream against its quota until the stream is dropped.
 pub(super) fn respond<F: XdsVariant>(
     variant: F,
     requests: Streaming<F::Request>,
     open: StreamGuard,
 ) -> ResponseStream<F::Response> {
-    Box::pin(stream::unfold((variant, requests, open), |(mut variant, mut requests, open)| async {
-        let principal = variant.client().principal.clone();
-        let response = tokio::select! {
-            biased;
-            () = principal.revoked() => Err(Status::unauthenticated("the login has ended; log in again")),
-            response = next(&mut variant, &mut requests) => response?,
-        };
-        Some((response, (variant, requests, open)))
-    }))
+    Box::pin(stream::unfold(
+        (variant, requests, open),
+        |(mut variant, mut requests, open)| async {
+            let principal = variant.client().principal.clone();
+            let response = tokio::select! {
+                biased;
+                () = principal.revoked() => Err(Status::unauthenticated("the login has ended; log in again")),
+                response = next(&mut variant, &mut requests) => response?,
+            };
+            Some((response, (variant, requests, open)))
+        },
+    ))
 }
 
-/// Handles requests and changes of services until a response is due. `None` when the client ends or breaks the stream.
+/// Handles requests and changes of services until a response is due. `None` when the client ends or
+/// breaks the stream.
 async fn next<F: XdsVariant>(
     variant: &mut F,
     requests: &mut Streaming<F::Request>,

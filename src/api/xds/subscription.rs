@@ -1,4 +1,5 @@
-//! The names that an xDS client subscribes to, and the versions that it has. Both variants of the protocol use this.
+//! The names that an xDS client subscribes to, and the versions that it has. Both variants of the
+//! protocol use this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,10 +33,16 @@ pub struct XdsSubscription {
 pub struct TooManyNamesError;
 
 impl XdsSubscription {
-    /// Replaces the subscribed names by those of a state-of-the-world request, and marks new ones as due. The request
-    /// is ignored unless its `nonce` is that of the last response, or empty as in a first request. A first request
-    /// without names subscribes to everything, except for endpoints.
-    pub fn set(&mut self, kind: ResourceType, nonce: &str, names: Vec<String>) -> Result<(), TooManyNamesError> {
+    /// Replaces the subscribed names by those of a state-of-the-world request, and marks new ones
+    /// as due. The request is ignored unless its `nonce` is that of the last response, or empty as
+    /// in a first request. A first request without names subscribes to everything, except for
+    /// endpoints.
+    pub fn set(
+        &mut self,
+        kind: ResourceType,
+        nonce: &str,
+        names: Vec<String>,
+    ) -> Result<(), TooManyNamesError> {
         let is_first = nonce.is_empty();
         if !is_first && nonce != self.last.to_string() {
             // It crossed a newer response, and the client will answer that one, too.
@@ -43,13 +50,19 @@ impl XdsSubscription {
         }
         self.everything |= is_first && names.is_empty() && kind != ResourceType::Endpoints;
         let names: BTreeSet<CompactString> = names.into_iter().map(CompactString::from).collect();
-        let is_same = names.len() == self.names.len() && names.iter().all(|name| self.names.contains_key(name));
+        let is_same = names.len() == self.names.len()
+            && names.iter().all(|name| self.names.contains_key(name));
         if is_same && !is_first {
             return Ok(());
         }
-        // The node has added the names of a wildcard subscription, so the client does not repeat them.
-        let gone: Vec<CompactString> =
-            self.names.keys().filter(|name| !self.everything && !names.contains(*name)).cloned().collect();
+        // The node has added the names of a wildcard subscription, so the client does not repeat
+        // them.
+        let gone: Vec<CompactString> = self
+            .names
+            .keys()
+            .filter(|name| !self.everything && !names.contains(*name))
+            .cloned()
+            .collect();
         for name in &gone {
             self.remove(name);
         }
@@ -60,8 +73,9 @@ impl XdsSubscription {
         Ok(())
     }
 
-    /// Subscribes to a name, of which the client has `version`, and marks it as due. A name that is subscribed already
-    /// is left alone unless `again`. Fails if the limit on the number of names or on their total length is reached.
+    /// Subscribes to a name, of which the client has `version`, and marks it as due. A name that is
+    /// subscribed already is left alone unless `again`. Fails if the limit on the number of names
+    /// or on their total length is reached.
     pub(super) fn add(
         &mut self,
         name: CompactString,
@@ -70,8 +84,8 @@ impl XdsSubscription {
     ) -> Result<(), TooManyNamesError> {
         let is_new = !self.names.contains_key(&name);
         if is_new || again {
-            let is_full =
-                self.names.len() >= limits::XDS_NAMES || self.name_bytes + name.len() > limits::XDS_NAME_BYTES;
+            let is_full = self.names.len() >= limits::XDS_NAMES
+                || self.name_bytes + name.len() > limits::XDS_NAME_BYTES;
             if is_new && is_full {
                 return Err(TooManyNamesError);
             }
@@ -93,7 +107,8 @@ impl XdsSubscription {
         self.moved.insert(name.into(), false);
     }
 
-    /// Takes the names that were added or removed since the last call, and whether they are there now.
+    /// Takes the names that were added or removed since the last call, and whether they are there
+    /// now.
     pub(super) fn take_moved(&mut self) -> BTreeMap<CompactString, bool> {
         std::mem::take(&mut self.moved)
     }
@@ -120,8 +135,8 @@ impl XdsSubscription {
         self.names.keys()
     }
 
-    /// Whether a response may be needed: a request still needs an answer, or a subscribed resource is new or may have
-    /// changed.
+    /// Whether a response may be needed: a request still needs an answer, or a subscribed resource
+    /// is new or may have changed.
     pub(super) fn is_due(&self) -> bool {
         self.unanswered || !self.due.is_empty()
     }
@@ -146,8 +161,16 @@ mod tests {
     use super::*;
 
     fn set(asked: &mut XdsSubscription, nonce: &str, names: &[&str]) -> Vec<CompactString> {
-        asked.set(ResourceType::Endpoints, nonce, names.iter().map(ToString::to_string).collect()).expect("few");
-        std::iter::from_fn(|| asked.take_due()).map(|(name, _)| name).collect()
+        asked
+            .set(
+                ResourceType::Endpoints,
+                nonce,
+                names.iter().map(ToString::to_string).collect(),
+            )
+            .expect("few");
+        std::iter::from_fn(|| asked.take_due())
+            .map(|(name, _)| name)
+            .collect()
     }
 
     #[test]
@@ -156,12 +179,23 @@ mod tests {
         assert_eq!(set(&mut asked, "", &["a"]), ["a"]);
         asked.last = 3;
         assert!(set(&mut asked, "3", &["a"]).is_empty(), "an ack");
-        assert!(set(&mut asked, "2", &["a", "b"]).is_empty(), "a newer response is under way");
+        assert!(
+            set(&mut asked, "2", &["a", "b"]).is_empty(),
+            "a newer response is under way"
+        );
         // grpc-js refuses a response and asks for another name in one request.
         assert_eq!(set(&mut asked, "3", &["a", "b"]), ["b"]);
         assert!(set(&mut asked, "3", &["b"]).is_empty());
-        assert_eq!(set(&mut asked, "3", &["a", "b"]), ["a"], "also if it is the same as before");
-        assert_eq!(set(&mut asked, "", &["a", "b"]), ["a", "b"], "a new stream may repeat everything");
+        assert_eq!(
+            set(&mut asked, "3", &["a", "b"]),
+            ["a"],
+            "also if it is the same as before"
+        );
+        assert_eq!(
+            set(&mut asked, "", &["a", "b"]),
+            ["a", "b"],
+            "a new stream may repeat everything"
+        );
     }
 
     #[test]
@@ -175,22 +209,35 @@ mod tests {
     #[test]
     fn only_the_first_request_can_ask_for_everything() {
         let mut asked = XdsSubscription::default();
-        asked.set(ResourceType::Cluster, "", Vec::new()).expect("few");
+        asked
+            .set(ResourceType::Cluster, "", Vec::new())
+            .expect("few");
         assert!(asked.everything && asked.unanswered);
         let mut asked = XdsSubscription::default();
-        asked.set(ResourceType::Cluster, "", vec!["a".into()]).expect("few");
+        asked
+            .set(ResourceType::Cluster, "", vec!["a".into()])
+            .expect("few");
         asked.last = 1;
-        asked.set(ResourceType::Cluster, "1", Vec::new()).expect("few");
-        assert!(!asked.everything && asked.names().next().is_none(), "none any more");
+        asked
+            .set(ResourceType::Cluster, "1", Vec::new())
+            .expect("few");
+        assert!(
+            !asked.everything && asked.names().next().is_none(),
+            "none any more"
+        );
     }
 
     #[test]
     fn an_ack_keeps_the_names_of_a_wildcard_subscription() {
         let mut asked = XdsSubscription::default();
-        asked.set(ResourceType::Cluster, "", Vec::new()).expect("few");
+        asked
+            .set(ResourceType::Cluster, "", Vec::new())
+            .expect("few");
         asked.add("a".into(), None, false).expect("few");
         asked.last = 1;
-        asked.set(ResourceType::Cluster, "1", Vec::new()).expect("few");
+        asked
+            .set(ResourceType::Cluster, "1", Vec::new())
+            .expect("few");
         assert!(asked.has("a"));
     }
 
@@ -207,7 +254,12 @@ mod tests {
     #[test]
     fn the_number_of_names_is_limited() {
         let mut asked = XdsSubscription::default();
-        let names = (0..=limits::XDS_NAMES).map(|number| number.to_string()).collect();
-        assert_eq!(asked.set(ResourceType::Endpoints, "", names), Err(TooManyNamesError));
+        let names = (0..=limits::XDS_NAMES)
+            .map(|number| number.to_string())
+            .collect();
+        assert_eq!(
+            asked.set(ResourceType::Endpoints, "", names),
+            Err(TooManyNamesError)
+        );
     }
 }

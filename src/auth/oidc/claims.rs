@@ -25,11 +25,15 @@ fn time(claims: &ClaimSet, name: &str) -> Option<Millis> {
 }
 
 impl OidcProvider {
-    /// Verifies the token of a program with the keys that this node has. Returns its session and its end.
+    /// Verifies the token of a program with the keys that this node has. Returns its session and
+    /// its end.
     pub(crate) fn verify(&self, token: &str, now: Millis) -> Result<(Session, Millis), OidcError> {
         let check = || {
             let claims = self.verified_claims(token, &self.settings.audiences, now)?;
-            Ok((self.session(&claims)?, time(&claims, "exp").unwrap_or_default()))
+            Ok((
+                self.session(&claims)?,
+                time(&claims, "exp").unwrap_or_default(),
+            ))
         };
         match self.metadata() {
             Ok(metadata) => self.tokens.verify(&metadata, token, now, check),
@@ -51,7 +55,9 @@ impl OidcProvider {
         let header = unverified.header;
         if header.alg.family() == AlgorithmFamily::Hmac || token.ends_with('.') {
             return Err(OidcError::Unsigned);
-        } else if unverified.claims.get("iss").and_then(Value::as_str) != Some(&self.settings.issuer.text) {
+        } else if unverified.claims.get("iss").and_then(Value::as_str)
+            != Some(&self.settings.issuer.text)
+        {
             return Err(OidcError::WrongIssuer);
         } else if header.typ.is_some_and(|kind| kind.ends_with("logout+jwt")) {
             return Err(OidcError::InvalidClaim("typ".into()));
@@ -62,15 +68,20 @@ impl OidcProvider {
         // The time is an argument here, and `jsonwebtoken` would read the clock.
         validation.validate_exp = false;
         let metadata = self.metadata()?;
-        for (_, key) in metadata.keys.iter().filter(|(id, _)| header.kid.is_none() || *id == header.kid) {
-            let claims: ClaimSet =
-                match jsonwebtoken::decode(token, key, &validation).map_err(|error| error.into_kind()) {
-                    Ok(token) => token.claims,
-                    Err(ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_)) => {
-                        return Err(OidcError::WrongAudience);
-                    }
-                    Err(_) => continue,
-                };
+        for (_, key) in metadata
+            .keys
+            .iter()
+            .filter(|(id, _)| header.kid.is_none() || *id == header.kid)
+        {
+            let claims: ClaimSet = match jsonwebtoken::decode(token, key, &validation)
+                .map_err(|error| error.into_kind())
+            {
+                Ok(token) => token.claims,
+                Err(ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_)) => {
+                    return Err(OidcError::WrongAudience);
+                }
+                Err(_) => continue,
+            };
             return match (time(&claims, "exp"), time(&claims, "nbf")) {
                 (None, _) => Err(OidcError::InvalidClaim("exp".into())),
                 (Some(expires), _) if expires <= now => Err(OidcError::Expired),
@@ -81,22 +92,28 @@ impl OidcProvider {
         Err(OidcError::WrongSignature)
     }
 
-    /// The roles claim. Its name is first taken as a whole, because some providers name claims by URLs.
+    /// The roles claim. Its name is first taken as a whole, because some providers name claims by
+    /// URLs.
     pub(super) fn roles_claim<'a>(&self, claims: &'a ClaimSet) -> Option<&'a Value> {
         let name = &self.settings.roles_claim;
         let (first, rest) = name.split_once('.').unwrap_or((name, ""));
-        claims.get(name).or_else(|| rest.split('.').try_fold(claims.get(first)?, |value, member| value.get(member)))
+        claims.get(name).or_else(|| {
+            rest.split('.')
+                .try_fold(claims.get(first)?, |value, member| value.get(member))
+        })
     }
 
     /// Whether this is the name of an identity of this provider.
     pub(crate) fn has_named(&self, name: &str) -> bool {
-        name.strip_prefix(&self.settings.issuer.text).is_some_and(|rest| rest.starts_with('#'))
+        name.strip_prefix(&self.settings.issuer.text)
+            .is_some_and(|rest| rest.starts_with('#'))
     }
 
     /// The session of the identity that verified claims describe. Fails if they give it no role.
     pub(super) fn session(&self, claims: &ClaimSet) -> Result<Session, OidcError> {
-        let is_legal =
-            |subject: &&str| (1..=SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(char::is_control);
+        let is_legal = |subject: &&str| {
+            (1..=SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(char::is_control)
+        };
         let subject = claims.get("sub").and_then(Value::as_str).filter(is_legal);
         let subject = subject.ok_or_else(|| OidcError::InvalidClaim("sub".into()))?;
         let name = format_compact!("{}#{subject}", self.settings.issuer.text);
@@ -104,15 +121,19 @@ impl OidcProvider {
             Some(Value::Array(values)) => values.as_slice(),
             single => single.map(std::slice::from_ref).unwrap_or_default(),
         };
-        let given = self
-            .settings
-            .roles
-            .iter()
-            .filter(|mapping| values.iter().any(|value| value.as_str() == Some(&mapping.value)));
+        let given = self.settings.roles.iter().filter(|mapping| {
+            values
+                .iter()
+                .any(|value| value.as_str() == Some(&mapping.value))
+        });
         let roles: Vec<CompactString> = given.map(|mapping| mapping.role.clone()).collect();
         if roles.is_empty() {
             return Err(OidcError::NoRole(name));
         }
-        Ok(Session { user: Account::new(name, roles), password: None, token: None })
+        Ok(Session {
+            user: Account::new(name, roles),
+            password: None,
+            token: None,
+        })
     }
 }

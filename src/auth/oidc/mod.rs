@@ -1,8 +1,8 @@
 //! Single sign-on with an OpenID Connect provider (decision 69).
 //!
-//! `provider.rs` keeps the provider's endpoints and public keys up to date. `claims.rs` verifies a token with these keys,
-//! and maps its claims to an external identity with roles. `flows.rs` gets such a token for a person, in a browser or
-//! for the command line.
+//! `provider.rs` keeps the provider's endpoints and public keys up to date. `claims.rs` verifies a
+//! token with these keys, and maps its claims to an external identity with roles. `flows.rs` gets
+//! such a token for a person, in a browser or for the command line.
 
 mod claims;
 mod flows;
@@ -68,11 +68,17 @@ impl FromStr for SecureUrl {
     fn from_str(text: &str) -> Result<Self, String> {
         let url = Url::parse(text).map_err(|error| format!("`{text}` is no URL: {error}"))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         if url.scheme() == "https" || (url.scheme() == "http" && is_loopback) {
-            Ok(Self { text: text.to_owned(), url })
+            Ok(Self {
+                text: text.to_owned(),
+                url,
+            })
         } else {
-            Err(format!("`{text}` must begin with https://, unless it is on this machine"))
+            Err(format!(
+                "`{text}` must begin with https://, unless it is on this machine"
+            ))
         }
     }
 }
@@ -93,13 +99,20 @@ impl FromStr for RoleMapping {
         let parts = text.rsplit_once('=').filter(|(value, _)| !value.is_empty());
         let (value, role) = parts.ok_or_else(|| format!("`{text}` is not GROUP=ROLE"))?;
         // A comma has split a distinguished name, whose last part would get the role.
-        if ["CN", "OU"].iter().any(|attribute| value.eq_ignore_ascii_case(attribute)) {
+        if ["CN", "OU"]
+            .iter()
+            .any(|attribute| value.eq_ignore_ascii_case(attribute))
+        {
             return Err(format!(
-                "`{text}` is a part of a name with commas; write such names as a list in the settings file"
+                "`{text}` is a part of a name with commas; write such names as a list in the \
+                 settings file"
             ));
         }
         check_account_name("a role", role)?;
-        Ok(Self { value: value.into(), role: role.into() })
+        Ok(Self {
+            value: value.into(),
+            role: role.into(),
+        })
     }
 }
 

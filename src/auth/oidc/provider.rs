@@ -1,7 +1,8 @@
 //! The provider's endpoints and keys (OpenID Connect Discovery 1.0), and all requests to it.
 //!
-//! A task fetches both regularly, and when a token has an unknown signature. If that fails, the last ones stay. So a
-//! node starts while the provider is down, and follows a rotation of its keys without a restart.
+//! A task fetches both regularly, and when a token has an unknown signature. If that fails, the
+//! last ones stay. So a node starts while the provider is down, and follows a rotation of its keys
+//! without a restart.
 
 use std::{
     error::Error,
@@ -41,7 +42,8 @@ const RESPONSE_BYTES: usize = 1 << 20;
 /// A key that the provider withdraws is accepted for at most this long.
 const REFRESH_PERIOD: Duration = Duration::from_secs(300);
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
-/// The shortest pause between two fetches, so that forged tokens cannot make a node flood the provider.
+/// The shortest pause between two fetches, so that forged tokens cannot make a node flood the
+/// provider.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// How long a request waits for new keys. SDKs give up after 3 s.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -99,14 +101,18 @@ pub struct OidcProvider {
 }
 
 impl OidcProvider {
-    /// Prepares the client without contacting the provider. Fails if the file with its CAs cannot be used.
+    /// Prepares the client without contacting the provider. Fails if the file with its CAs cannot
+    /// be used.
     pub fn new(settings: OidcSettings) -> Result<Self, TlsError> {
         let roots = match &settings.ca {
             Some(file) => tls::roots(file)?,
             None => tls::system_roots().unwrap_or_else(RootCertStore::empty),
         };
         let tls = tls::client(roots, None).expect("only a client certificate can be invalid");
-        let http = client_builder(tls).timeout(REQUEST_TIMEOUT).build().expect("the settings of the client are valid");
+        let http = client_builder(tls)
+            .timeout(REQUEST_TIMEOUT)
+            .build()
+            .expect("the settings of the client are valid");
         Ok(Self {
             settings,
             http: ProviderClient(http),
@@ -118,22 +124,34 @@ impl OidcProvider {
         })
     }
 
-    /// Keeps the endpoints and the keys up to date. Logs when that begins or ceases to fail. Never returns.
+    /// Keeps the endpoints and the keys up to date. Logs when that begins or ceases to fail. Never
+    /// returns.
     pub(crate) async fn follow(&self) {
         loop {
             let number = self.fetches_begun.fetch_add(1, SeqCst) + 1;
             let fetched = self.fetch().await;
-            let pause = if fetched.is_ok() { REFRESH_PERIOD } else { RETRY_PERIOD };
+            let pause = if fetched.is_ok() {
+                REFRESH_PERIOD
+            } else {
+                RETRY_PERIOD
+            };
             self.fetched.send_modify(|state| {
                 match (&fetched, &state.error) {
                     (Err(error), None) => {
-                        tracing::warn!(error, "cannot get the keys of the provider of single sign-on");
+                        tracing::warn!(
+                            error,
+                            "cannot get the keys of the provider of single sign-on"
+                        );
                     }
-                    (Ok(_), Some(_)) => tracing::info!("the provider of single sign-on answers again"),
+                    (Ok(_), Some(_)) => {
+                        tracing::info!("the provider of single sign-on answers again")
+                    }
                     _ => {}
                 }
                 state.number = number;
-                state.error = fetched.map(|metadata| state.metadata = Some(Arc::new(metadata))).err();
+                state.error = fetched
+                    .map(|metadata| state.metadata = Some(Arc::new(metadata)))
+                    .err();
             });
             sleep(MIN_PAUSE).await;
             let _ = timeout(pause, self.wanted.notified()).await;
@@ -142,25 +160,43 @@ impl OidcProvider {
 
     async fn fetch(&self) -> Result<ProviderMetadata, String> {
         let issuer = &self.settings.issuer.text;
-        let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+        let url = format!(
+            "{}/.well-known/openid-configuration",
+            issuer.trim_end_matches('/')
+        );
         let endpoints: DiscoveryDocument = self.http.get(&url, None).await?;
         if endpoints.issuer != *issuer {
-            return Err(format!("it calls itself {:.200}, and oidc_issuer is {issuer}", endpoints.issuer));
+            return Err(format!(
+                "it calls itself {:.200}, and oidc_issuer is {issuer}",
+                endpoints.issuer
+            ));
         }
         let signing_key = |key| {
             let key: Jwk = serde_json::from_value(key).ok()?;
-            let public = DecodingKey::from_jwk(&key).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
-            matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature))
-                .then_some((key.common.key_id, public))
+            let public = DecodingKey::from_jwk(&key)
+                .ok()
+                .filter(|key| key.family() != AlgorithmFamily::Hmac)?;
+            matches!(
+                key.common.public_key_use,
+                None | Some(PublicKeyUse::Signature)
+            )
+            .then_some((key.common.key_id, public))
         };
         let KeySet { keys } = self.http.get(&endpoints.jwks_uri, None).await?;
-        Ok(ProviderMetadata { endpoints, keys: keys.into_iter().filter_map(signing_key).collect() })
+        Ok(ProviderMetadata {
+            endpoints,
+            keys: keys.into_iter().filter_map(signing_key).collect(),
+        })
     }
 
     /// The last known endpoints and keys. Fails if there are none yet.
     pub(super) fn metadata(&self) -> Result<Arc<ProviderMetadata>, OidcError> {
-        let FetchState { metadata, error, .. } = &*self.fetched.borrow();
-        metadata.clone().ok_or_else(|| OidcError::Unavailable(error.as_deref().unwrap_or("no answer yet").to_owned()))
+        let FetchState {
+            metadata, error, ..
+        } = &*self.fetched.borrow();
+        metadata.clone().ok_or_else(|| {
+            OidcError::Unavailable(error.as_deref().unwrap_or("no answer yet").to_owned())
+        })
     }
 
     /// Waits for a fetch that begins after this call. Fails if that fails or takes too long.
@@ -168,7 +204,12 @@ impl OidcProvider {
         let begun = self.fetches_begun.load(SeqCst);
         self.wanted.notify_one();
         let mut states = self.fetched.subscribe();
-        let error = match timeout(REFRESH_TIMEOUT, states.wait_for(|state| state.number > begun)).await {
+        let error = match timeout(
+            REFRESH_TIMEOUT,
+            states.wait_for(|state| state.number > begun),
+        )
+        .await
+        {
             Ok(Ok(state)) => state.error.clone(),
             _ => Some("it does not answer in time".to_owned()),
         };
@@ -183,23 +224,42 @@ pub(super) struct ProviderClient(reqwest::Client);
 impl ProviderClient {
     async fn send(&self, request: reqwest::Request) -> Result<HttpResponse, String> {
         request.url().as_str().parse::<SecureUrl>()?;
-        let mut response = self.0.execute(request).await.map_err(|error| with_causes(&error))?;
+        let mut response = self
+            .0
+            .execute(request)
+            .await
+            .map_err(|error| with_causes(&error))?;
         let mut whole = HttpResponse::default();
         *whole.status_mut() = response.status();
         *whole.headers_mut() = response.headers().clone();
-        while let Some(chunk) = response.chunk().await.map_err(|error| with_causes(&error))? {
+        while let Some(chunk) = response
+            .chunk()
+            .await
+            .map_err(|error| with_causes(&error))?
+        {
             whole.body_mut().extend_from_slice(&chunk);
             if whole.body().len() > RESPONSE_BYTES {
-                return Err(format!("{} has more than {RESPONSE_BYTES} bytes", response.url()));
+                return Err(format!(
+                    "{} has more than {RESPONSE_BYTES} bytes",
+                    response.url()
+                ));
             }
         }
         Ok(whole)
     }
 
     /// Reads a JSON document, with an access token if one is given.
-    pub(super) async fn get<T: DeserializeOwned>(&self, url: &str, token: Option<&str>) -> Result<T, String> {
-        let request = token.into_iter().fold(self.0.get(url), reqwest::RequestBuilder::bearer_auth);
-        let response = self.send(request.build().map_err(|error| with_causes(&error))?).await?;
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        url: &str,
+        token: Option<&str>,
+    ) -> Result<T, String> {
+        let request = token
+            .into_iter()
+            .fold(self.0.get(url), reqwest::RequestBuilder::bearer_auth);
+        let response = self
+            .send(request.build().map_err(|error| with_causes(&error))?)
+            .await?;
         if !response.status().is_success() {
             return Err(format!("{url} answers {}", response.status()));
         }
@@ -213,14 +273,20 @@ impl<'c> AsyncHttpClient<'c> for ProviderClient {
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(async move {
-            let request = request.try_into().map_err(|error| OidcError::Unavailable(with_causes(&error)))?;
+            let request = request
+                .try_into()
+                .map_err(|error| OidcError::Unavailable(with_causes(&error)))?;
             self.send(request).await.map_err(OidcError::Unavailable)
         })
     }
 }
 
-/// An error with its causes, which say whether the name, the connection or the certificate is at fault.
+/// An error with its causes, which say whether the name, the connection or the certificate is at
+/// fault.
 fn with_causes(error: &reqwest::Error) -> String {
     let chain = std::iter::successors(Some(error as &dyn Error), |&error| error.source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    chain
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
 }

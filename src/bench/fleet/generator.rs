@@ -1,7 +1,8 @@
 //! A process that runs some clients of the fleet.
 //!
-//! It reads one [`Step`] from each line of its standard input, performs it, and writes a [`GeneratorReport`] as one line
-//! to its standard output. Both are JSON. It ends when its input ends, so it never outlives `roster bench fleet`.
+//! It reads one [`Step`] from each line of its standard input, performs it, and writes a
+//! [`GeneratorReport`] as one line to its standard output. Both are JSON. It ends when its input
+//! ends, so it never outlives `roster bench fleet`.
 
 use std::{
     collections::BTreeMap,
@@ -44,7 +45,8 @@ pub(super) struct FleetClient {
 /// What a generator does next.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Step {
-    /// These clients of any process count as running. Each is its number and the service that it publishes.
+    /// These clients of any process count as running. Each is its number and the service that it
+    /// publishes.
     Start(Vec<(u32, usize)>),
     /// These clients connect from this process, and register their instances.
     Register(Vec<FleetClient>),
@@ -54,7 +56,8 @@ pub(super) enum Step {
     Stop(Vec<(u32, usize)>),
     /// The clients with these numbers close their connections, if they are in this process.
     Disconnect(Vec<u32>),
-    /// Waits until all lists are right. Each client that still has a wrong list after `wait` is counted as lost.
+    /// Waits until all lists are right. Each client that still has a wrong list after `wait` is
+    /// counted as lost.
     Converge { wait: Duration },
     /// This node is about to be killed, so later failures of its connections are no errors.
     ExpectKill { node: usize },
@@ -87,32 +90,58 @@ impl GeneratorProcess {
     pub(super) fn start(target: &BenchTarget) -> Result<Self> {
         let mut command = Command::new(this_program()?);
         let timeout = humantime::format_duration(target.timeout).to_string();
-        command.args(["bench", "fleet-generator", "--servers", &target.name, "--timeout", &timeout]);
+        command.args([
+            "bench",
+            "fleet-generator",
+            "--servers",
+            &target.name,
+            "--timeout",
+            &timeout,
+        ]);
         if !target.node(0).address.accepts_gzip {
             command.arg("--no-gzip");
         }
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut child = command.spawn().context("cannot start a generator process")?;
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
+        let mut child = command
+            .spawn()
+            .context("cannot start a generator process")?;
         let steps = child.stdin.take().expect("it is piped");
         let reports = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-        Ok(Self { _child: child, steps, reports })
+        Ok(Self {
+            _child: child,
+            steps,
+            reports,
+        })
     }
 
-    /// Lets the generator perform a step, and waits for its report. Fails if the generator ends instead.
+    /// Lets the generator perform a step, and waits for its report. Fails if the generator ends
+    /// instead.
     pub(super) async fn perform(&mut self, step: &Step) -> Result<GeneratorReport> {
-        self.steps.write_all((serde_json::to_string(step)? + "\n").as_bytes()).await?;
-        let report = self.reports.next_line().await?.context("a generator process has ended; its error is above")?;
+        self.steps
+            .write_all((serde_json::to_string(step)? + "\n").as_bytes())
+            .await?;
+        let report = self
+            .reports
+            .next_line()
+            .await?
+            .context("a generator process has ended; its error is above")?;
         Ok(serde_json::from_str(&report)?)
     }
 }
 
-/// Runs `roster bench fleet-generator`: performs the steps from the standard input, until that ends or a client cannot
-/// register or subscribe.
+/// Runs `roster bench fleet-generator`: performs the steps from the standard input, until that ends
+/// or a client cannot register or subscribe.
 pub(crate) async fn serve(target: &BenchTarget) -> Result<ExitCode> {
     let mut generator = Generator::new(target);
     while let Some(line) = block_in_place(|| std::io::stdin().lines().next()) {
         generator.perform(serde_json::from_str(&line?)?).await?;
-        print(format_args!("{}", serde_json::to_string(&generator.report())?))?;
+        print(format_args!(
+            "{}",
+            serde_json::to_string(&generator.report())?
+        ))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -137,7 +166,8 @@ struct ConnectedClient {
     connection: Arc<NacosClient>,
 }
 
-/// The name of the service with this number. Each run has a new cluster, so the names can always be the same.
+/// The name of the service with this number. Each run has a new cluster, so the names can always be
+/// the same.
 fn service_name(number: usize) -> String {
     format!("fleet-service-{number:05}")
 }
@@ -161,13 +191,19 @@ impl<'a> Generator<'a> {
             Step::Start(clients) => {
                 let mut running = self.running.by_service.write();
                 for (number, service) in clients {
-                    running.entry(service_name(service).into()).or_default().insert(number);
+                    running
+                        .entry(service_name(service).into())
+                        .or_default()
+                        .insert(number);
                 }
             }
             Step::Stop(clients) => {
                 let mut running = self.running.by_service.write();
                 for (number, service) in clients {
-                    running.entry(service_name(service).into()).or_default().remove(&number);
+                    running
+                        .entry(service_name(service).into())
+                        .or_default()
+                        .remove(&number);
                 }
             }
             Step::Register(clients) => self.register(clients).await?,
@@ -188,19 +224,25 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// Connects each client to its node, and registers its instance. A client that was connected before keeps its lists.
+    /// Connects each client to its node, and registers its instance. A client that was connected
+    /// before keeps its lists.
     async fn register(&mut self, clients: Vec<FleetClient>) -> Result<()> {
         let register = |client: &FleetClient| {
             let FleetClient { number, node, .. } = *client;
             let service = client.role.publishes;
             let new_lists = || Arc::new(HeldLists::new(self.running.clone(), self.tally.clone()));
-            let lists = self.clients.get(&number).map_or_else(new_lists, |known| known.lists.clone());
+            let lists = self
+                .clients
+                .get(&number)
+                .map_or_else(new_lists, |known| known.lists.clone());
             let on_push = on_push(lists.clone(), self.tally.clone());
             let address = self.target.node(node).address.clone();
             let tally = self.node_tallies[node].clone();
             async move {
                 let connection = Arc::new(NacosClient::connect(&address, tally, on_push).await?);
-                connection.register(&service_name(service), &instance(number, service)).await?;
+                connection
+                    .register(&service_name(service), &instance(number, service))
+                    .await?;
                 Ok((number, ConnectedClient { lists, connection }))
             }
         };
@@ -213,7 +255,10 @@ impl<'a> Generator<'a> {
     /// Lets the clients that have just registered subscribe, each to one service after the other.
     async fn subscribe(&mut self) -> Result<()> {
         let clients = std::mem::take(&mut self.registered);
-        self.subscriptions += clients.iter().map(|client| client.role.subscribes.len() as u64).sum::<u64>();
+        self.subscriptions += clients
+            .iter()
+            .map(|client| client.role.subscribes.len() as u64)
+            .sum::<u64>();
         let subscribe = |client: FleetClient| {
             let lists = self.clients[&client.number].lists.clone();
             let connection = self.clients[&client.number].connection.clone();
@@ -227,14 +272,17 @@ impl<'a> Generator<'a> {
         run_all(clients.into_iter().map(subscribe)).await.map(drop)
     }
 
-    /// Waits until the lists of each client have exactly the instances of the running clients. Each client that still
-    /// has a wrong list after `wait` is counted as lost, which makes the run fail.
+    /// Waits until the lists of each client have exactly the instances of the running clients. Each
+    /// client that still has a wrong list after `wait` is counted as lost, which makes the run
+    /// fail.
     async fn converge(&self, wait: Duration) {
         let until = Instant::now() + wait;
         for client in self.clients.values() {
             while let Some(service) = client.lists.outdated() {
                 if Instant::now() >= until {
-                    self.tally.lost(&format!("{service}: a subscriber has a wrong list after {wait:?}"));
+                    self.tally.lost(&format!(
+                        "{service}: a subscriber has a wrong list after {wait:?}"
+                    ));
                     break;
                 }
                 time::sleep(POLL).await;
@@ -244,28 +292,41 @@ impl<'a> Generator<'a> {
     }
 
     fn report(&self) -> GeneratorReport {
-        let mut report = GeneratorReport { lists: self.subscriptions, ..GeneratorReport::default() };
+        let mut report = GeneratorReport {
+            lists: self.subscriptions,
+            ..GeneratorReport::default()
+        };
         for counts in self.node_tallies.iter().map(|tally| tally.counts()) {
             report.lists += counts.pushes;
             report.plain_bytes += counts.reply_bytes + counts.push_bytes;
             report.wire_bytes += counts.wire_bytes;
         }
-        let living = self.node_tallies.iter().enumerate().filter(|(node, _)| Some(*node) != self.killed);
+        let living = self
+            .node_tallies
+            .iter()
+            .enumerate()
+            .filter(|(node, _)| Some(*node) != self.killed);
         for tally in living.map(|(_, tally)| tally).chain([&self.tally]) {
             let (errors, wrong, lost) = tally.failures();
-            report.failures = (report.failures.0 + errors, report.failures.1 + wrong, report.failures.2 + lost);
+            report.failures = (
+                report.failures.0 + errors,
+                report.failures.1 + wrong,
+                report.failures.2 + lost,
+            );
             report.notes.extend(tally.notes());
         }
         report
     }
 }
 
-/// Runs `calls` as tasks, at most [`STARTING_AT_ONCE`] at a time, and returns their results in the order in which they
-/// ended. Fails at the first error.
+/// Runs `calls` as tasks, at most [`STARTING_AT_ONCE`] at a time, and returns their results in the
+/// order in which they ended. Fails at the first error.
 async fn run_all<T: Send + 'static>(
     calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>> + Send + 'static>,
 ) -> Result<Vec<T>> {
-    let mut running = stream::iter(calls).map(tokio::spawn).buffer_unordered(STARTING_AT_ONCE);
+    let mut running = stream::iter(calls)
+        .map(tokio::spawn)
+        .buffer_unordered(STARTING_AT_ONCE);
     let mut done = Vec::new();
     while let Some(result) = running.next().await {
         done.push(result.context("the task of a client panicked")??);

@@ -12,20 +12,28 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock};
 use roster_chaos::client::{CallCounters, ListedService};
 
-/// The numbers of the running clients, by the service that they publish. An instance has the number of its client as
-/// its version.
+/// The numbers of the running clients, by the service that they publish. An instance has the number
+/// of its client as its version.
 #[derive(Default)]
 pub(super) struct RunningClients {
     pub(super) by_service: RwLock<BTreeMap<CompactString, BTreeSet<u32>>>,
-    /// The clients with lower numbers were running when all lists were last right. So each later list must have them.
+    /// The clients with lower numbers were running when all lists were last right. So each later
+    /// list must have them.
     settled_below: AtomicU32,
 }
 
 impl RunningClients {
     /// Records that all lists have all running clients.
     pub(super) fn settle(&self) {
-        let last = self.by_service.read().values().filter_map(BTreeSet::last).max().copied();
-        self.settled_below.fetch_max(last.map_or(0, |last| last + 1), SeqCst);
+        let last = self
+            .by_service
+            .read()
+            .values()
+            .filter_map(BTreeSet::last)
+            .max()
+            .copied();
+        self.settled_below
+            .fetch_max(last.map_or(0, |last| last + 1), SeqCst);
     }
 }
 
@@ -39,13 +47,21 @@ pub(super) struct HeldLists {
 
 impl HeldLists {
     pub(super) fn new(running: Arc<RunningClients>, tally: Arc<CallCounters>) -> Self {
-        Self { lists: Mutex::default(), running, tally }
+        Self {
+            lists: Mutex::default(),
+            running,
+            tally,
+        }
     }
 
-    /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer if it lacks the instance
-    /// of a running client that the held list has, or that all lists had when they were last right.
+    /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer
+    /// if it lacks the instance of a running client that the held list has, or that all lists had
+    /// when they were last right.
     pub(super) fn offer(&self, offered: &ListedService) {
-        let numbers = offered.hosts.iter().map(|host| host.metadata.version.parse().unwrap_or(u32::MAX));
+        let numbers = offered
+            .hosts
+            .iter()
+            .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX));
         let mut numbers: Vec<u32> = numbers.collect();
         numbers.sort_unstable();
         let mut lists = self.lists.lock();
@@ -55,22 +71,33 @@ impl HeldLists {
         }
         let running = self.running.by_service.read();
         let settled_below = self.running.settled_below.load(SeqCst);
-        let is_expected = |number: &&u32| **number < settled_below || held.binary_search(number).is_ok();
-        let mut expected = running.get(&offered.name).into_iter().flatten().filter(is_expected);
+        let is_expected =
+            |number: &&u32| **number < settled_below || held.binary_search(number).is_ok();
+        let mut expected = running
+            .get(&offered.name)
+            .into_iter()
+            .flatten()
+            .filter(is_expected);
         if let Some(missing) = expected.find(|number| numbers.binary_search(number).is_err()) {
-            self.tally.wrong(&format!("{}: the instance of the running client {missing} vanished", offered.name));
+            self.tally.wrong(&format!(
+                "{}: the instance of the running client {missing} vanished",
+                offered.name
+            ));
         }
         *stamp = offered.last_ref_time;
         *held = numbers;
     }
 
-    /// The first service whose held list does not have exactly the instances of the running clients. `None` if all
-    /// lists are right.
+    /// The first service whose held list does not have exactly the instances of the running
+    /// clients. `None` if all lists are right.
     pub(super) fn outdated(&self) -> Option<CompactString> {
         let lists = self.lists.lock();
         let running = self.running.by_service.read();
         let differs = |name, held: &Vec<u32>| !running.get(name).into_iter().flatten().eq(held);
-        lists.iter().find(|(name, (_, held))| differs(*name, held)).map(|(name, _)| name.clone())
+        lists
+            .iter()
+            .find(|(name, (_, held))| differs(*name, held))
+            .map(|(name, _)| name.clone())
     }
 }
 
@@ -81,13 +108,23 @@ mod tests {
     use super::*;
 
     fn list(last_ref_time: i64, numbers: &[u64]) -> ListedService {
-        let hosts = numbers.iter().map(|number| ClientInstance::new(0, 80, *number).host()).collect();
-        ListedService { name: "s".into(), last_ref_time, hosts }
+        let hosts = numbers
+            .iter()
+            .map(|number| ClientInstance::new(0, 80, *number).host())
+            .collect();
+        ListedService {
+            name: "s".into(),
+            last_ref_time,
+            hosts,
+        }
     }
 
     #[test]
     fn late_lists_are_outdated_and_lost_instances_are_wrong() {
-        let (running, tally) = (Arc::new(RunningClients::default()), Arc::new(CallCounters::default()));
+        let (running, tally) = (
+            Arc::new(RunningClients::default()),
+            Arc::new(CallCounters::default()),
+        );
         running.by_service.write().insert("s".into(), [1, 2].into());
         let held = HeldLists::new(running, tally.clone());
         held.offer(&list(1, &[1, 3]));
@@ -101,7 +138,10 @@ mod tests {
 
     #[test]
     fn a_first_list_must_have_the_instances_that_were_settled() {
-        let (running, tally) = (Arc::new(RunningClients::default()), Arc::new(CallCounters::default()));
+        let (running, tally) = (
+            Arc::new(RunningClients::default()),
+            Arc::new(CallCounters::default()),
+        );
         running.by_service.write().insert("s".into(), [1].into());
         running.settle();
         running.by_service.write().insert("s".into(), [1, 2].into());

@@ -1,10 +1,10 @@
 //! `roster bench fleet`: the life cycle of a fleet of microservices on a temporary cluster.
 //!
-//! Each client registers one instance (`instance.rs`) and subscribes to some services (`layout.rs`). The phases are a
-//! cold start, rest, a rolling update of the largest service, `kill -9` of the leader, and the end of its leases.
-//! Each lasts until all lists
-//! are right (`lists.rs`). This process plans the phases and measures the nodes. The clients run in further processes
-//! (`generator.rs`), because one process may not open enough sockets for a large fleet.
+//! Each client registers one instance (`instance.rs`) and subscribes to some services
+//! (`layout.rs`). The phases are a cold start, rest, a rolling update of the largest service,
+//! `kill -9` of the leader, and the end of its leases. Each lasts until all lists are right
+//! (`lists.rs`). This process plans the phases and measures the nodes. The clients run in further
+//! processes (`generator.rs`), because one process may not open enough sockets for a large fleet.
 
 pub(crate) mod generator;
 mod instance;
@@ -34,7 +34,8 @@ use super::{
 const VOTERS: usize = 3;
 /// The most clients in one generator process. Their sockets fit into a limit of 20,000 open files.
 const CLIENTS_PER_GENERATOR: usize = 15_000;
-/// Each step starts some new instances, waits until all lists have them, stops as many old ones, and waits again.
+/// Each step starts some new instances, waits until all lists have them, stops as many old ones,
+/// and waits again.
 const ROLLING_STEPS: usize = 4;
 
 #[derive(clap::Args)]
@@ -54,7 +55,8 @@ pub struct FleetWorkload {
     /// How long nothing changes after the cold start
     #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
     rest: Duration,
-    /// How long to watch the lists after the clients of the killed node are back. It must outlast their old leases
+    /// How long to watch the lists after the clients of the killed node are back. It must outlast
+    /// their old leases
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     leases: Duration,
     /// Longest wait until all lists are right
@@ -65,50 +67,89 @@ pub struct FleetWorkload {
     against: Option<PathBuf>,
 }
 
-/// Measures the fleet on a new temporary cluster for each binary: that of `--against`, and then this one.
+/// Measures the fleet on a new temporary cluster for each binary: that of `--against`, and then
+/// this one.
 pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<RunResult>> {
-    ensure!(args.clients > 0 && args.services > 0, "--clients and --services must be at least 1");
-    ensure!(args.subscriptions <= args.services, "--subscriptions must be at most --services");
-    let size = ClusterSize { voters: VOTERS, non_voters: args.non_voters };
+    ensure!(
+        args.clients > 0 && args.services > 0,
+        "--clients and --services must be at least 1"
+    );
+    ensure!(
+        args.subscriptions <= args.services,
+        "--subscriptions must be at most --services"
+    );
+    let size = ClusterSize {
+        voters: VOTERS,
+        non_voters: args.non_voters,
+    };
     // When a node is killed, the others share all clients.
-    allow_open_files(args.clients.min(CLIENTS_PER_GENERATOR).max(args.clients / (size.nodes() - 1)))?;
+    allow_open_files(
+        args.clients
+            .min(CLIENTS_PER_GENERATOR)
+            .max(args.clients / (size.nodes() - 1)),
+    )?;
     let mut runs = Vec::new();
     for binary in args.against.iter().chain([&this_program()?]) {
         let mut nodes = TemporaryCluster::start(binary, size, &std::env::temp_dir(), &[])?;
         let mut own = session.again(runs.len());
         own.target = session.target.moved_to(&nodes)?;
-        runs.push(run_phases(&own, args, &mut nodes).await?.headed(binary.display().to_string()));
+        runs.push(
+            run_phases(&own, args, &mut nodes)
+                .await?
+                .headed(binary.display().to_string()),
+        );
     }
     Ok(runs)
 }
 
-/// Raises the soft limit of open files, which the nodes and generators inherit, so that it suffices for `clients` connections in one process. Fails
-/// if the hard limit is too low.
+/// Raises the soft limit of open files, which the nodes and generators inherit, so that it suffices
+/// for `clients` connections in one process. Fails if the hard limit is too low.
 fn allow_open_files(clients: usize) -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let needed = (clients + clients / 6 + 512) as u64;
     if limit.current.is_none_or(|current| current >= needed) {
         return Ok(());
     }
-    setrlimit(Resource::Nofile, Rlimit { current: Some(needed), ..limit }).with_context(|| {
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: Some(needed),
+            ..limit
+        },
+    )
+    .with_context(|| {
         format!(
-            "a process with {clients} connections needs {needed} open files. Raise `ulimit -Hn`, or use fewer --clients"
+            "a process with {clients} connections needs {needed} open files. Raise `ulimit -Hn`, \
+             or use fewer --clients"
         )
     })
 }
 
-/// Takes a fleet through cold start, rest, a rolling update, the kill of the leader and the end of its leases, and returns the figures of each
-/// phase.
-async fn run_phases(session: &BenchSession, args: &FleetWorkload, nodes: &mut TemporaryCluster) -> Result<RunResult> {
+/// Takes a fleet through cold start, rest, a rolling update, the kill of the leader and the end of
+/// its leases, and returns the figures of each phase.
+async fn run_phases(
+    session: &BenchSession,
+    args: &FleetWorkload,
+    nodes: &mut TemporaryCluster,
+) -> Result<RunResult> {
     raft_status::settled(session).await?;
     let statuses = raft_status::of_all(session).await?;
-    let leader = statuses.iter().position(|status| status.leads).context("the cluster lost its leader")?;
+    let leader = statuses
+        .iter()
+        .position(|status| status.leads)
+        .context("the cluster lost its leader")?;
     let supervisor = Supervisor::start(session, leader, statuses[leader].term);
     let whole = session.meter()?;
     let mut fleet = Fleet::new(session, args)?;
 
     let phase = fleet.begin("cold_start").await?;
-    fleet.launch(layout::roles(args.clients, args.services, args.subscriptions)).await?;
+    fleet
+        .launch(layout::roles(
+            args.clients,
+            args.services,
+            args.subscriptions,
+        ))
+        .await?;
     fleet.end(&phase).await?;
 
     let phase = fleet.begin("rest").await?;
@@ -118,7 +159,13 @@ async fn run_phases(session: &BenchSession, args: &FleetWorkload, nodes: &mut Te
     let phase = fleet.begin("rolling_update").await?;
     let old = fleet.numbers(|client| client.role.publishes == 0);
     for step in old.chunks(old.len().div_ceil(ROLLING_STEPS)) {
-        fleet.launch(step.iter().map(|number| fleet.clients[number].role.clone()).collect()).await?;
+        fleet
+            .launch(
+                step.iter()
+                    .map(|number| fleet.clients[number].role.clone())
+                    .collect(),
+            )
+            .await?;
         fleet.converge().await?;
         fleet.stop(step).await?;
         fleet.converge().await?;
@@ -131,11 +178,15 @@ async fn run_phases(session: &BenchSession, args: &FleetWorkload, nodes: &mut Te
     fleet.perform(&Step::ExpectKill { node: leader }).await?;
     nodes.kill(leader)?;
     let orphans = fleet.numbers(|client| client.node == leader);
-    let roles = orphans.into_iter().map(|number| (number, fleet.clients[&number].role.clone())).collect();
+    let roles = orphans
+        .into_iter()
+        .map(|number| (number, fleet.clients[&number].role.clone()))
+        .collect();
     fleet.connect(roles).await?;
     fleet.end(&phase).await?;
 
-    // Until now the leases of the killed node would have hidden a new registration that did not reach all nodes.
+    // Until now the leases of the killed node would have hidden a new registration that did not
+    // reach all nodes.
     let phase = fleet.begin("end_of_leases").await?;
     time::sleep(args.leases).await;
     fleet.end(&phase).await?;
@@ -164,7 +215,8 @@ struct Fleet<'a> {
     /// The last report of each generator.
     reports: Vec<GeneratorReport>,
     figures: Vec<(String, f64)>,
-    /// For how long the nodes held their locks in all phases so far. Not a number if they do not say.
+    /// For how long the nodes held their locks in all phases so far. Not a number if they do not
+    /// say.
     lock_seconds: f64,
 }
 
@@ -192,7 +244,9 @@ impl<'a> Fleet<'a> {
             wait: args.wait,
             nodes: (0..session.target.size()).collect(),
             clients: BTreeMap::new(),
-            generators: (0..count).map(|_| GeneratorProcess::start(&session.target)).collect::<Result<_>>()?,
+            generators: (0..count)
+                .map(|_| GeneratorProcess::start(&session.target))
+                .collect::<Result<_>>()?,
             reports: Vec::new(),
             figures: Vec::new(),
             lock_seconds: 0.0,
@@ -201,44 +255,76 @@ impl<'a> Fleet<'a> {
 
     /// The numbers of the clients for which `matches` is true.
     fn numbers(&self, matches: impl Fn(&FleetClient) -> bool) -> Vec<u32> {
-        self.clients.values().filter(|client| matches(client)).map(|client| client.number).collect()
+        self.clients
+            .values()
+            .filter(|client| matches(client))
+            .map(|client| client.number)
+            .collect()
     }
 
     /// Lets all generators perform the same step, and waits for them.
     async fn perform(&mut self, step: &Step) -> Result<()> {
-        self.reports = try_join_all(self.generators.iter_mut().map(|generator| generator.perform(step))).await?;
+        self.reports = try_join_all(
+            self.generators
+                .iter_mut()
+                .map(|generator| generator.perform(step)),
+        )
+        .await?;
         Ok(())
     }
 
-    /// Starts a new client for each role. They count as running from now on, so a list is only right if it has their
-    /// instances.
+    /// Starts a new client for each role. They count as running from now on, so a list is only
+    /// right if it has their instances.
     async fn launch(&mut self, roles: Vec<ClientRole>) -> Result<()> {
-        let first = self.clients.last_key_value().map_or(0, |(last, _)| last + 1);
+        let first = self
+            .clients
+            .last_key_value()
+            .map_or(0, |(last, _)| last + 1);
         let roles: Vec<(u32, ClientRole)> = (first..).zip(roles).collect();
-        self.perform(&Step::Start(roles.iter().map(|(number, role)| (*number, role.publishes)).collect())).await?;
+        self.perform(&Step::Start(
+            roles
+                .iter()
+                .map(|(number, role)| (*number, role.publishes))
+                .collect(),
+        ))
+        .await?;
         self.connect(roles).await
     }
 
-    /// Spreads clients over the living nodes, where each connects and registers its instance. When all have registered,
-    /// they subscribe. Fails at the first error.
+    /// Spreads clients over the living nodes, where each connects and registers its instance. When
+    /// all have registered, they subscribe. Fails at the first error.
     async fn connect(&mut self, roles: Vec<(u32, ClientRole)>) -> Result<()> {
         let mut shares = vec![Vec::new(); self.generators.len()];
         for ((number, role), node) in roles.into_iter().zip(self.nodes.iter().cycle()) {
-            let client = FleetClient { number, role, node: *node };
+            let client = FleetClient {
+                number,
+                role,
+                node: *node,
+            };
             // A client stays in its process when it reconnects, because it keeps its lists.
             shares[number as usize % self.generators.len()].push(client.clone());
             self.clients.insert(number, client);
         }
         let steps: Vec<Step> = shares.into_iter().map(Step::Register).collect();
-        try_join_all(self.generators.iter_mut().zip(&steps).map(|(generator, step)| generator.perform(step))).await?;
+        try_join_all(
+            self.generators
+                .iter_mut()
+                .zip(&steps)
+                .map(|(generator, step)| generator.perform(step)),
+        )
+        .await?;
         self.perform(&Step::Subscribe).await
     }
 
-    /// Ends clients. They first stop counting as running in all processes, so that the removal of their instances is no
-    /// error.
+    /// Ends clients. They first stop counting as running in all processes, so that the removal of
+    /// their instances is no error.
     async fn stop(&mut self, numbers: &[u32]) -> Result<()> {
-        let stopped = numbers.iter().filter_map(|number| self.clients.remove(number));
-        let stopped = stopped.map(|client| (client.number, client.role.publishes)).collect();
+        let stopped = numbers
+            .iter()
+            .filter_map(|number| self.clients.remove(number));
+        let stopped = stopped
+            .map(|client| (client.number, client.role.publishes))
+            .collect();
         self.perform(&Step::Stop(stopped)).await?;
         self.perform(&Step::Disconnect(numbers.to_vec())).await
     }
@@ -250,16 +336,25 @@ impl<'a> Fleet<'a> {
 
     /// The process ids of the nodes that have not been killed.
     fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().map(|node| self.session.target.pids[*node]).collect()
+        self.nodes
+            .iter()
+            .map(|node| self.session.target.pids[*node])
+            .collect()
     }
 
-    /// What the clients have received until their last step, and for how long the living nodes have held their locks.
+    /// What the clients have received until their last step, and for how long the living nodes have
+    /// held their locks.
     async fn totals(&self) -> Totals {
         let mut lock_seconds = 0.0;
         for node in &self.nodes {
-            lock_seconds += self.session.metric(*node, "roster_lock_held_seconds").await.unwrap_or(f64::NAN);
+            lock_seconds += self
+                .session
+                .metric(*node, "roster_lock_held_seconds")
+                .await
+                .unwrap_or(f64::NAN);
         }
-        let sum = |count: fn(&GeneratorReport) -> u64| self.reports.iter().map(count).sum::<u64>() as f64;
+        let sum =
+            |count: fn(&GeneratorReport) -> u64| self.reports.iter().map(count).sum::<u64>() as f64;
         Totals {
             lists: sum(|report| report.lists),
             plain_bytes: sum(|report| report.plain_bytes),
@@ -271,19 +366,32 @@ impl<'a> Fleet<'a> {
     /// Starts to measure a phase. Pass the result to [`Self::end`].
     async fn begin(&self, name: &'static str) -> Result<PhaseStart> {
         self.session.phase(name, 0);
-        Ok(PhaseStart { name, totals: self.totals().await, meter: ResourceMeter::start(&self.pids())? })
+        Ok(PhaseStart {
+            name,
+            totals: self.totals().await,
+            meter: ResourceMeter::start(&self.pids())?,
+        })
     }
 
-    /// Waits until all lists are right, and records the duration, CPU time, traffic and peak memory of the phase.
+    /// Waits until all lists are right, and records the duration, CPU time, traffic and peak memory
+    /// of the phase.
     async fn end(&mut self, phase: &PhaseStart) -> Result<()> {
         self.converge().await?;
         let usage = phase.meter.read();
         let totals = self.totals().await;
         let mut peak = 0;
         for pid in self.pids() {
-            peak = peak.max(ProcessStats::take(pid).context("a node has ended")?.peak_resident_bytes);
+            peak = peak.max(
+                ProcessStats::take(pid)
+                    .context("a node has ended")?
+                    .peak_resident_bytes,
+            );
         }
-        say(format_args!("{}: {:.1} s", phase.name, usage.elapsed.as_secs_f64()));
+        say(format_args!(
+            "{}: {:.1} s",
+            phase.name,
+            usage.elapsed.as_secs_f64()
+        ));
         let cpu_seconds = usage.cpu.unwrap_or_default().as_secs_f64();
         let lists = totals.lists - phase.totals.lists;
         let wire_bytes = totals.wire_bytes - phase.totals.wire_bytes;
@@ -300,7 +408,8 @@ impl<'a> Fleet<'a> {
             ("server_cpu_per_list_us", per(cpu_seconds * 1e6, lists)),
             ("peak_node_rss_bytes", peak as f64),
         ];
-        self.figures.extend(figures.map(|(name, value)| (format!("{}_{name}", phase.name), value)));
+        self.figures
+            .extend(figures.map(|(name, value)| (format!("{}_{name}", phase.name), value)));
         Ok(())
     }
 }

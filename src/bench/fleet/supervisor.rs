@@ -23,8 +23,8 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Starts a task for each node that polls its view of the cluster. `leader` is the number of the node that leads in
-    /// `term`.
+    /// Starts a task for each node that polls its view of the cluster. `leader` is the number of
+    /// the node that leads in `term`.
     pub(super) fn start(session: &BenchSession, leader: usize, term: Option<u64>) -> Self {
         let is_killed = Arc::new(AtomicBool::new(false));
         let watch = |(node, mut caller): (usize, HttpCaller)| {
@@ -42,13 +42,17 @@ impl Supervisor {
                         Err(_) if is_killed && node == leader => return,
                         Err(error) => tally.failure(&error),
                         Ok(status) => {
-                            let living = status.not_up.into_iter().filter(|other| !is_killed || *other != victim);
+                            let living = status
+                                .not_up
+                                .into_iter()
+                                .filter(|other| !is_killed || *other != victim);
                             let now: BTreeSet<String> = living.collect();
                             for other in now.difference(&suspects) {
                                 tally.wrong(&format!("{name} suspects {other}"));
                             }
                             suspects = now;
-                            // An election may need several terms, so only those with a leader count.
+                            // An election may need several terms, so only those with a leader
+                            // count.
                             if status.knows_leader
                                 && terms.insert(status.term)
                                 && terms.len() > 1 + usize::from(is_killed)
@@ -61,11 +65,19 @@ impl Supervisor {
                 }
             }
         };
-        let tasks = HttpCaller::of_all(session).into_iter().enumerate().map(watch).collect();
-        Self { is_killed, _tasks: tasks }
+        let tasks = HttpCaller::of_all(session)
+            .into_iter()
+            .enumerate()
+            .map(watch)
+            .collect();
+        Self {
+            is_killed,
+            _tasks: tasks,
+        }
     }
 
-    /// Call before the leader is killed. From then on, suspicion of the leader and one election are no errors.
+    /// Call before the leader is killed. From then on, suspicion of the leader and one election are
+    /// no errors.
     pub(super) fn expect_kill(&self) {
         self.is_killed.store(true, SeqCst);
     }

@@ -1,7 +1,7 @@
 //! A caller with one HTTP/1.1 connection that is kept open, and one request at a time.
 //!
-//! A call fails when its timeout is over or the status is not 200. Calls are never repeated, because that would hide
-//! errors. After a failed call the next one opens a new connection.
+//! A call fails when its timeout is over or the status is not 200. Calls are never repeated,
+//! because that would hide errors. After a failed call the next one opens a new connection.
 
 pub(crate) mod instance_cycle;
 pub(crate) mod message;
@@ -43,7 +43,9 @@ impl HttpLoad {
 
     /// Creates one caller for each of `--connections`, spread over the nodes.
     pub(crate) fn callers(&self, session: &BenchSession) -> Vec<HttpCaller> {
-        (0..self.connections).map(|number| HttpCaller::new(session, number)).collect()
+        (0..self.connections)
+            .map(|number| HttpCaller::new(session, number))
+            .collect()
     }
 }
 
@@ -58,8 +60,8 @@ pub struct HttpCaller {
 }
 
 impl HttpCaller {
-    /// Creates a caller for the node `number` modulo the number of nodes, so that numbered callers are spread over all
-    /// nodes. It connects with its first call.
+    /// Creates a caller for the node `number` modulo the number of nodes, so that numbered callers
+    /// are spread over all nodes. It connects with its first call.
     pub fn new(session: &BenchSession, number: usize) -> Self {
         Self {
             address: session.target.node(number).name.clone(),
@@ -73,22 +75,29 @@ impl HttpCaller {
 
     /// Creates one caller for each node.
     pub fn of_all(session: &BenchSession) -> Vec<Self> {
-        (0..session.target.size()).map(|number| Self::new(session, number)).collect()
+        (0..session.target.size())
+            .map(|number| Self::new(session, number))
+            .collect()
     }
 
-    /// Sends the request and returns the body of the response. Fails after the timeout, or if the status is not 200.
-    /// Never retries.
+    /// Sends the request and returns the body of the response. Fails after the timeout, or if the
+    /// status is not 200. Never retries.
     pub async fn call(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
         let method = ask.method.clone();
         let timeout = self.timeout;
         let answered = time::timeout(timeout, self.exchange(ask)).await;
-        answered.unwrap_or_else(|_| Err(CallError::Failed(format!("{method}: no reply in {timeout:?}"))))
+        answered.unwrap_or_else(|_| {
+            Err(CallError::Failed(format!(
+                "{method}: no reply in {timeout:?}"
+            )))
+        })
     }
 
-    /// Sends a request over the open connection, or over a new connection, without a timeout. Returns the body if the
-    /// status is 200.
+    /// Sends a request over the open connection, or over a new connection, without a timeout.
+    /// Returns the body if the status is 200.
     async fn exchange(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
-        // The connection is put back only after a complete response, so a call that fails or is cancelled closes it.
+        // The connection is put back only after a complete response, so a call that fails or is
+        // cancelled closes it.
         let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,
             None => self.connect().await?,
@@ -99,21 +108,37 @@ impl HttpCaller {
         sender.ready().await.map_err(failed)?;
         let answer = sender.send_request(request).await.map_err(failed)?;
         let status = answer.status();
-        let body = answer.into_body().collect().await.map_err(failed)?.to_bytes();
+        let body = answer
+            .into_body()
+            .collect()
+            .await
+            .map_err(failed)?
+            .to_bytes();
         self.sender = Some(sender);
         self.tally.reply(body.len());
         if status == StatusCode::OK {
             return Ok(body);
         }
-        Err(CallError::Refused { status: status.as_u16(), text: String::from_utf8_lossy(&body).into_owned() })
+        Err(CallError::Refused {
+            status: status.as_u16(),
+            text: String::from_utf8_lossy(&body).into_owned(),
+        })
     }
 
     /// Opens an HTTP/1.1 connection to the node.
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, CallError> {
-        let failed = |error: anyhow::Error| CallError::Failed(format!("connect to {}: {}", self.address, chain(error)));
-        let socket = TcpStream::connect(&self.address).await.map_err(|error| failed(error.into()))?;
-        socket.set_nodelay(true).map_err(|error| failed(error.into()))?;
-        let (sender, connection) = handshake(TokioIo::new(socket)).await.map_err(|error| failed(error.into()))?;
+        let failed = |error: anyhow::Error| {
+            CallError::Failed(format!("connect to {}: {}", self.address, chain(error)))
+        };
+        let socket = TcpStream::connect(&self.address)
+            .await
+            .map_err(|error| failed(error.into()))?;
+        socket
+            .set_nodelay(true)
+            .map_err(|error| failed(error.into()))?;
+        let (sender, connection) = handshake(TokioIo::new(socket))
+            .await
+            .map_err(|error| failed(error.into()))?;
         // This task ends when the sender is dropped. Errors appear at the sender.
         tokio::spawn(connection);
         Ok(sender)
@@ -122,7 +147,10 @@ impl HttpCaller {
     /// Completes a request with the context path, the host, the token and the content type.
     fn request(&self, ask: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
         let uri = ask.uri(&self.context);
-        let mut request = Request::builder().method(ask.method).uri(uri).header(HOST, &self.address);
+        let mut request = Request::builder()
+            .method(ask.method)
+            .uri(uri)
+            .header(HOST, &self.address);
         if let Some(token) = &self.token {
             request = request.header("accessToken", token);
         }
@@ -133,17 +161,21 @@ impl HttpCaller {
         request.map_err(|error| CallError::Failed(format!("cannot build a request: {error}")))
     }
 
-    /// Sends a change, such as a registration. Fails unless the response has status 200 and the body `ok`.
+    /// Sends a change, such as a registration. Fails unless the response has status 200 and the
+    /// body `ok`.
     pub async fn write(&mut self, ask: HttpRequest) -> Result<(), CallError> {
         match self.call(ask).await? {
             body if body == "ok" => Ok(()),
-            body => Err(CallError::Wrong(format!("answered {} instead of ok", String::from_utf8_lossy(&body)))),
+            body => Err(CallError::Wrong(format!(
+                "answered {} instead of ok",
+                String::from_utf8_lossy(&body)
+            ))),
         }
     }
 }
 
-/// Calls `act` for each number below `count`, with the numbers divided among the `callers`, which work concurrently.
-/// Shows the progress under the name `phase`. Stops at the first error.
+/// Calls `act` for each number below `count`, with the numbers divided among the `callers`, which
+/// work concurrently. Shows the progress under the name `phase`. Stops at the first error.
 pub(crate) async fn each<F>(
     session: &BenchSession,
     phase: &'static str,
@@ -174,8 +206,9 @@ where
     Ok(())
 }
 
-/// Sends the request that `ask` builds for each instance in `all`, for example to register them. The `callers` share
-/// the work, and the progress bar shows `phase`. Fails at the first response that is not `ok`.
+/// Sends the request that `ask` builds for each instance in `all`, for example to register them.
+/// The `callers` share the work, and the progress bar shows `phase`. Fails at the first response
+/// that is not `ok`.
 pub(crate) async fn write_all(
     session: &BenchSession,
     phase: &'static str,

@@ -22,7 +22,8 @@ pub(super) struct AdminClient {
     token: String,
 }
 
-/// Repeats `step` with short pauses until it succeeds. Returns its last error if it still fails after `TIMEOUT`.
+/// Repeats `step` with short pauses until it succeeds. Returns its last error if it still fails
+/// after `TIMEOUT`.
 pub(super) async fn retry<T>(step: impl AsyncFn() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {
@@ -34,40 +35,61 @@ pub(super) async fn retry<T>(step: impl AsyncFn() -> Result<T>) -> Result<T> {
 }
 
 impl AdminClient {
-    /// Logs in as the first admin at each of these main addresses, and retries while the nodes start. Returns a client
-    /// whose requests carry the admin's token.
+    /// Logs in as the first admin at each of these main addresses, and retries while the nodes
+    /// start. Returns a client whose requests carry the admin's token.
     pub(super) async fn connect(nodes: Vec<String>) -> Result<Self> {
-        let http = roster_net::http::plaintext_client_builder().timeout(TIMEOUT).build()?;
-        let mut admin = Self { http, nodes: nodes.into(), token: String::new() };
+        let http = roster_net::http::plaintext_client_builder()
+            .timeout(TIMEOUT)
+            .build()?;
+        let mut admin = Self {
+            http,
+            nodes: nodes.into(),
+            token: String::new(),
+        };
         for node in 0..admin.nodes.len() {
             admin.token = retry(async || admin.log_in(node, FIRST_ADMIN).await).await?;
         }
         Ok(admin)
     }
 
-    /// Sends a request to a node as the admin. Returns the JSON of a successful response, or null if it is plain text.
+    /// Sends a request to a node as the admin. Returns the JSON of a successful response, or null
+    /// if it is plain text.
     pub(super) async fn call(&self, node: usize, method: Method, path: &str) -> Result<Value> {
-        let request =
-            self.http.request(method, format!("http://{}{path}", self.nodes[node])).header("accessToken", &self.token);
-        Ok(serde_json::from_slice(&request.send().await?.error_for_status()?.bytes().await?).unwrap_or_default())
+        let request = self
+            .http
+            .request(method, format!("http://{}{path}", self.nodes[node]))
+            .header("accessToken", &self.token);
+        Ok(
+            serde_json::from_slice(&request.send().await?.error_for_status()?.bytes().await?)
+                .unwrap_or_default(),
+        )
     }
 
     /// Logs in as `user` with the password that all users share, and returns the token.
     pub(super) async fn log_in(&self, node: usize, user: &str) -> Result<String> {
-        let answer =
-            self.call(node, Method::POST, &format!("/nacos/v1/auth/login?username={user}&password={PASSWORD}")).await?;
-        Ok(answer["accessToken"].as_str().context("the login has no token")?.to_owned())
+        let answer = self
+            .call(
+                node,
+                Method::POST,
+                &format!("/nacos/v1/auth/login?username={user}&password={PASSWORD}"),
+            )
+            .await?;
+        Ok(answer["accessToken"]
+            .as_str()
+            .context("the login has no token")?
+            .to_owned())
     }
 
-    /// Creates a user who may read and write the default namespace, and logs in. Returns the gRPC endpoint of each
-    /// node, with that user's token.
+    /// Creates a user who may read and write the default namespace, and logs in. Returns the gRPC
+    /// endpoint of each node, with that user's token.
     pub(super) async fn create_user(&self, user: &str) -> Result<Vec<ServerEndpoint>> {
         for path in [
             format!("users?username={user}&password={PASSWORD}"),
             format!("roles?role={user}&username={user}"),
             format!("permissions?role={user}&resource=public:*:*&action=rw"),
         ] {
-            self.call(0, Method::POST, &format!("/nacos/v1/auth/{path}")).await?;
+            self.call(0, Method::POST, &format!("/nacos/v1/auth/{path}"))
+                .await?;
         }
         let token = Some(self.log_in(0, user).await?);
         let endpoint = |node: &String| {

@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
-use roster_chaos::client::{CallError, ClientInstance, JAVA_AGENT, NacosClient, PushCallback, ServerEndpoint};
+use roster_chaos::client::{
+    CallError, ClientInstance, JAVA_AGENT, NacosClient, PushCallback, ServerEndpoint,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -25,15 +27,15 @@ pub(super) struct JavaClient {
     number: usize,
     service: String,
     connection: watch::Sender<Option<Arc<NacosClient>>>,
-    /// Set from the timeout of a request until a health check passes. Meanwhile the SDK fails requests without sending
-    /// them.
+    /// Set from the timeout of a request until a health check passes. Meanwhile the SDK fails
+    /// requests without sending them.
     is_unhealthy: AtomicBool,
     is_at_first_node: AtomicBool,
 }
 
 impl JavaClient {
-    /// Creates a provider of `service`, which does not connect before `run` is called. `number` determines the address
-    /// of its instance and its first node.
+    /// Creates a provider of `service`, which does not connect before `run` is called. `number`
+    /// determines the address of its instance and its first node.
     pub(super) fn new(number: usize, service: String) -> Arc<Self> {
         Arc::new(Self {
             number,
@@ -44,13 +46,14 @@ impl JavaClient {
         })
     }
 
-    /// Whether the client's latest connection is to the first of its nodes, which is the one that gets overloaded.
+    /// Whether the client's latest connection is to the first of its nodes, which is the one that
+    /// gets overloaded.
     pub(super) fn is_at_first_node(&self) -> bool {
         self.is_at_first_node.load(Relaxed)
     }
 
-    /// Keeps the client connected, and moves to the next node when the connection fails. After each connect it
-    /// registers its instance and subscribes to `subscribed`. Never completes.
+    /// Keeps the client connected, and moves to the next node when the connection fails. After each
+    /// connect it registers its instance and subscribes to `subscribed`. Never completes.
     pub(super) async fn run(
         self: Arc<Self>,
         nodes: Vec<ServerEndpoint>,
@@ -58,7 +61,8 @@ impl JavaClient {
         on_push: PushCallback,
     ) {
         for (index, node) in nodes.iter().enumerate().cycle().skip(self.number) {
-            let connecting = NacosClient::connect_as(JAVA_AGENT, node, Arc::default(), on_push.clone());
+            let connecting =
+                NacosClient::connect_as(JAVA_AGENT, node, Arc::default(), on_push.clone());
             let Ok(Ok(client)) = timeout(TIMEOUT, connecting).await else {
                 sleep(RECONNECT_PAUSE).await;
                 continue;
@@ -82,39 +86,51 @@ impl JavaClient {
         }
     }
 
-    /// Returns when the SDK would leave its node: the connection has ended, or [`ATTEMPTS`] health checks in a row have
-    /// failed after a timeout.
+    /// Returns when the SDK would leave its node: the connection has ended, or [`ATTEMPTS`] health
+    /// checks in a row have failed after a timeout.
     async fn until_unhealthy(&self, client: &NacosClient) {
         let mut failed_checks = 0;
         while client.is_connected() && failed_checks < ATTEMPTS {
             sleep(RECONNECT_PAUSE).await;
             if self.is_unhealthy.load(Relaxed) {
-                let is_healthy = matches!(timeout(TIMEOUT, client.health_check()).await, Ok(Ok(())));
+                let is_healthy =
+                    matches!(timeout(TIMEOUT, client.health_check()).await, Ok(Ok(())));
                 failed_checks = if is_healthy { 0 } else { failed_checks + 1 };
                 self.is_unhealthy.store(!is_healthy, Relaxed);
             }
         }
     }
 
-    /// Registers its instance with this version. Returns whether the node answered with success, however late.
+    /// Registers its instance with this version. Returns whether the node answered with success,
+    /// however late.
     pub(super) async fn register(&self, version: u64) -> bool {
         let instance = &ClientInstance::new(self.number, 80, version);
-        self.call(|client| async move { client.register(&self.service, instance).await }).await
+        self.call(|client| async move { client.register(&self.service, instance).await })
+            .await
     }
 
-    /// Queries the client's own service. Returns whether the node answered with success, however late.
+    /// Queries the client's own service. Returns whether the node answered with success, however
+    /// late.
     pub(super) async fn query(&self) -> bool {
-        self.call(|client| async move { client.query(&self.service).await.map(drop) }).await
+        self.call(|client| async move { client.query(&self.service).await.map(drop) })
+            .await
     }
 
-    /// Sends a request with the retries of the SDK, and returns whether it succeeded, however late. A timeout marks the
-    /// client as unhealthy but does not cancel the request, so the node still has to handle it, as with the real SDK.
-    async fn call<F: Future<Output = Result<(), CallError>>>(&self, request: impl Fn(Arc<NacosClient>) -> F) -> bool {
+    /// Sends a request with the retries of the SDK, and returns whether it succeeded, however late.
+    /// A timeout marks the client as unhealthy but does not cancel the request, so the node still
+    /// has to handle it, as with the real SDK.
+    async fn call<F: Future<Output = Result<(), CallError>>>(
+        &self,
+        request: impl Fn(Arc<NacosClient>) -> F,
+    ) -> bool {
         let began = Instant::now();
         let attempts = async {
             for _ in (0..ATTEMPTS).take_while(|_| began.elapsed() < TIMEOUT) {
                 let mut connection = self.connection.subscribe();
-                let Some(client) = connection.borrow_and_update().clone().filter(|_| !self.is_unhealthy.load(Relaxed))
+                let Some(client) = connection
+                    .borrow_and_update()
+                    .clone()
+                    .filter(|_| !self.is_unhealthy.load(Relaxed))
                 else {
                     sleep(RECONNECT_PAUSE).await;
                     continue;

@@ -25,7 +25,8 @@ pub(super) enum RequestMix {
 }
 
 impl RequestMix {
-    /// Sends a query or a registration, as the mix demands for request `number`. Returns whether it succeeded.
+    /// Sends a query or a registration, as the mix demands for request `number`. Returns whether it
+    /// succeeded.
     async fn send(self, client: &JavaClient, number: u64) -> bool {
         match self {
             Self::Usual if number.is_multiple_of(10) => client.register(number).await,
@@ -40,15 +41,16 @@ impl RequestMix {
 pub(super) struct LoadSample {
     pub(super) sent: u64,
     pub(super) sent_late: u64,
-    /// How many the first node answered with success within the timeout of the client. A client that has moved must
-    /// not add the spare capacity of another node.
+    /// How many the first node answered with success within the timeout of the client. A client
+    /// that has moved must not add the spare capacity of another node.
     pub(super) in_time: u64,
     /// From when each request was due until it ended. A failure counts as a timeout at least.
     latencies: Vec<Duration>,
 }
 
 impl LoadSample {
-    /// The latency at a quantile, such as 0.99, or 1 for the maximum. If no request has ended, it is the timeout.
+    /// The latency at a quantile, such as 0.99, or 1 for the maximum. If no request has ended, it
+    /// is the timeout.
     pub(super) fn latency(&mut self, quantile: f64) -> Duration {
         self.latencies.sort_unstable();
         let index = (self.latencies.len().saturating_sub(1) as f64 * quantile) as usize;
@@ -63,8 +65,8 @@ pub(super) struct OpenLoop {
 }
 
 impl OpenLoop {
-    /// Starts a task that sends `rate` requests a second, through the clients in turn and without waiting for answers,
-    /// until the result is dropped.
+    /// Starts a task that sends `rate` requests a second, through the clients in turn and without
+    /// waiting for answers, until the result is dropped.
     pub(super) fn start(clients: &[Arc<JavaClient>], mix: RequestMix, rate: f64) -> Self {
         let sample = Arc::<Mutex<LoadSample>>::default();
         let mut generator = JoinSet::new();
@@ -84,7 +86,11 @@ impl OpenLoop {
                 tokio::spawn(async move {
                     sample.lock().sent_late += u64::from(due.elapsed() > LATE);
                     let is_done = mix.send(&client, number + round).await;
-                    let latency = if is_done { due.elapsed() } else { due.elapsed().max(TIMEOUT) };
+                    let latency = if is_done {
+                        due.elapsed()
+                    } else {
+                        due.elapsed().max(TIMEOUT)
+                    };
                     let mut sample = sample.lock();
                     sample.in_time += u64::from(latency < TIMEOUT && client.is_at_first_node());
                     sample.latencies.push(latency);
@@ -92,7 +98,10 @@ impl OpenLoop {
                 tokio::task::coop::consume_budget().await;
             }
         });
-        Self { sample, _generator: generator }
+        Self {
+            sample,
+            _generator: generator,
+        }
     }
 
     /// Returns the counts and latencies since the last call, and resets them.
@@ -101,8 +110,8 @@ impl OpenLoop {
     }
 }
 
-/// Measures for `duration` how many requests a second succeed when each client sends its next one as soon as it has an
-/// answer.
+/// Measures for `duration` how many requests a second succeed when each client sends its next one
+/// as soon as it has an answer.
 pub(super) async fn capacity(clients: &[Arc<JavaClient>], duration: Duration) -> f64 {
     let end = Instant::now() + duration;
     let mut calling = JoinSet::new();

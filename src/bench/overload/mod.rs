@@ -1,7 +1,9 @@
-//! `roster bench overload`: overloads one of three throttled nodes, and checks that the other callers hardly notice.
+//! `roster bench overload`: overloads one of three throttled nodes, and checks that the other
+//! callers hardly notice.
 //!
-//! The clients hold 60 % of the measured capacity, in an open loop (`load.rs`). One cause after the other is added for
-//! a while. `observer.rs` watches the lists and the members, and `client.rs` is the model of the Java SDK.
+//! The clients hold 60 % of the measured capacity, in an open loop (`load.rs`). One cause after the
+//! other is added for a while. `observer.rs` watches the lists and the members, and `client.rs` is
+//! the model of the Java SDK.
 
 mod admin;
 mod client;
@@ -59,7 +61,8 @@ pub(crate) struct OverloadWorkload {
     /// The Roster binary of the nodes [default: this one]
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// The command of a client in tests/clients. It is started as a provider and as a subscriber. May be given several times
+    /// The command of a client in tests/clients. It is started as a provider and as a subscriber.
+    /// May be given several times
     #[arg(long)]
     witness: Vec<String>,
 }
@@ -92,7 +95,8 @@ struct OverloadResult {
     elections: usize,
     /// For the client with two requests a second.
     slowest_quiet_seconds: f64,
-    /// The answers within the timeout for the busy clients of the first node, as a share of its capacity.
+    /// The answers within the timeout for the busy clients of the first node, as a share of its
+    /// capacity.
     goodput: f64,
     /// None if the latency was not back to normal within the limit.
     recovery_seconds: Option<f64>,
@@ -100,8 +104,8 @@ struct OverloadResult {
 }
 
 impl OverloadResult {
-    /// `passed` if the cluster withstood the overload, and `failed` if not. `invalid` if the generator could not keep
-    /// its rate, so that the result proves nothing.
+    /// `passed` if the cluster withstood the overload, and `failed` if not. `invalid` if the
+    /// generator could not keep its rate, so that the result proves nothing.
     fn verdict(&self) -> &'static str {
         let is_kept = self.missing_instances + self.nodes_down + self.elections == 0
             && self.recovery_seconds.is_some()
@@ -117,14 +121,26 @@ impl OverloadResult {
 
     /// Prints the verdict and the figures in one line.
     fn print(&self) -> Result<()> {
-        let Self { missing_instances, nodes_down, elections, slowest_quiet_seconds, .. } = self;
-        let recovery =
-            self.recovery_seconds.map_or("no recovery".to_owned(), |seconds| format!("recovered in {seconds:.0} s"));
+        let Self {
+            missing_instances,
+            nodes_down,
+            elections,
+            slowest_quiet_seconds,
+            ..
+        } = self;
+        let recovery = self
+            .recovery_seconds
+            .map_or("no recovery".to_owned(), |seconds| {
+                format!("recovered in {seconds:.0} s")
+            });
         print(format_args!(
-            "{:8}{:11}{missing_instances} missing, {nodes_down} down, {elections} elections, quiet client {slowest_quiet_seconds:.2} s, \
-             goodput {:.0} %, {recovery}",
+            "{:8}{:11}{missing_instances} missing, {nodes_down} down, {elections} elections, \
+             quiet client {slowest_quiet_seconds:.2} s, goodput {:.0} %, {recovery}",
             self.verdict(),
-            self.cause.to_possible_value().expect("none is hidden").get_name(),
+            self.cause
+                .to_possible_value()
+                .expect("none is hidden")
+                .get_name(),
             self.goodput * 100.0
         ))?;
         Ok(())
@@ -142,31 +158,42 @@ struct OverloadScenario {
     endpoints: Vec<ServerEndpoint>,
     /// The busy clients, by their first node.
     busy: [Vec<Arc<JavaClient>>; NODES],
-    /// The providers of the watched service. The first one is the quiet client, which cannot leave the first node.
+    /// The providers of the watched service. The first one is the quiet client, which cannot leave
+    /// the first node.
     watched: Vec<Arc<JavaClient>>,
     largest: Vec<Arc<JavaClient>>,
     other_user: Vec<Arc<JavaClient>>,
 }
 
 impl OverloadScenario {
-    /// Starts a cluster with authentication, its clients and its observers. Throttles the nodes once the watched
-    /// providers have registered.
+    /// Starts a cluster with authentication, its clients and its observers. Throttles the nodes
+    /// once the watched providers have registered.
     async fn start(args: &OverloadWorkload) -> Result<Self> {
         let binary = args.binary.clone().map_or_else(this_program, Ok)?;
-        let mut flags = Vec::from(["--auth", "on", "--admin-password", PASSWORD].map(str::to_owned));
-        // Rebalancing would move the load away from the first node. An older binary does not know the setting.
+        let mut flags =
+            Vec::from(["--auth", "on", "--admin-password", PASSWORD].map(str::to_owned));
+        // Rebalancing would move the load away from the first node. An older binary does not know
+        // the setting.
         if args.binary.is_none() {
             flags.push("--rebalance-interval=0s".to_owned());
         }
-        let cluster = TemporaryCluster::start(&binary, ClusterSize::voters(NODES), &std::env::temp_dir(), &flags)?;
+        let cluster = TemporaryCluster::start(
+            &binary,
+            ClusterSize::voters(NODES),
+            &std::env::temp_dir(),
+            &flags,
+        )?;
         let admin = AdminClient::connect(cluster.addresses()).await?;
         let endpoints = admin.create_user("shop").await?;
         let of_other_user = admin.create_user("batch").await?;
         let mut tasks = JoinSet::new();
         let observer = OverloadObserver::default();
         let mut client = |number: usize, service: String, nodes: &[ServerEndpoint]| {
-            let (subscribed, on_push) =
-                if service == WATCHED { (WATCHED, observer.on_push()) } else { (LARGEST, ignore_pushes()) };
+            let (subscribed, on_push) = if service == WATCHED {
+                (WATCHED, observer.on_push())
+            } else {
+                (LARGEST, ignore_pushes())
+            };
             let client = JavaClient::new(number, service);
             tasks.spawn(client.clone().run(nodes.to_vec(), subscribed, on_push));
             client
@@ -178,33 +205,79 @@ impl OverloadScenario {
                 .collect()
         });
         let watched: Vec<_> = (0..12)
-            .map(|number| client(number, WATCHED.into(), if number == 0 { &endpoints[..1] } else { &endpoints }))
+            .map(|number| {
+                client(
+                    number,
+                    WATCHED.into(),
+                    if number == 0 {
+                        &endpoints[..1]
+                    } else {
+                        &endpoints
+                    },
+                )
+            })
             .collect();
-        let largest = (0..60).map(|number| client(number, LARGEST.into(), &endpoints)).collect();
-        let other_user = (0..10).map(|number| client(number, format!("batch-{number}"), &of_other_user[..1])).collect();
+        let largest = (0..60)
+            .map(|number| client(number, LARGEST.into(), &endpoints))
+            .collect();
+        let other_user = (0..10)
+            .map(|number| client(number, format!("batch-{number}"), &of_other_user[..1]))
+            .collect();
         for (port, command) in (8_000..).zip(&args.witness) {
             // The provider knows only the node that is overloaded.
-            tasks.spawn(observer.witness(command, &admin.nodes[0], Some(format!("127.9.0.1:{port}")))?);
+            tasks.spawn(observer.witness(
+                command,
+                &admin.nodes[0],
+                Some(format!("127.9.0.1:{port}")),
+            )?);
             tasks.spawn(observer.witness(command, &admin.nodes.join(","), None)?);
         }
         for node in 0..NODES {
             tasks.spawn(observer.clone().poll(admin.clone(), node));
         }
         retry(async || {
-            let list = admin.call(0, Method::GET, &format!("/nacos/v1/ns/instance/list?serviceName={WATCHED}")).await?;
+            let list = admin
+                .call(
+                    0,
+                    Method::GET,
+                    &format!("/nacos/v1/ns/instance/list?serviceName={WATCHED}"),
+                )
+                .await?;
             let providers = watched.len() + args.witness.len();
-            ensure!(count_healthy(&list) == providers, "not all providers have registered");
-            ensure!(observer.count_witnesses_with(providers) == args.witness.len(), "a witness has no complete list");
+            ensure!(
+                count_healthy(&list) == providers,
+                "not all providers have registered"
+            );
+            ensure!(
+                observer.count_witnesses_with(providers) == args.witness.len(),
+                "a witness has no complete list"
+            );
             Ok(())
         })
         .await?;
         sleep(SAMPLE).await;
-        let limits = cluster.pids().into_iter().map(|pid| CpuLimit::start(pid, args.cores())).collect::<Result<_>>()?;
-        Ok(Self { tasks, limits, cluster, admin, observer, endpoints, busy, watched, largest, other_user })
+        let limits = cluster
+            .pids()
+            .into_iter()
+            .map(|pid| CpuLimit::start(pid, args.cores()))
+            .collect::<Result<_>>()?;
+        Ok(Self {
+            tasks,
+            limits,
+            cluster,
+            admin,
+            observer,
+            endpoints,
+            busy,
+            watched,
+            largest,
+            other_user,
+        })
     }
 
-    /// Inflicts one cause of overload for `--duration`. Returns the statistics of the fixed-rate requests that it
-    /// added, which are empty for causes without such requests. `capacity` is that of one node, in requests a second.
+    /// Inflicts one cause of overload for `--duration`. Returns the statistics of the fixed-rate
+    /// requests that it added, which are empty for causes without such requests. `capacity` is that
+    /// of one node, in requests a second.
     async fn apply(
         &mut self,
         cause: OverloadCause,
@@ -212,13 +285,21 @@ impl OverloadScenario {
         capacity: f64,
     ) -> Result<load::LoadSample> {
         let extra = match cause {
-            OverloadCause::Surge => {
-                Some(OpenLoop::start(&self.busy[0], RequestMix::Usual, (5.0 - BASE_LOAD) * capacity))
-            }
-            OverloadCause::Queries => {
-                Some(OpenLoop::start(&self.other_user, RequestMix::Queries, 10.0 * 0.9 * BASE_LOAD * capacity))
-            }
-            OverloadCause::Flapping => Some(OpenLoop::start(&self.largest, RequestMix::Registrations, 200.0)),
+            OverloadCause::Surge => Some(OpenLoop::start(
+                &self.busy[0],
+                RequestMix::Usual,
+                (5.0 - BASE_LOAD) * capacity,
+            )),
+            OverloadCause::Queries => Some(OpenLoop::start(
+                &self.other_user,
+                RequestMix::Queries,
+                10.0 * 0.9 * BASE_LOAD * capacity,
+            )),
+            OverloadCause::Flapping => Some(OpenLoop::start(
+                &self.largest,
+                RequestMix::Registrations,
+                200.0,
+            )),
             _ => None,
         };
         match cause {
@@ -230,8 +311,13 @@ impl OverloadScenario {
                 self.limits[0] = CpuLimit::start(pid, args.cores())?;
             }
             OverloadCause::Logins => {
-                let log_in = async |number: u64| drop(self.admin.log_in(0, &format!("guest-{number}")).await);
-                let guests = timeout(args.duration, stream::iter(0..).for_each_concurrent(64, &log_in));
+                let log_in = async |number: u64| {
+                    drop(self.admin.log_in(0, &format!("guest-{number}")).await)
+                };
+                let guests = timeout(
+                    args.duration,
+                    stream::iter(0..).for_each_concurrent(64, &log_in),
+                );
                 let known_user = async {
                     sleep(args.duration / 2).await;
                     self.admin.log_in(0, "shop").await
@@ -243,12 +329,20 @@ impl OverloadScenario {
                 let end = Instant::now() + args.duration;
                 while Instant::now() < end {
                     for node in 0..NODES {
-                        self.admin.call(node, Method::GET, "/nacos/v2/core/loader/reloadCurrent?count=0").await?;
+                        self.admin
+                            .call(
+                                node,
+                                Method::GET,
+                                "/nacos/v2/core/loader/reloadCurrent?count=0",
+                            )
+                            .await?;
                     }
                     sleep(Duration::from_secs(10).min(end - Instant::now())).await;
                 }
             }
-            OverloadCause::Surge | OverloadCause::Queries | OverloadCause::Flapping => sleep(args.duration).await,
+            OverloadCause::Surge | OverloadCause::Queries | OverloadCause::Flapping => {
+                sleep(args.duration).await
+            }
         }
         Ok(extra.map(|load| load.take()).unwrap_or_default())
     }
@@ -261,49 +355,79 @@ impl OverloadWorkload {
     }
 }
 
-/// Discards what the loads have recorded, waits for `time`, and returns the worst of their 99th percentiles in that
-/// time.
+/// Discards what the loads have recorded, waits for `time`, and returns the worst of their 99th
+/// percentiles in that time.
 async fn latency(loads: &[OpenLoop], time: Duration) -> Duration {
     for load in loads {
         drop(load.take());
     }
     sleep(time).await;
-    loads.iter().map(|load| load.take().latency(0.99)).max().unwrap_or_default()
+    loads
+        .iter()
+        .map(|load| load.take().latency(0.99))
+        .max()
+        .unwrap_or_default()
 }
 
-/// Waits until the latency has been back for 2 s at twice `normal` plus one period of the CPU limit, or less. Returns
-/// the seconds that this took, or `None` after [`RECOVERY_LIMIT`].
+/// Waits until the latency has been back for 2 s at twice `normal` plus one period of the CPU
+/// limit, or less. Returns the seconds that this took, or `None` after [`RECOVERY_LIMIT`].
 async fn recovery(loads: &[OpenLoop], normal: Duration) -> Option<f64> {
     let began = Instant::now();
-    let recovered =
-        async { while latency(loads, Duration::from_secs(2)).await > 2 * normal + Duration::from_millis(100) {} };
-    timeout(RECOVERY_LIMIT, recovered).await.ok().map(|()| began.elapsed().as_secs_f64())
+    let recovered = async {
+        while latency(loads, Duration::from_secs(2)).await > 2 * normal + Duration::from_millis(100)
+        {
+        }
+    };
+    timeout(RECOVERY_LIMIT, recovered)
+        .await
+        .ok()
+        .map(|()| began.elapsed().as_secs_f64())
 }
 
-/// Runs `roster bench overload`: starts a throttled cluster under a base load, and inflicts one cause of overload after
-/// the other. Prints a line for each, or all results as JSON. The exit code is a failure unless all have passed.
+/// Runs `roster bench overload`: starts a throttled cluster under a base load, and inflicts one
+/// cause of overload after the other. Prints a line for each, or all results as JSON. The exit code
+/// is a failure unless all have passed.
 pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCode> {
     let mut scenario = OverloadScenario::start(args).await?;
     let capacity = load::capacity(&scenario.busy.concat(), SAMPLE).await / NODES as f64;
     ensure!(capacity > 0.0, "the nodes answer no request; raise --cpu");
-    let base =
-        scenario.busy.each_ref().map(|clients| OpenLoop::start(clients, RequestMix::Usual, BASE_LOAD * capacity));
+    let base = scenario
+        .busy
+        .each_ref()
+        .map(|clients| OpenLoop::start(clients, RequestMix::Usual, BASE_LOAD * capacity));
     let quiet = OpenLoop::start(&scenario.watched[..1], RequestMix::Queries, 2.0);
     let normal = latency(&base, SAMPLE).await;
-    say(format_args!("capacity of a node: {capacity:.0} requests/s; 99th percentile at 60 % of it: {normal:.0?}"));
-    ensure!(normal < TIMEOUT / 3, "the nodes cannot hold the base load; raise --cpu, or use a quieter machine");
+    say(format_args!(
+        "capacity of a node: {capacity:.0} requests/s; 99th percentile at 60 % of it: {normal:.0?}"
+    ));
+    ensure!(
+        normal < TIMEOUT / 3,
+        "the nodes cannot hold the base load; raise --cpu, or use a quieter machine"
+    );
     let mut results = Vec::new();
     let providers = scenario.watched.len() + args.witness.len();
     // Discard what was recorded before the first cause.
     quiet.take();
     scenario.observer.take();
-    for &cause in if args.causes.is_empty() { OverloadCause::value_variants() } else { &args.causes } {
+    for &cause in if args.causes.is_empty() {
+        OverloadCause::value_variants()
+    } else {
+        &args.causes
+    } {
         let extra = scenario.apply(cause, args, capacity).await?;
         let usual = base[0].take();
-        let in_time = usual.in_time + if cause == OverloadCause::Surge { extra.in_time } else { 0 };
+        let in_time = usual.in_time
+            + if cause == OverloadCause::Surge {
+                extra.in_time
+            } else {
+                0
+            };
         let recovery_seconds = recovery(&base, normal).await;
         let seen = scenario.observer.take();
-        ensure!(scenario.tasks.try_join_next().is_none(), "a witness has ended");
+        ensure!(
+            scenario.tasks.try_join_next().is_none(),
+            "a witness has ended"
+        );
         let result = OverloadResult {
             cause,
             missing_instances: providers.saturating_sub(seen.shortest_list.unwrap_or(providers)),
@@ -312,18 +436,33 @@ pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCo
             slowest_quiet_seconds: quiet.take().latency(1.0).as_secs_f64(),
             goodput: in_time as f64 / args.duration.as_secs_f64() / capacity,
             recovery_seconds,
-            generator_late: [usual, extra].iter().any(|sample| sample.sent_late * 50 > sample.sent),
+            generator_late: [usual, extra]
+                .iter()
+                .any(|sample| sample.sent_late * 50 > sample.sent),
         };
         if !as_json {
             result.print()?;
         }
         results.push(result);
     }
-    let failed = results.iter().filter(|result| result.verdict() != "passed").count();
+    let failed = results
+        .iter()
+        .filter(|result| result.verdict() != "passed")
+        .count();
     if as_json {
-        print(format_args!("{}", serde_json::json!({"workload": "overload", "capacity": capacity, "runs": results})))?;
+        print(format_args!(
+            "{}",
+            serde_json::json!({"workload": "overload", "capacity": capacity, "runs": results})
+        ))?;
     } else {
-        print(format_args!("{} passed, {failed} failed", results.len() - failed))?;
+        print(format_args!(
+            "{} passed, {failed} failed",
+            results.len() - failed
+        ))?;
     }
-    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if failed == 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }

@@ -1,4 +1,5 @@
-//! Watches for what overload must never cause: missing instances, nodes that are declared down, and elections.
+//! Watches for what overload must never cause: missing instances, nodes that are declared down, and
+//! elections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,27 +38,39 @@ pub(super) struct Observations {
 pub(super) struct OverloadObserver(Arc<Mutex<Observations>>);
 
 impl OverloadObserver {
-    /// Returns the observations since the last call, and resets them. The newest Raft term is kept, so that the next
-    /// election is noticed.
+    /// Returns the observations since the last call, and resets them. The newest Raft term is kept,
+    /// so that the next election is noticed.
     pub(super) fn take(&self) -> Observations {
         let mut seen = self.0.lock();
         let terms = seen.terms.last().into_iter().copied().collect();
-        std::mem::replace(&mut seen, Observations { terms, ..Observations::default() })
+        std::mem::replace(
+            &mut seen,
+            Observations {
+                terms,
+                ..Observations::default()
+            },
+        )
     }
 
     /// How many witnesses have most recently printed a list with this many instances.
     pub(super) fn count_witnesses_with(&self, instances: usize) -> usize {
-        self.0.lock().witness_lists.values().filter(|listed| **listed == instances).count()
+        self.0
+            .lock()
+            .witness_lists
+            .values()
+            .filter(|listed| **listed == instances)
+            .count()
     }
 
-    /// Records the length of a received list. Only the minimum is kept, because it shows whether instances went
-    /// missing.
+    /// Records the length of a received list. Only the minimum is kept, because it shows whether
+    /// instances went missing.
     fn listed(&self, instances: usize) {
         let shortest = &mut self.0.lock().shortest_list;
         *shortest = Some(shortest.unwrap_or(instances).min(instances));
     }
 
-    /// The callback for subscribers of the watched service. It records the number of healthy instances in each push.
+    /// The callback for subscribers of the watched service. It records the number of healthy
+    /// instances in each push.
     pub(super) fn on_push(&self) -> PushCallback {
         let observer = self.clone();
         Arc::new(move |push| {
@@ -66,23 +79,28 @@ impl OverloadObserver {
         })
     }
 
-    /// Asks a node once a second which members are down and which Raft term it has, and records that. Never completes.
+    /// Asks a node once a second which members are down and which Raft term it has, and records
+    /// that. Never completes.
     pub(super) async fn poll(self, admin: AdminClient, node: usize) {
         loop {
             if let Ok(cluster) = admin.call(node, Method::GET, "/roster/v1/cluster").await {
-                let down =
-                    cluster["members"].as_array().into_iter().flatten().filter(|member| member["state"] == "down");
+                let down = cluster["members"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|member| member["state"] == "down");
                 let mut seen = self.0.lock();
-                seen.down.extend(down.map(|member| member["address"].to_string()));
+                seen.down
+                    .extend(down.map(|member| member["address"].to_string()));
                 seen.terms.extend(cluster["raft"]["term"].as_u64());
             }
             sleep(Duration::from_secs(1)).await;
         }
     }
 
-    /// Starts `command`, a client with a real SDK, which registers `instance` in the watched service, or subscribes to
-    /// it if that is `None`. The returned future records the lengths of the lists that the program prints. Dropping it
-    /// kills the program.
+    /// Starts `command`, a client with a real SDK, which registers `instance` in the watched
+    /// service, or subscribes to it if that is `None`. The returned future records the lengths of
+    /// the lists that the program prints. Dropping it kills the program.
     pub(super) fn witness(
         &self,
         command: &str,
@@ -94,27 +112,56 @@ impl OverloadObserver {
         let mut program = Command::new(words.next().context("--witness is empty")?);
         program
             .args(words)
-            .args([servers, if instance.is_some() { "publish" } else { "watch" }, WATCHED])
+            .args([
+                servers,
+                if instance.is_some() {
+                    "publish"
+                } else {
+                    "watch"
+                },
+                WATCHED,
+            ])
             .args(instance);
-        program.env("NACOS_USERNAME", roster_model::FIRST_ADMIN).env("NACOS_PASSWORD", PASSWORD);
-        program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
-        let mut child = program.spawn().with_context(|| format!("cannot start {command}"))?;
+        program
+            .env("NACOS_USERNAME", roster_model::FIRST_ADMIN)
+            .env("NACOS_PASSWORD", PASSWORD);
+        program
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .kill_on_drop(true);
+        let mut child = program
+            .spawn()
+            .with_context(|| format!("cannot start {command}"))?;
         let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
         let command = command.to_owned();
         Ok(async move {
             let _running = child;
             while let Ok(Some(line)) = lines.next_line().await {
                 if let Some(list) = line.strip_prefix("LIST ") {
-                    let healthy = list.split(',').filter(|instance| !instance.ends_with(['!', '-'])).count();
+                    let healthy = list
+                        .split(',')
+                        .filter(|instance| !instance.ends_with(['!', '-']))
+                        .count();
                     observer.listed(healthy);
-                    observer.0.lock().witness_lists.insert(command.clone(), healthy);
+                    observer
+                        .0
+                        .lock()
+                        .witness_lists
+                        .insert(command.clone(), healthy);
                 }
             }
         })
     }
 }
 
-/// The number of healthy instances in the JSON of a service, from a query or a push. 0 if the JSON has no `hosts`.
+/// The number of healthy instances in the JSON of a service, from a query or a push. 0 if the JSON
+/// has no `hosts`.
 pub(super) fn count_healthy(list: &Value) -> usize {
-    list["hosts"].as_array().into_iter().flatten().filter(|host| host["healthy"] == true).count()
+    list["hosts"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|host| host["healthy"] == true)
+        .count()
 }

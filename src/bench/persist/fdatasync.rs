@@ -1,4 +1,5 @@
-//! Measures how fast the disk is: appends to a file and syncs it, again and again. The file is removed afterwards.
+//! Measures how fast the disk is: appends to a file and syncs it, again and again. The file is
+//! removed afterwards.
 
 use std::{
     fs::{self, OpenOptions},
@@ -24,17 +25,19 @@ pub struct DiskSpeed {
 }
 
 impl DiskSpeed {
-    /// Measures how fast the disk of `dir` syncs: appends to a temporary file there and calls `fdatasync`, again and
-    /// again. Blocks the thread for a second.
+    /// Measures how fast the disk of `dir` syncs: appends to a temporary file there and calls
+    /// `fdatasync`, again and again. Blocks the thread for a second.
     pub fn measure(dir: &Path) -> Result<Self> {
         let path = dir.join(format!("roster-bench-fdatasync-{}", std::process::id()));
-        let measured = Self::measure_at(&path).with_context(|| format!("writing {}", path.display()));
+        let measured =
+            Self::measure_at(&path).with_context(|| format!("writing {}", path.display()));
         // If this fails, a small file stays. The error, if any, is in `measured`.
         let _ = fs::remove_file(&path);
         measured
     }
 
-    /// Appends to the file at `path` and syncs it repeatedly for [`DURATION`], and records each latency.
+    /// Appends to the file at `path` and syncs it repeatedly for [`DURATION`], and records each
+    /// latency.
     fn measure_at(path: &Path) -> Result<Self> {
         let mut file = OpenOptions::new().append(true).create(true).open(path)?;
         let mut each = latencies();
@@ -45,7 +48,10 @@ impl DiskSpeed {
             file.sync_data()?;
             record(&mut each, asked.elapsed());
         }
-        Ok(Self { each, seconds: began.elapsed().as_secs_f64() })
+        Ok(Self {
+            each,
+            seconds: began.elapsed().as_secs_f64(),
+        })
     }
 
     /// The median time of one append with its `fdatasync`, in microseconds.
@@ -55,7 +61,10 @@ impl DiskSpeed {
 
     /// Adds the rate and the latencies of `fdatasync` to a result.
     pub(crate) fn report(&self, run: &mut RunResult) {
-        run.figure("fdatasync_per_second", per(self.each.len() as f64, self.seconds));
+        run.figure(
+            "fdatasync_per_second",
+            per(self.each.len() as f64, self.seconds),
+        );
         run.percentiles("fdatasync", &self.each);
     }
 }

@@ -20,7 +20,8 @@ pub struct PersistLoad {
     /// Number of services that the instances are spread over
     #[arg(long, default_value_t = 100)]
     pub services: usize,
-    /// Existing directory for temporary nodes and for measuring fdatasync [default: the directory for temporary files]
+    /// Existing directory for temporary nodes and for measuring fdatasync [default: the directory
+    /// for temporary files]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -37,18 +38,24 @@ pub enum WriteTarget {
 }
 
 impl PersistLoad {
-    /// The directory for the data of temporary nodes and for measuring `fdatasync`: `--dir`, or else the system's
-    /// directory for temporary files.
+    /// The directory for the data of temporary nodes and for measuring `fdatasync`: `--dir`, or
+    /// else the system's directory for temporary files.
     pub fn dir(&self) -> PathBuf {
         self.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
-    /// Fails if `--services` or a number of `--writers` is 0, or if there are fewer instances than writers.
+    /// Fails if `--services` or a number of `--writers` is 0, or if there are fewer instances than
+    /// writers.
     pub fn check(&self) -> Result<()> {
         ensure!(self.services > 0, "--services must be at least 1");
-        ensure!(self.writers.iter().all(|writers| *writers > 0), "--writers must be at least 1");
         ensure!(
-            self.writers.iter().all(|writers| self.instances >= *writers),
+            self.writers.iter().all(|writers| *writers > 0),
+            "--writers must be at least 1"
+        );
+        ensure!(
+            self.writers
+                .iter()
+                .all(|writers| self.instances >= *writers),
             "--instances must be at least --writers"
         );
         Ok(())
@@ -56,7 +63,8 @@ impl PersistLoad {
 }
 
 impl WriteTarget {
-    /// Whether this value of `--at` sends writes to a node. `leads` says whether that node is the Raft leader.
+    /// Whether this value of `--at` sends writes to a node. `leads` says whether that node is the
+    /// Raft leader.
     pub fn asks(self, leads: bool) -> bool {
         self == Self::All || leads == (self == Self::Leader)
     }

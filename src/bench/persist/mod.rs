@@ -1,7 +1,9 @@
-//! `roster bench persist`: writes persistent instances over HTTP, with several numbers of writers one after the other.
+//! `roster bench persist`: writes persistent instances over HTTP, with several numbers of writers
+//! one after the other.
 //!
-//! Each writer has its own connection and makes one write at a time. Each write changes something. Before each run the
-//! speed of `fdatasync` on the same disk is measured. Snapshots and purges of the log during a run are counted.
+//! Each writer has its own connection and makes one write at a time. Each write changes something.
+//! Before each run the speed of `fdatasync` on the same disk is measured. Snapshots and purges of
+//! the log during a run are counted.
 
 mod fdatasync;
 mod load;
@@ -38,7 +40,8 @@ pub struct PersistWorkload {
     load: PersistLoad,
     #[command(flatten)]
     length: RunLength,
-    /// Number of log entries after which temporary nodes make a snapshot [default: the default of a node]
+    /// Number of log entries after which temporary nodes make a snapshot [default: the default of a
+    /// node]
     #[arg(long)]
     snapshot_entries: Option<u64>,
 }
@@ -46,11 +49,19 @@ pub struct PersistWorkload {
 impl PersistWorkload {
     /// Starts a temporary cluster. It stops when the returned value is dropped.
     pub(crate) fn start_nodes(&self, context: &ContextPath) -> Result<TemporaryCluster> {
-        let mut more = vec!["--context-path".to_owned(), format!("{}/", context.prefix())];
+        let mut more = vec![
+            "--context-path".to_owned(),
+            format!("{}/", context.prefix()),
+        ];
         if let Some(entries) = self.snapshot_entries {
             more.extend(["--snapshot-entries".to_owned(), entries.to_string()]);
         }
-        TemporaryCluster::start(&this_program()?, ClusterSize::voters(NODES), &self.load.dir(), &more)
+        TemporaryCluster::start(
+            &this_program()?,
+            ClusterSize::voters(NODES),
+            &self.load.dir(),
+            &more,
+        )
     }
 }
 
@@ -60,13 +71,15 @@ pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<R
     raft_status::settled(session).await?;
     let mut runs = Vec::new();
     for (number, writers) in args.load.writers.iter().enumerate() {
-        runs.push(measure_writers(&session.again(number), &args.load, &args.length, *writers).await?);
+        runs.push(
+            measure_writers(&session.again(number), &args.load, &args.length, *writers).await?,
+        );
     }
     Ok(runs)
 }
 
-/// Measures persistent writes with this number of concurrent writers. Also reports the speed of the disk, snapshots,
-/// log purges, and the memory of each node.
+/// Measures persistent writes with this number of concurrent writers. Also reports the speed of the
+/// disk, snapshots, log purges, and the memory of each node.
 async fn measure_writers(
     session: &BenchSession,
     load: &PersistLoad,
@@ -77,7 +90,9 @@ async fn measure_writers(
     let idle = resident(&session.target.pids)?;
     let dir = load.dir();
     session.phase("fdatasync", 0);
-    let disk = tokio::task::spawn_blocking(move || DiskSpeed::measure(&dir)).await.context("measuring the disk")??;
+    let disk = tokio::task::spawn_blocking(move || DiskSpeed::measure(&dir))
+        .await
+        .context("measuring the disk")??;
     let asked = asked(&raft_status::of_all(session).await?, load.at)?;
     let names = session.services(load.services);
     let writing = |first: usize| WriteWorker {
@@ -85,10 +100,16 @@ async fn measure_writers(
         cycle: InstanceCycle::new(&names, first, writers, load.instances),
     };
     let counted = CancellationToken::new();
-    let counting = tokio::spawn(raft_status::count_snapshots(HttpCaller::of_all(session), counted.clone()));
-    let mut run = closed_loop::measure(session, length, (0..writers).map(writing).collect()).await?;
+    let counting = tokio::spawn(raft_status::count_snapshots(
+        HttpCaller::of_all(session),
+        counted.clone(),
+    ));
+    let mut run =
+        closed_loop::measure(session, length, (0..writers).map(writing).collect()).await?;
     counted.cancel();
-    let (snapshots, purges) = counting.await.context("the task that counts snapshots panicked")??;
+    let (snapshots, purges) = counting
+        .await
+        .context("the task that counts snapshots panicked")??;
     run.count("writers", writers as u64);
     run.count("snapshots", snapshots);
     run.count("purges", purges);
@@ -97,7 +118,11 @@ async fn measure_writers(
         run.figure("p50_to_fdatasync", per(p50 as f64, disk.p50()));
     }
     tokio::time::sleep(SETTLE).await;
-    for (number, (before, after)) in idle.into_iter().zip(resident(&session.target.pids)?).enumerate() {
+    for (number, (before, after)) in idle
+        .into_iter()
+        .zip(resident(&session.target.pids)?)
+        .enumerate()
+    {
         run.count(&format!("node{}_rss_bytes_before", number + 1), before);
         run.count(&format!("node{}_rss_bytes_after", number + 1), after);
     }
@@ -105,17 +130,24 @@ async fn measure_writers(
     Ok(run.headed(format!("{writers} {plural}")))
 }
 
-/// The indices of the nodes that get the writes, as `--at` selects them by their Raft role. Fails if no node has that
-/// role.
+/// The indices of the nodes that get the writes, as `--at` selects them by their Raft role. Fails
+/// if no node has that role.
 fn asked(statuses: &[RaftStatus], at: WriteTarget) -> Result<Vec<usize>> {
-    let asked: Vec<usize> = (0..statuses.len()).filter(|place| at.asks(statuses[*place].leads)).collect();
-    ensure!(!asked.is_empty(), "this cluster has no node for --at {at:?}");
+    let asked: Vec<usize> = (0..statuses.len())
+        .filter(|place| at.asks(statuses[*place].leads))
+        .collect();
+    ensure!(
+        !asked.is_empty(),
+        "this cluster has no node for --at {at:?}"
+    );
     Ok(asked)
 }
 
 /// The resident memory of each process, in bytes.
 fn resident(pids: &[u32]) -> Result<Vec<u64>> {
-    pids.iter().map(|pid| Ok(ProcessStats::take(*pid)?.resident_bytes)).collect()
+    pids.iter()
+        .map(|pid| Ok(ProcessStats::take(*pid)?.resident_bytes))
+        .collect()
 }
 
 struct WriteWorker {
@@ -124,7 +156,8 @@ struct WriteWorker {
 }
 
 impl LoopWorker for WriteWorker {
-    /// Writes the next persistent instance of this worker's cycle, with metadata that changes in each round.
+    /// Writes the next persistent instance of this worker's cycle, with metadata that changes in
+    /// each round.
     async fn step(&mut self) -> Result<(), CallError> {
         // The metadata must change, because a write that changes nothing is not proposed.
         let ask = self.cycle.next(true).persist();

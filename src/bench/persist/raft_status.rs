@@ -1,4 +1,5 @@
-//! Reads the Raft status of the nodes: who leads, and how far snapshots and purges of the log have come.
+//! Reads the Raft status of the nodes: who leads, and how far snapshots and purges of the log have
+//! come.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,8 @@ use crate::{
 /// Longest wait for a cluster to have a leader that all nodes know.
 const SETTLING: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
-/// Pause between two reads during a measurement. It is longer, because each read costs the nodes a little.
+/// Pause between two reads during a measurement. It is longer, because each read costs the nodes a
+/// little.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
@@ -34,15 +36,22 @@ impl RaftStatus {
     /// Reads the status of the caller's node from `/roster/v1/cluster`.
     pub(crate) async fn of(caller: &mut HttpCaller) -> Result<Self, CallError> {
         let body = caller.call(message::cluster()).await?;
-        let cluster: Value = serde_json::from_slice(&body)
-            .map_err(|error| CallError::Wrong(format!("cannot parse the state of the cluster: {error}")))?;
+        let cluster: Value = serde_json::from_slice(&body).map_err(|error| {
+            CallError::Wrong(format!("cannot parse the state of the cluster: {error}"))
+        })?;
         let raft = &cluster["raft"];
-        let not_up = cluster["members"].as_array().into_iter().flatten().filter(|member| member["state"] != "up");
+        let not_up = cluster["members"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|member| member["state"] != "up");
         Ok(Self {
             leads: raft["role"] == "leader",
             knows_leader: raft["leader"].is_string(),
             term: raft["term"].as_u64(),
-            not_up: not_up.filter_map(|member| Some(member["address"].as_str()?.to_owned())).collect(),
+            not_up: not_up
+                .filter_map(|member| Some(member["address"].as_str()?.to_owned()))
+                .collect(),
             snapshot: raft["snapshot"].as_u64(),
             purged: raft["purged"].as_u64(),
         })
@@ -58,15 +67,16 @@ pub(crate) async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     Ok(all)
 }
 
-/// Waits until there is exactly one leader, and all nodes know a leader, see each other as up and are ready. Fails
-/// after [`SETTLING`].
+/// Waits until there is exactly one leader, and all nodes know a leader, see each other as up and
+/// are ready. Fails after [`SETTLING`].
 pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
     session.phase("waiting for a leader", 0);
     let until = Instant::now() + SETTLING;
     loop {
         let statuses = of_all(session).await;
         let has_leader = statuses.as_ref().is_ok_and(|all| {
-            all.iter().all(|one| one.knows_leader && one.not_up.is_empty())
+            all.iter()
+                .all(|one| one.knows_leader && one.not_up.is_empty())
                 && all.iter().filter(|one| one.leads).count() == 1
         });
         if has_leader && all_ready(session).await {
@@ -90,8 +100,9 @@ async fn all_ready(session: &BenchSession) -> bool {
     true
 }
 
-/// Polls the nodes of `callers` until `end`, and returns how many Raft snapshots and how many log purges they made in
-/// total. Several between two reads of a node count as one. Fails if a node does not answer.
+/// Polls the nodes of `callers` until `end`, and returns how many Raft snapshots and how many log
+/// purges they made in total. Several between two reads of a node count as one. Fails if a node
+/// does not answer.
 pub(crate) async fn count_snapshots(
     mut callers: Vec<HttpCaller>,
     end: CancellationToken,

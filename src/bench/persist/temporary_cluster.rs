@@ -1,6 +1,6 @@
-//! A temporary cluster for one measurement: processes of a Roster binary on free ports, with their data in a temporary
-//! directory. Dropping it stops the processes and removes the directory. The processes also stop if this process is
-//! killed.
+//! A temporary cluster for one measurement: processes of a Roster binary on free ports, with their
+//! data in a temporary directory. Dropping it stops the processes and removes the directory. The
+//! processes also stop if this process is killed.
 
 use std::{
     fs,
@@ -20,15 +20,22 @@ pub struct TemporaryCluster {
 }
 
 impl TemporaryCluster {
-    /// Starts the nodes with their data in a new directory in `below`, without waiting until they are ready. `more`
-    /// are additional arguments of each node. The nodes also inherit `ROSTER_*` settings from the environment.
+    /// Starts the nodes with their data in a new directory in `below`, without waiting until they
+    /// are ready. `more` are additional arguments of each node. The nodes also inherit `ROSTER_*`
+    /// settings from the environment.
     pub fn start(binary: &Path, size: ClusterSize, below: &Path, more: &[String]) -> Result<Self> {
         let ports = free_ports(size.nodes())?;
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let voters = ports[..size.voters].iter().copied().map(address).collect::<Vec<_>>().join(",");
+        let voters = ports[..size.voters]
+            .iter()
+            .copied()
+            .map(address)
+            .collect::<Vec<_>>()
+            .join(",");
         let launcher = |(number, port): (usize, u16)| {
-            let launcher = NodeLauncher::new(Command::new(binary), port, &dir.join(port.to_string()));
+            let launcher =
+                NodeLauncher::new(Command::new(binary), port, &dir.join(port.to_string()));
             let mut launcher = if number < size.voters {
                 launcher.member_of(&voters, &address(port))
             } else {
@@ -37,12 +44,17 @@ impl TemporaryCluster {
             launcher.command.args(["--log", "error"]).args(more);
             (port, launcher)
         };
-        let mut own = Self { launchers: ports.into_iter().enumerate().map(launcher).collect(), dir, nodes: Vec::new() };
+        let mut own = Self {
+            launchers: ports.into_iter().enumerate().map(launcher).collect(),
+            dir,
+            nodes: Vec::new(),
+        };
         own.restart()?;
         Ok(own)
     }
 
-    /// Kills all nodes with SIGKILL, and starts them with their data. Does not wait until they are ready.
+    /// Kills all nodes with SIGKILL, and starts them with their data. Does not wait until they are
+    /// ready.
     pub fn restart(&mut self) -> Result<()> {
         self.nodes.clear();
         for (_, launcher) in &mut self.launchers {
@@ -63,7 +75,10 @@ impl TemporaryCluster {
 
     /// The main address of each node, beginning with the voters.
     pub fn addresses(&self) -> Vec<String> {
-        self.launchers.iter().map(|(port, _)| address(*port)).collect()
+        self.launchers
+            .iter()
+            .map(|(port, _)| address(*port))
+            .collect()
     }
 
     /// The process id of each node, in the same order as `addresses`.
@@ -76,7 +91,10 @@ impl Drop for TemporaryCluster {
     fn drop(&mut self) {
         self.nodes.clear();
         if let Err(error) = fs::remove_dir_all(&self.dir) {
-            say(format_args!("cannot remove {}: {error}", self.dir.display()));
+            say(format_args!(
+                "cannot remove {}: {error}",
+                self.dir.display()
+            ));
         }
     }
 }

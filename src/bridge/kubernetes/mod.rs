@@ -1,4 +1,5 @@
-//! The bridge to Kubernetes (decision 56). This file follows the labelled Services and their EndpointSlices.
+//! The bridge to Kubernetes (decision 56). This file follows the labelled Services and their
+//! EndpointSlices.
 //!
 //! - `objects.rs` has the copy of both, and turns pods into instances.
 //! - `drain.rs` drains what terminating pods have registered themselves.
@@ -40,7 +41,8 @@ use crate::{
     task::{BridgeTask, CHECK_INTERVAL},
 };
 
-/// Everything is listed anew this often. After a restore of etcd, a watch skips changes without an error.
+/// Everything is listed anew this often. After a restore of etcd, a watch skips changes without an
+/// error.
 const RELIST: Duration = Duration::from_secs(300);
 /// The server ends each watch after so many seconds, so a silent connection is noticed.
 const WATCH_SECONDS: u32 = 10;
@@ -55,11 +57,12 @@ struct KubernetesSession<'a> {
     pods_changed: Notify,
 }
 
-/// The events of one or more watches. Each watch yields None once, when its initial list is complete.
+/// The events of one or more watches. Each watch yields None once, when its initial list is
+/// complete.
 type ObjectChanges = BoxStream<'static, Result<Option<ObjectChange>, BridgeError>>;
 
-/// Runs the bridge to Kubernetes. Starts again from a full list after each error, and every [`RELIST`]. Never
-/// completes.
+/// Runs the bridge to Kubernetes. Starts again from a full list after each error, and every
+/// [`RELIST`]. Never completes.
 pub(super) async fn run(task: &BridgeTask, scope: &KubernetesScope) {
     // kube takes the provider of the process. An error says that it is installed already.
     let _ = std::sync::Arc::unwrap_or_clone(roster_net::tls::provider()).install_default();
@@ -72,7 +75,8 @@ pub(super) async fn run(task: &BridgeTask, scope: &KubernetesScope) {
     }
 }
 
-/// Creates a client from the kubeconfig or the pod's service account, with short timeouts and without retries.
+/// Creates a client from the kubeconfig or the pod's service account, with short timeouts and
+/// without retries.
 async fn connect() -> anyhow::Result<Client> {
     let mut config = Config::infer().await?;
     // By default a call is repeated for minutes, and a read waits for ever.
@@ -82,36 +86,61 @@ async fn connect() -> anyhow::Result<Client> {
     Ok(Client::try_from(config)?)
 }
 
-/// The text of an error for the operator, cut to 400 characters, and without the dump of the response that kube adds to
-/// its message.
+/// The text of an error for the operator, cut to 400 characters, and without the dump of the
+/// response that kube adds to its message.
 fn brief(error: &impl ToString) -> String {
-    format!("{:.400}", error.to_string().split(" (Status {").next().unwrap_or_default())
+    format!(
+        "{:.400}",
+        error
+            .to_string()
+            .split(" (Status {")
+            .next()
+            .unwrap_or_default()
+    )
 }
 
 /// The API for objects of kind `K` in one namespace, or in all namespaces for `*`.
-fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(client: &Client, namespace: &str) -> Api<K> {
-    if namespace == "*" { Api::all(client.clone()) } else { Api::namespaced(client.clone(), namespace) }
+fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(
+    client: &Client,
+    namespace: &str,
+) -> Api<K> {
+    if namespace == "*" {
+        Api::all(client.clone())
+    } else {
+        Api::namespaced(client.clone(), namespace)
+    }
 }
 
-/// Lists and then watches the objects of one kind that have the bridge label. `change` wraps an object and whether it
-/// still exists. Any error ends the session, so a stream has only one initial list.
+/// Lists and then watches the objects of one kind that have the bridge label. `change` wraps an
+/// object and whether it still exists. Any error ends the session, so a stream has only one initial
+/// list.
 fn watch<K>(api: Api<K>, change: fn(Box<K>, bool) -> ObjectChange) -> ObjectChanges
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
 {
-    let events =
-        watcher::watcher(api, watcher::Config::default().labels(&format!("{LABEL}=true")).timeout(WATCH_SECONDS));
-    let events = events.map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {}", brief(&error))));
+    let events = watcher::watcher(
+        api,
+        watcher::Config::default()
+            .labels(&format!("{LABEL}=true"))
+            .timeout(WATCH_SECONDS),
+    );
+    let events = events
+        .map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {}", brief(&error))));
     let read = move |event| match event {
         Event::Init => None,
         Event::InitDone => Some(None),
-        Event::Apply(object) | Event::InitApply(object) => Some(Some(change(Box::new(object), true))),
+        Event::Apply(object) | Event::InitApply(object) => {
+            Some(Some(change(Box::new(object), true)))
+        }
         Event::Delete(object) => Some(Some(change(Box::new(object), false))),
     };
-    events.try_filter_map(move |event| std::future::ready(Ok(read(event)))).boxed()
+    events
+        .try_filter_map(move |event| std::future::ready(Ok(read(event))))
+        .boxed()
 }
 
-/// Runs one session: lists all labelled Services and slices, and then imports, exports and drains until an error.
+/// Runs one session: lists all labelled Services and slices, and then imports, exports and drains
+/// until an error.
 async fn follow(
     task: &BridgeTask,
     scope: &KubernetesScope,
@@ -133,7 +162,12 @@ async fn follow(
         }
     }
     task.reset();
-    let session = KubernetesSession { task, client, objects: Mutex::new(objects), pods_changed: Notify::new() };
+    let session = KubernetesSession {
+        task,
+        client,
+        objects: Mutex::new(objects),
+        pods_changed: Notify::new(),
+    };
     session.import_changed().await;
     let parts = [
         session.import(changes).boxed(),
@@ -144,18 +178,25 @@ async fn follow(
     select_all(parts).await.0
 }
 
-/// The next event of the watches. None marks the end of an initial list. The end of the stream is an error.
+/// The next event of the watches. None marks the end of an initial list. The end of the stream is
+/// an error.
 async fn next(changes: &mut ObjectChanges) -> Result<Option<ObjectChange>, BridgeError> {
-    changes.try_next().await?.ok_or_else(|| BridgeError::Unreachable(format!("{API_SERVER} has ended the watch")))
+    changes
+        .try_next()
+        .await?
+        .ok_or_else(|| BridgeError::Unreachable(format!("{API_SERVER} has ended the watch")))
 }
 
 impl KubernetesSession<'_> {
-    /// Applies watch events to the local objects in batches, and imports the affected services, until a watch fails.
+    /// Applies watch events to the local objects in batches, and imports the affected services,
+    /// until a watch fails.
     async fn import(&self, mut changes: ObjectChanges) -> Result<Infallible, BridgeError> {
         loop {
             let first = next(&mut changes).await;
             // Slices change in bursts.
-            for change in [first].into_iter().chain(std::iter::from_fn(|| next(&mut changes).now_or_never()).take(100))
+            for change in [first]
+                .into_iter()
+                .chain(std::iter::from_fn(|| next(&mut changes).now_or_never()).take(100))
             {
                 if let Some(change) = change? {
                     self.objects.lock().apply(change);
@@ -165,8 +206,8 @@ impl KubernetesSession<'_> {
         }
     }
 
-    /// Imports the pods of the services that changed since the last call, reports misconfigured Services, and wakes the
-    /// drain loop.
+    /// Imports the pods of the services that changed since the last call, reports misconfigured
+    /// Services, and wakes the drain loop.
     async fn import_changed(&self) {
         self.pods_changed.notify_one();
         let (services, faults): (BTreeSet<_>, _) = self.objects.lock().take_changed();
@@ -179,13 +220,15 @@ impl KubernetesSession<'_> {
         }
     }
 
-    /// Sends a small request to the API server every second, because a watch is slow to notice a silent server. Each
-    /// answer confirms the imported data, and an error ends the session.
+    /// Sends a small request to the API server every second, because a watch is slow to notice a
+    /// silent server. Each answer confirms the imported data, and an error ends the session.
     async fn probe(&self, scope: &KubernetesScope) -> Result<Infallible, BridgeError> {
         let services = api::<Service>(&self.client, scope.watched().first().unwrap_or(&"*"));
         loop {
-            with_timeout(API_SERVER, TIMEOUT, async { Ok(services.list(&ListParams::default().limit(1)).await?) })
-                .await?;
+            with_timeout(API_SERVER, TIMEOUT, async {
+                Ok(services.list(&ListParams::default().limit(1)).await?)
+            })
+            .await?;
             self.task.confirm().await;
             sleep(CHECK_INTERVAL).await;
         }

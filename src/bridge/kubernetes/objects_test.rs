@@ -14,7 +14,8 @@ fn orders(namespace: &str) -> Arc<ServiceKey> {
     Arc::new(ServiceKey::new(namespace, "", "orders").expect("legal"))
 }
 
-/// The Service `shop/orders` with this `roster/namespace`, and its pods: a serving, a starting and a terminating one.
+/// The Service `shop/orders` with this `roster/namespace`, and its pods: a serving, a starting and
+/// a terminating one.
 fn objects(annotation: &str) -> KubernetesObjects {
     let service = json!({
         "metadata": {"namespace": "shop", "name": "orders", "annotations": {"roster/namespace": annotation}},
@@ -31,8 +32,14 @@ fn objects(annotation: &str) -> KubernetesObjects {
         ],
     });
     let mut objects = KubernetesObjects::new("shop=prod+test".parse().expect("valid"));
-    objects.apply(ObjectChange::Slice(from_value(slice).expect("a slice"), true));
-    objects.apply(ObjectChange::Service(from_value(service).expect("a Service"), true));
+    objects.apply(ObjectChange::Slice(
+        from_value(slice).expect("a slice"),
+        true,
+    ));
+    objects.apply(ObjectChange::Service(
+        from_value(service).expect("a Service"),
+        true,
+    ));
     objects
 }
 
@@ -40,23 +47,47 @@ fn objects(annotation: &str) -> KubernetesObjects {
 fn pods_become_instances_in_a_mapped_namespace() {
     for (annotation, namespace) in [("", "prod"), ("test", "test")] {
         let instances = objects(annotation).imported(orders(namespace)).instances;
-        let states: Vec<_> = instances.iter().map(|one| (one.port, one.healthy, one.enabled)).collect();
-        assert_eq!(states, [(8080, true, true), (8080, false, true), (8080, true, false)]);
+        let states: Vec<_> = instances
+            .iter()
+            .map(|one| (one.port, one.healthy, one.enabled))
+            .collect();
+        assert_eq!(
+            states,
+            [(8080, true, true), (8080, false, true), (8080, true, false)]
+        );
     }
 }
 
 #[test]
 fn a_service_cannot_name_another_namespace() {
     let mut objects = objects("public");
-    assert!(objects.imported(orders("public")).instances.is_empty() && objects.terminating().next().is_none());
-    assert!(objects.take_changed().1.values().flatten().any(|fault| fault.contains("does not map shop")));
+    assert!(
+        objects.imported(orders("public")).instances.is_empty()
+            && objects.terminating().next().is_none()
+    );
+    assert!(
+        objects
+            .take_changed()
+            .1
+            .values()
+            .flatten()
+            .any(|fault| fault.contains("does not map shop"))
+    );
 }
 
 #[test]
 fn a_terminating_pod_drains_all_its_ports_but_only_in_mapped_namespaces() {
     let objects = objects("");
-    let drained = |namespace| objects.terminating().filter(|(_, is_mapped)| is_mapped(&orders(namespace))).count();
-    assert_eq!(["prod", "test", "public", "shop"].map(drained), [2, 2, 0, 0]);
+    let drained = |namespace| {
+        objects
+            .terminating()
+            .filter(|(_, is_mapped)| is_mapped(&orders(namespace)))
+            .count()
+    };
+    assert_eq!(
+        ["prod", "test", "public", "shop"].map(drained),
+        [2, 2, 0, 0]
+    );
 }
 
 #[test]
@@ -72,9 +103,24 @@ fn slices_have_one_port_and_family_and_no_address_that_kubernetes_refuses() {
         ("db", 1),
         ("10.96.0.1", 1),
     ];
-    let instances = addresses.map(|(ip, port)| Instance { ip: ip.into(), port, ..Instance::default() });
-    let (all, faults) =
-        slices(name, service.binding.as_ref().expect("bound"), "roster-1", instances.iter(), &objects.cluster_ips);
-    let shapes: Vec<_> = all.values().map(|slice| (slice.address_type.as_str(), slice.endpoints.len())).collect();
-    assert_eq!((shapes, faults.len()), (vec![("IPv4", 2), ("IPv4", 1), ("IPv6", 1)], 3));
+    let instances = addresses.map(|(ip, port)| Instance {
+        ip: ip.into(),
+        port,
+        ..Instance::default()
+    });
+    let (all, faults) = slices(
+        name,
+        service.binding.as_ref().expect("bound"),
+        "roster-1",
+        instances.iter(),
+        &objects.cluster_ips,
+    );
+    let shapes: Vec<_> = all
+        .values()
+        .map(|slice| (slice.address_type.as_str(), slice.endpoints.len()))
+        .collect();
+    assert_eq!(
+        (shapes, faults.len()),
+        (vec![("IPv4", 2), ("IPv4", 1), ("IPv6", 1)], 3)
+    );
 }

@@ -12,59 +12,110 @@ use crate::{
     remote::BridgeError,
 };
 
-/// Converts a user of Nacos, with its bcrypt hash. The error tells the operator why the user cannot be copied.
+/// Converts a user of Nacos, with its bcrypt hash. The error tells the operator why the user cannot
+/// be copied.
 fn user(entry: &UserEntry) -> Result<CommittedValue, String> {
     let name = &entry.username;
     let hash = entry.password.as_deref().unwrap_or_default();
-    check_account_name("its name", name).map_err(|why| format!("user {name:.64} cannot move: {why}"))?;
+    check_account_name("its name", name)
+        .map_err(|why| format!("user {name:.64} cannot move: {why}"))?;
     match hash.parse::<bcrypt::HashParts>() {
         Ok(_) => Ok(CommittedValue::User(User::new(name, hash))),
-        Err(_) => Err(format!("user {name} cannot move: the source shows no bcrypt hash; create the user in Roster")),
+        Err(_) => Err(format!(
+            "user {name} cannot move: the source shows no bcrypt hash; create the user in Roster"
+        )),
     }
 }
 
 /// Converts a role assignment of Nacos. The error tells the operator why it cannot be copied.
 fn role(RoleEntry { role, username }: &RoleEntry) -> Result<CommittedValue, String> {
-    check_account_name("its name", role).map_err(|why| format!("role {role:.64} cannot move: {why}"))?;
-    Ok(CommittedValue::RoleMember(RoleMember { role: role.clone(), user: username.clone() }))
+    check_account_name("its name", role)
+        .map_err(|why| format!("role {role:.64} cannot move: {why}"))?;
+    Ok(CommittedValue::RoleMember(RoleMember {
+        role: role.clone(),
+        user: username.clone(),
+    }))
 }
 
 /// Converts a permission of Nacos. The error tells the operator why it cannot be copied.
-fn permission(PermissionEntry { role, resource, action }: &PermissionEntry) -> Result<CommittedValue, String> {
-    let refused =
-        |why: &dyn std::error::Error| format!("permission {resource:.128} of role {role:.64} cannot move: {why}");
+fn permission(
+    PermissionEntry {
+        role,
+        resource,
+        action,
+    }: &PermissionEntry,
+) -> Result<CommittedValue, String> {
+    let refused = |why: &dyn std::error::Error| {
+        format!("permission {resource:.128} of role {role:.64} cannot move: {why}")
+    };
     let resource = resource.parse().map_err(|why| refused(&why))?;
     let action = action.parse().map_err(|why| refused(&why))?;
-    Ok(CommittedValue::Permission(Permission { role: role.clone(), resource, action }))
+    Ok(CommittedValue::Permission(Permission {
+        role: role.clone(),
+        resource,
+        action,
+    }))
 }
 
 impl NacosServer {
-    /// Reads all users, then their roles, then the permissions. An inner error says why that entry cannot be copied.
-    pub(super) async fn accounts(&self) -> Result<Vec<Result<CommittedValue, String>>, BridgeError> {
+    /// Reads all users, then their roles, then the permissions. An inner error says why that entry
+    /// cannot be copied.
+    pub(super) async fn accounts(
+        &self,
+    ) -> Result<Vec<Result<CommittedValue, String>>, BridgeError> {
         if self.dialect == Dialect::RNacos {
-            return Ok(vec![Err("r-nacos does not list its users; create them in Roster".into())]);
+            return Ok(vec![Err("r-nacos does not list its users; create them \
+                                in Roster"
+                .into())]);
         }
-        let users = self.whole_list(self.pick("/v1/auth/users", "/v3/auth/user/list")).await?;
-        let roles = self.whole_list(self.pick("/v1/auth/roles", "/v3/auth/role/list")).await?;
-        let permissions = self.whole_list(self.pick("/v1/auth/permissions", "/v3/auth/permission/list")).await?;
-        Ok(users.iter().map(user).chain(roles.iter().map(role)).chain(permissions.iter().map(permission)).collect())
+        let users = self
+            .whole_list(self.pick("/v1/auth/users", "/v3/auth/user/list"))
+            .await?;
+        let roles = self
+            .whole_list(self.pick("/v1/auth/roles", "/v3/auth/role/list"))
+            .await?;
+        let permissions = self
+            .whole_list(self.pick("/v1/auth/permissions", "/v3/auth/permission/list"))
+            .await?;
+        Ok(users
+            .iter()
+            .map(user)
+            .chain(roles.iter().map(role))
+            .chain(permissions.iter().map(permission))
+            .collect())
     }
 
-    /// Reads all pages of a list of accounts. Fails if paging has skipped an entry, which would otherwise count as
-    /// deleted.
-    async fn whole_list<T: DeserializeOwned + Ord + Send>(&self, path: &str) -> Result<BTreeSet<T>, BridgeError> {
+    /// Reads all pages of a list of accounts. Fails if paging has skipped an entry, which would
+    /// otherwise count as deleted.
+    async fn whole_list<T: DeserializeOwned + Ord + Send>(
+        &self,
+        path: &str,
+    ) -> Result<BTreeSet<T>, BridgeError> {
         let mut all = BTreeSet::new();
-        if self.pages(path, &[("search", "accurate")], 1_000, &mut |one| _ = all.insert(one)).await? > all.len() {
-            return Err(BridgeError::Malformed(format!("{path} is shorter than its count")));
+        if self
+            .pages(path, &[("search", "accurate")], 1_000, &mut |one| {
+                _ = all.insert(one)
+            })
+            .await?
+            > all.len()
+        {
+            return Err(BridgeError::Malformed(format!(
+                "{path} is shorter than its count"
+            )));
         }
         Ok(all)
     }
 }
 
-/// Whether a hash is that of the password with which Nacos up to 2.2.3 presets its admin. That hash has the cost 10.
-/// Hashes with a much higher cost are not tried, because the source could keep a core busy for hours with one.
+/// Whether a hash is that of the password with which Nacos up to 2.2.3 presets its admin. That hash
+/// has the cost 10. Hashes with a much higher cost are not tried, because the source could keep a
+/// core busy for hours with one.
 pub(super) async fn is_factory_password(hash: CompactString) -> bool {
-    let is_cheap = hash.parse::<bcrypt::HashParts>().is_ok_and(|parts| parts.get_cost() <= 14);
+    let is_cheap = hash
+        .parse::<bcrypt::HashParts>()
+        .is_ok_and(|parts| parts.get_cost() <= 14);
     is_cheap
-        && tokio::task::spawn_blocking(move || bcrypt::verify("nacos", &hash).unwrap_or_default()).await.unwrap_or(true)
+        && tokio::task::spawn_blocking(move || bcrypt::verify("nacos", &hash).unwrap_or_default())
+            .await
+            .unwrap_or(true)
 }

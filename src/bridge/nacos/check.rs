@@ -56,13 +56,21 @@ async fn open<'a>(
     migration: &'a Migration,
     mode: SessionMode,
 ) -> Result<MigrationSession<'a>, BridgeError> {
-    let nacos = NacosConnection::open(NacosServer::any(&task.origin.mark, migration).await?, Box::new(|_| {})).await?;
+    let nacos = NacosConnection::open(
+        NacosServer::any(&task.origin.mark, migration).await?,
+        Box::new(|_| {}),
+    )
+    .await?;
     Ok(MigrationSession::new(task, migration, nacos, mode))
 }
 
-/// Tests the settings of a migration without changing anything: it must be able to connect, log in and read all lists,
-/// and Nacos must support writes unless the migration is read-only. Returns product and version.
-pub fn verify<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'a, Result<String, BridgeError>> {
+/// Tests the settings of a migration without changing anything: it must be able to connect, log in
+/// and read all lists, and Nacos must support writes unless the migration is read-only. Returns
+/// product and version.
+pub fn verify<'a>(
+    task: &'a BridgeTask,
+    migration: &'a Migration,
+) -> BoxFuture<'a, Result<String, BridgeError>> {
     Box::pin(async move {
         let session = open(task, migration, SessionMode::Preview).await?;
         if !migration.read_only {
@@ -71,7 +79,9 @@ pub fn verify<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'
         session.list().await?;
         if !migration.skip_users {
             let failed = |error| {
-                BridgeError::Invalid(format!("cannot read the users: {error}. Or leave them out with --skip-users"))
+                BridgeError::Invalid(format!(
+                    "cannot read the users: {error}. Or leave them out with --skip-users"
+                ))
             };
             session.nacos.server.accounts().await.map_err(failed)?;
         }
@@ -79,7 +89,8 @@ pub fn verify<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'
     })
 }
 
-/// For `roster migrate check`: counts everything that a migration would copy, and lists what it could not copy.
+/// For `roster migrate check`: counts everything that a migration would copy, and lists what it
+/// could not copy.
 pub fn inventory<'a>(
     task: &'a BridgeTask,
     migration: &'a Migration,
@@ -123,9 +134,13 @@ pub fn inventory<'a>(
     })
 }
 
-/// Reads all of Nacos anew and compares it with Roster, without changing either, to decide whether a step of the
-/// migration is safe. The report has what a running bridge would report, and also what is not copied yet.
-pub fn compare<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'a, Result<BridgeReport, BridgeError>> {
+/// Reads all of Nacos anew and compares it with Roster, without changing either, to decide whether
+/// a step of the migration is safe. The report has what a running bridge would report, and also
+/// what is not copied yet.
+pub fn compare<'a>(
+    task: &'a BridgeTask,
+    migration: &'a Migration,
+) -> BoxFuture<'a, Result<BridgeReport, BridgeError>> {
     Box::pin(async move {
         let session = open(task, migration, SessionMode::Compare).await?;
         let mut listing = list_all(&session).await?;
@@ -134,28 +149,46 @@ pub fn compare<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<
         }
         read_all(&session, listing).await?;
         let services = task.views().services(None).filter(|_| !migration.read_only);
-        let exported = services.map(|service| mirrored(&service.view(), &task.origin.mark).len()).sum();
-        Ok(BridgeReport { exported, ..task.report() })
+        let exported = services
+            .map(|service| mirrored(&service.view(), &task.origin.mark).len())
+            .sum();
+        Ok(BridgeReport {
+            exported,
+            ..task.report()
+        })
     })
 }
 
-/// Lists the items of Nacos in all namespaces, including namespaces that clients use but nobody created. With Nacos 3
-/// that takes one request for each client.
+/// Lists the items of Nacos in all namespaces, including namespaces that clients use but nobody
+/// created. With Nacos 3 that takes one request for each client.
 async fn list_all(session: &MigrationSession<'_>) -> Result<SourceListing, BridgeError> {
     let server = &session.nacos.server;
     if server.dialect == Dialect::Nacos3 {
-        session.scan_clients(server.client_ids().await?.into_iter().collect()).await?;
+        session
+            .scan_clients(server.client_ids().await?.into_iter().collect())
+            .await?;
     }
     session.list().await
 }
 
-/// Reads each listed item from Nacos, and records in the task how it differs from Roster. An unreadable item is a
-/// difference, not an error. Fails only if the connection was lost, because Nacos may then have restarted.
-async fn read_all(session: &MigrationSession<'_>, listing: SourceListing) -> Result<(), BridgeError> {
+/// Reads each listed item from Nacos, and records in the task how it differs from Roster. An
+/// unreadable item is a difference, not an error. Fails only if the connection was lost, because
+/// Nacos may then have restarted.
+async fn read_all(
+    session: &MigrationSession<'_>,
+    listing: SourceListing,
+) -> Result<(), BridgeError> {
     let read = |(item, summary): (SourceItem, Option<ItemSummary>)| async move {
-        let read = session.synchronize(&item, summary.unwrap_or_default().counts, None, &mut None).await;
-        session.task.record(&item, read.unwrap_or_else(|error| vec![item.unreadable(&error)]));
+        let read = session
+            .synchronize(&item, summary.unwrap_or_default().counts, None, &mut None)
+            .await;
+        session.task.record(
+            &item,
+            read.unwrap_or_else(|error| vec![item.unreadable(&error)]),
+        );
     };
-    stream::iter(listing).for_each_concurrent(PARALLEL, read).await;
+    stream::iter(listing)
+        .for_each_concurrent(PARALLEL, read)
+        .await;
     session.nacos.check().await
 }

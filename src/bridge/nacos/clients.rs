@@ -1,4 +1,5 @@
-//! Finds the members of a Nacos cluster, and their clients. A connection is known only to its own member.
+//! Finds the members of a Nacos cluster, and their clients. A connection is known only to its own
+//! member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,35 +16,61 @@ use crate::remote::{AGENT, BridgeError};
 const MEMBERS: usize = 64;
 
 impl NacosServer {
-    /// Asks Nacos for the main addresses of all members of its cluster, whatever their state. Fails if it names more
-    /// than `MEMBERS`.
+    /// Asks Nacos for the main addresses of all members of its cluster, whatever their state. Fails
+    /// if it names more than `MEMBERS`.
     pub(super) async fn members(&self) -> Result<BTreeSet<String>, BridgeError> {
-        let all: Vec<MemberEntry> =
-            self.remote.get(self.pick("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"), &[]).await?;
+        let all: Vec<MemberEntry> = self
+            .remote
+            .get(
+                self.pick("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"),
+                &[],
+            )
+            .await?;
         if all.len() > MEMBERS {
-            return Err(BridgeError::Malformed(format!("Nacos names more than {MEMBERS} members")));
+            return Err(BridgeError::Malformed(format!(
+                "Nacos names more than {MEMBERS} members"
+            )));
         }
         Ok(all.into_iter().map(|member| member.address).collect())
     }
 
-    /// Asks Nacos for the ids of all clients that register or subscribe, at any member. Each persistent instance also
-    /// has an id. The connections of a member that has ended stay listed for about three minutes.
+    /// Asks Nacos for the ids of all clients that register or subscribe, at any member. Each
+    /// persistent instance also has an id. The connections of a member that has ended stay listed
+    /// for about three minutes.
     pub(super) async fn client_ids(&self) -> Result<BTreeSet<String>, BridgeError> {
-        self.remote.get(self.pick("/v2/ns/client/list", "/v3/admin/ns/client/list"), &[]).await
+        self.remote
+            .get(
+                self.pick("/v2/ns/client/list", "/v3/admin/ns/client/list"),
+                &[],
+            )
+            .await
     }
 
-    /// Lists who still uses this member of Nacos: the clients over HTTP by id, and the open gRPC connections as
-    /// `id SDK application`. Connections of bridges and of other members are left out. Nacos before 2.2 does not show
-    /// its clients over HTTP.
+    /// Lists who still uses this member of Nacos: the clients over HTTP by id, and the open gRPC
+    /// connections as `id SDK application`. Connections of bridges and of other members are left
+    /// out. Nacos before 2.2 does not show its clients over HTTP.
     async fn clients(&self) -> Result<BTreeSet<String>, BridgeError> {
-        let mut all = if self.has_client_list { self.client_ids().await? } else { BTreeSet::new() };
+        let mut all = if self.has_client_list {
+            self.client_ids().await?
+        } else {
+            BTreeSet::new()
+        };
         all.retain(|id| id.ends_with("#true"));
-        let connections: BTreeMap<String, ConnectionEntry> =
-            self.remote.get(self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current"), &[]).await?;
+        let connections: BTreeMap<String, ConnectionEntry> = self
+            .remote
+            .get(
+                self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current"),
+                &[],
+            )
+            .await?;
         for (id, connection) in &connections {
             let about = connection.meta_info.as_deref().unwrap_or(connection);
-            let [agent, app] = [&about.version, &about.app_name].map(|text| text.as_deref().unwrap_or_default());
-            let source = about.labels.as_ref().and_then(|labels| labels.get("source")?.as_deref());
+            let [agent, app] =
+                [&about.version, &about.app_name].map(|text| text.as_deref().unwrap_or_default());
+            let source = about
+                .labels
+                .as_ref()
+                .and_then(|labels| labels.get("source")?.as_deref());
             if !agent.starts_with(AGENT) && source != Some("cluster") {
                 all.insert(format!("{id} {agent} {app}").trim().to_owned());
             }
@@ -53,31 +80,54 @@ impl NacosServer {
 }
 
 /// Connects to all these servers concurrently. Fails if any of them fails.
-async fn open_all(mark: &str, migration: &Migration, urls: &[String]) -> Result<Vec<NacosServer>, BridgeError> {
-    try_join_all(Vec::from_iter(urls.iter().map(|url| NacosServer::open(mark, migration, url, migration.rate)))).await
+async fn open_all(
+    mark: &str,
+    migration: &Migration,
+    urls: &[String],
+) -> Result<Vec<NacosServer>, BridgeError> {
+    try_join_all(Vec::from_iter(
+        urls.iter()
+            .map(|url| NacosServer::open(mark, migration, url, migration.rate)),
+    ))
+    .await
 }
 
-/// Connects to the URLs that the operator has given. None unless they all answer and cover exactly `members`. They are
-/// preferred because behind NAT the addresses that Nacos reports do not work.
-async fn named_members(mark: &str, migration: &Migration, members: &BTreeSet<String>) -> Option<Vec<NacosServer>> {
+/// Connects to the URLs that the operator has given. None unless they all answer and cover exactly
+/// `members`. They are preferred because behind NAT the addresses that Nacos reports do not work.
+async fn named_members(
+    mark: &str,
+    migration: &Migration,
+    members: &BTreeSet<String>,
+) -> Option<Vec<NacosServer>> {
     if migration.remote.urls.len() < members.len() {
         return None;
     }
-    let named = open_all(mark, migration, &migration.remote.urls).await.ok()?;
+    let named = open_all(mark, migration, &migration.remote.urls)
+        .await
+        .ok()?;
     let mut found = BTreeSet::new();
     for server in &named {
         let path = server.pick("/v1/core/cluster/self", "/v3/admin/core/cluster/node/self");
-        found.insert(server.remote.get::<MemberEntry>(path, &[]).await.ok()?.address);
+        found.insert(
+            server
+                .remote
+                .get::<MemberEntry>(path, &[])
+                .await
+                .ok()?
+                .address,
+        );
     }
     (found == *members).then_some(named)
 }
 
-/// Connects to every member of the Nacos cluster: by the operator's URLs if possible, or else by the addresses that
-/// Nacos reports.
+/// Connects to every member of the Nacos cluster: by the operator's URLs if possible, or else by
+/// the addresses that Nacos reports.
 async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServer>, BridgeError> {
     let first = NacosServer::any(mark, migration).await?;
     if first.dialect == Dialect::RNacos {
-        return Err(BridgeError::Invalid("r-nacos does not list its clients".into()));
+        return Err(BridgeError::Invalid(
+            "r-nacos does not list its clients".into(),
+        ));
     }
     let members = first.members().await?;
     if members.len() <= 1 {
@@ -86,15 +136,32 @@ async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServ
     if let Some(named) = named_members(mark, migration, &members).await {
         return Ok(named);
     }
-    let scheme = if first.remote.url.is_tls { "https" } else { "http" };
+    let scheme = if first.remote.url.is_tls {
+        "https"
+    } else {
+        "http"
+    };
     let path = first.remote.url.path.unwrap_or_default();
-    let urls: Vec<_> = members.iter().map(|address| format!("{scheme}://{address}{path}")).collect();
-    open_all(mark, migration, &urls).await.map_err(|error| BridgeError::Unreachable(format!("Nacos has {} members, and one cannot be asked: {error}. Start it, or give `migrate start` an address for each", urls.len())))
+    let urls: Vec<_> = members
+        .iter()
+        .map(|address| format!("{scheme}://{address}{path}"))
+        .collect();
+    open_all(mark, migration, &urls).await.map_err(|error| {
+        BridgeError::Unreachable(format!(
+            "Nacos has {} members, and one cannot be asked: {error}. Start it, or give `migrate \
+             start` an address for each",
+            urls.len()
+        ))
+    })
 }
 
-/// The clients of all members of the Nacos cluster, without bridges: each id, with its SDK and application if they are
-/// known. Fails if any member cannot be asked. `mark` is the origin label of this cluster.
-pub fn list<'a>(mark: &'a str, migration: &'a Migration) -> BoxFuture<'a, Result<BTreeSet<String>, BridgeError>> {
+/// The clients of all members of the Nacos cluster, without bridges: each id, with its SDK and
+/// application if they are known. Fails if any member cannot be asked. `mark` is the origin label
+/// of this cluster.
+pub fn list<'a>(
+    mark: &'a str,
+    migration: &'a Migration,
+) -> BoxFuture<'a, Result<BTreeSet<String>, BridgeError>> {
     Box::pin(async move {
         let mut all = BTreeSet::new();
         for member in open_members(mark, migration).await? {

@@ -1,9 +1,12 @@
-//! A gRPC connection to Nacos. It never reconnects: what it has registered and subscribed to ends with it.
+//! A gRPC connection to Nacos. It never reconnects: what it has registered and subscribed to ends
+//! with it.
 
 use std::time::Duration;
 
 use roster_model::{GRPC_OFFSET, ServiceKey};
-use roster_net::nacos::{HandshakeOptions, MessageHead, NacosChannel, NacosClientError, PushStream};
+use roster_net::nacos::{
+    HandshakeOptions, MessageHead, NacosChannel, NacosClientError, PushStream,
+};
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::sleep};
 
@@ -29,10 +32,18 @@ pub(super) struct NacosConnection {
 }
 
 impl NacosConnection {
-    /// Connects to the gRPC port of the server and does the handshake of a client. `receive` gets each push.
-    pub(super) async fn open(server: NacosServer, receive: PushReceiver) -> Result<Self, BridgeError> {
+    /// Connects to the gRPC port of the server and does the handshake of a client. `receive` gets
+    /// each push.
+    pub(super) async fn open(
+        server: NacosServer,
+        receive: PushReceiver,
+    ) -> Result<Self, BridgeError> {
         let main = &server.remote.url;
-        let url = ServerUrl { is_tls: server.grpc_tls, port: main.port.saturating_add(GRPC_OFFSET), ..main.clone() };
+        let url = ServerUrl {
+            is_tls: server.grpc_tls,
+            port: main.port.saturating_add(GRPC_OFFSET),
+            ..main.clone()
+        };
         let remote = &server.remote;
         let channel = NacosChannel {
             channel: remote.channel(&url).await?,
@@ -51,45 +62,75 @@ impl NacosConnection {
         let on_end = move |error: NacosClientError| {
             ended.send_replace(error.to_string());
         };
-        let stream = channel.handshake(options, move |request| receive(&request.body), on_end).await;
+        let stream = channel
+            .handshake(options, move |request| receive(&request.body), on_end)
+            .await;
         let stream = stream.map_err(|error| bridge_error(remote, error))?;
-        Ok(Self { server, channel, end, stream })
+        Ok(Self {
+            server,
+            channel,
+            end,
+            stream,
+        })
     }
 
-    /// Sends a rate-limited gRPC request of the type `kind`, after logging in if needed. An error response of Nacos
-    /// becomes an `Err`.
+    /// Sends a rate-limited gRPC request of the type `kind`, after logging in if needed. An error
+    /// response of Nacos becomes an `Err`.
     pub(super) async fn call(&self, kind: &str, body: Value) -> Result<MessageHead, BridgeError> {
         let token = self.server.remote.token().await?;
         self.send(kind, body, token).await
     }
 
-    /// Sends a gRPC request of the type `kind` once the rate limit allows it. Uses `token` as it is, and never logs in.
-    async fn send(&self, kind: &str, body: Value, token: Option<String>) -> Result<MessageHead, BridgeError> {
+    /// Sends a gRPC request of the type `kind` once the rate limit allows it. Uses `token` as it
+    /// is, and never logs in.
+    async fn send(
+        &self,
+        kind: &str,
+        body: Value,
+        token: Option<String>,
+    ) -> Result<MessageHead, BridgeError> {
         let remote = &self.server.remote;
         remote.pacer.wait(1).await;
-        self.channel.call(kind, body, token).await.map_err(|error| bridge_error(remote, error))
+        self.channel
+            .call(kind, body, token)
+            .await
+            .map_err(|error| bridge_error(remote, error))
     }
 
-    /// Sends a gRPC request of the type `kind` about one service, after logging in if needed. Adds the names of
-    /// `service` to `body`. Returns only whether Nacos has accepted the request.
-    pub(super) async fn call_for(&self, kind: &str, service: &ServiceKey, mut body: Value) -> Result<(), BridgeError> {
-        let ServiceKey { namespace, group, name } = service;
-        for (member, value) in
-            [("namespace", &**namespace), ("groupName", group), ("serviceName", name), ("module", "naming")]
-        {
+    /// Sends a gRPC request of the type `kind` about one service, after logging in if needed. Adds
+    /// the names of `service` to `body`. Returns only whether Nacos has accepted the request.
+    pub(super) async fn call_for(
+        &self,
+        kind: &str,
+        service: &ServiceKey,
+        mut body: Value,
+    ) -> Result<(), BridgeError> {
+        let ServiceKey {
+            namespace,
+            group,
+            name,
+        } = service;
+        for (member, value) in [
+            ("namespace", &**namespace),
+            ("groupName", group),
+            ("serviceName", name),
+            ("module", "naming"),
+        ] {
             body[member] = value.into();
         }
         self.call(kind, body).await.map(drop)
     }
 
-    /// Sends a health check. Success proves that the server has not restarted since the handshake, so its earlier
-    /// answers are not those of an empty, restarted Nacos.
+    /// Sends a health check. Success proves that the server has not restarted since the handshake,
+    /// so its earlier answers are not those of an empty, restarted Nacos.
     pub(super) async fn check(&self) -> Result<(), BridgeError> {
-        self.send("HealthCheckRequest", json!({"module": "internal"}), None).await.map(drop)
+        self.send("HealthCheckRequest", json!({"module": "internal"}), None)
+            .await
+            .map(drop)
     }
 
-    /// Waits one second and then sends a health check. Callers repeat this to notice a dead connection. Fails at once
-    /// if the stream of pushes ends during the wait.
+    /// Waits one second and then sends a health check. Callers repeat this to notice a dead
+    /// connection. Fails at once if the stream of pushes ends during the wait.
     pub(super) async fn beat(&self) -> Result<(), BridgeError> {
         let mut end = self.end.clone();
         tokio::select! {
@@ -102,8 +143,15 @@ impl NacosConnection {
 /// Converts an error of the gRPC client into an error for the operator.
 fn bridge_error(remote: &RemoteServer, error: NacosClientError) -> BridgeError {
     match error {
-        NacosClientError::Refused { request, code, message } => remote.refusal(&request, code, &message),
+        NacosClientError::Refused {
+            request,
+            code,
+            message,
+        } => remote.refusal(&request, code, &message),
         NacosClientError::Malformed(what) => BridgeError::Malformed(what),
-        error => BridgeError::Unreachable(format!("cannot reach gRPC of {}: {error}", remote.url.root())),
+        error => BridgeError::Unreachable(format!(
+            "cannot reach gRPC of {}: {error}",
+            remote.url.root()
+        )),
     }
 }

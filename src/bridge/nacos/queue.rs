@@ -1,4 +1,5 @@
-//! What a migration has to read next. Each item waits at most once, and is read by one reader at a time.
+//! What a migration has to read next. Each item waits at most once, and is read by one reader at a
+//! time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,7 +29,9 @@ impl fmt::Display for SourceItem {
         match self {
             Self::Namespaces => out.write_str("namespaces"),
             Self::Accounts => out.write_str("accounts"),
-            Self::Service(key) => write!(out, "service {}:{}:{}", key.namespace, key.group, key.name),
+            Self::Service(key) => {
+                write!(out, "service {}:{}:{}", key.namespace, key.group, key.name)
+            }
             Self::Config(key) => write!(out, "config {key}"),
         }
     }
@@ -52,7 +55,8 @@ pub(super) struct ItemState {
     pub(super) is_subscribed: bool,
     /// Since when a change waits.
     pub(super) changed: Option<Tick>,
-    /// Whether neither side names it any more. It is forgotten after a read that leaves it unsubscribed.
+    /// Whether neither side names it any more. It is forgotten after a read that leaves it
+    /// unsubscribed.
     pub(super) is_obsolete: bool,
     /// What the last read has found.
     digest: Option<PushDigest>,
@@ -68,7 +72,8 @@ pub(super) struct ItemState {
 #[derive(Default)]
 pub(super) struct ReadQueue {
     items: BTreeMap<SourceItem, ItemState>,
-    /// The namespaces of the services with a group and a name, because a push does not name its namespace.
+    /// The namespaces of the services with a group and a name, because a push does not name its
+    /// namespace.
     namesakes: BTreeMap<(CompactString, CompactString), BTreeSet<SourceItem>>,
     /// Items with a change, in the order of their arrival.
     urgent: VecDeque<SourceItem>,
@@ -80,7 +85,8 @@ pub(super) struct ReadQueue {
 }
 
 impl ReadQueue {
-    /// `(done, all)` for the first copy. An item is done when it was read once, or has failed [`ATTEMPTS`] times.
+    /// `(done, all)` for the first copy. An item is done when it was read once, or has failed
+    /// [`ATTEMPTS`] times.
     pub(super) fn progress(&self) -> (usize, usize) {
         (self.items.len() - self.unread.len(), self.items.len())
     }
@@ -95,17 +101,22 @@ impl ReadQueue {
         self.items.contains_key(item)
     }
 
-    /// Whether the backlog is empty, so that the resync may add its next item. Urgent and running reads do not count.
+    /// Whether the backlog is empty, so that the resync may add its next item. Urgent and running
+    /// reads do not count.
     pub(super) fn is_idle(&self) -> bool {
         self.backlog.is_empty()
     }
 
-    /// Queues an item for reading, at most once, and returns its state. With `changed`, the time of an announced
-    /// change, it goes before the backlog. An item that is being read is queued when that read ends.
+    /// Queues an item for reading, at most once, and returns its state. With `changed`, the time of
+    /// an announced change, it goes before the backlog. An item that is being read is queued when
+    /// that read ends.
     pub(super) fn add(&mut self, item: &SourceItem, changed: Option<Tick>) -> &mut ItemState {
         let state = self.items.entry(item.clone()).or_insert_with(|| {
             if let SourceItem::Service(key) = item {
-                self.namesakes.entry((key.group.clone(), key.name.clone())).or_default().insert(item.clone());
+                self.namesakes
+                    .entry((key.group.clone(), key.name.clone()))
+                    .or_default()
+                    .insert(item.clone());
             }
             self.unread.insert(item.clone());
             ItemState::default()
@@ -123,12 +134,19 @@ impl ReadQueue {
         state
     }
 
-    /// Queues the services with this group and name after a push, in all namespaces. The first push of a service only
-    /// answers the subscription, and is ignored if `digest` matches what was read. Otherwise the first copy would read
-    /// each service twice.
-    pub(super) fn pushed(&mut self, names: &(CompactString, CompactString), digest: Option<PushDigest>, now: Tick) {
+    /// Queues the services with this group and name after a push, in all namespaces. The first push
+    /// of a service only answers the subscription, and is ignored if `digest` matches what was
+    /// read. Otherwise the first copy would read each service twice.
+    pub(super) fn pushed(
+        &mut self,
+        names: &(CompactString, CompactString),
+        digest: Option<PushDigest>,
+        now: Tick,
+    ) {
         for item in self.namesakes.get(names).cloned().unwrap_or_default() {
-            let Some(state) = self.items.get_mut(&item) else { continue };
+            let Some(state) = self.items.get_mut(&item) else {
+                continue;
+            };
             let is_first = !std::mem::replace(&mut state.was_pushed, true);
             match digest.filter(|_| is_first) {
                 Some(digest) if state.is_running => state.early_push = Some((digest, now)),
@@ -138,18 +156,22 @@ impl ReadQueue {
         }
     }
 
-    /// Compares a new listing of both sides with the known items, and queues the items that are new, changed or gone,
-    /// or whose last read has failed.
+    /// Compares a new listing of both sides with the known items, and queues the items that are
+    /// new, changed or gone, or whose last read has failed.
     pub(super) fn listed(&mut self, listing: SourceListing) {
-        for item in self.items.keys().filter(|item| !listing.contains_key(item)).cloned().collect::<Vec<_>>() {
+        for item in self
+            .items
+            .keys()
+            .filter(|item| !listing.contains_key(item))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             self.add(&item, None).is_obsolete = true;
         }
         for (item, summary) in listing {
-            if self
-                .items
-                .get(&item)
-                .is_none_or(|known| known.summary != summary || known.failures > 0 || known.is_obsolete)
-            {
+            if self.items.get(&item).is_none_or(|known| {
+                known.summary != summary || known.failures > 0 || known.is_obsolete
+            }) {
                 let state = self.add(&item, None);
                 state.summary = summary;
                 state.is_obsolete = false;
@@ -157,10 +179,16 @@ impl ReadQueue {
         }
     }
 
-    /// Takes the next item to read, urgent items first, and marks it as running until [`Self::finish_read`]. Also
-    /// returns its previous state.
+    /// Takes the next item to read, urgent items first, and marks it as running until
+    /// [`Self::finish_read`]. Also returns its previous state.
     pub(super) fn begin(&mut self, urgent_only: bool) -> Option<(SourceItem, ItemState)> {
-        let item = self.urgent.pop_front().or_else(|| if urgent_only { None } else { self.backlog.pop_first() })?;
+        let item = self.urgent.pop_front().or_else(|| {
+            if urgent_only {
+                None
+            } else {
+                self.backlog.pop_first()
+            }
+        })?;
         let state = self.items.get_mut(&item)?;
         let before = state.clone();
         state.is_running = true;
@@ -169,12 +197,12 @@ impl ReadQueue {
         Some((item, before))
     }
 
-    /// Records the outcome of a read. `digest` is that of the instances that were read. Queues the item again if it has
-    /// changed meanwhile or has failed for the first time. Otherwise forgets an obsolete item, unless it is still
-    /// subscribed.
+    /// Records the outcome of a read. `digest` is that of the instances that were read. Queues the
+    /// item again if it has changed meanwhile or has failed for the first time. Otherwise forgets
+    /// an obsolete item, unless it is still subscribed.
     ///
-    /// After [`ATTEMPTS`] failures in a row, the item no longer holds up the first copy. It is then in `failing` until
-    /// a read succeeds or finds it obsolete.
+    /// After [`ATTEMPTS`] failures in a row, the item no longer holds up the first copy. It is then
+    /// in `failing` until a read succeeds or finds it obsolete.
     pub(super) fn finish_read(
         &mut self,
         item: &SourceItem,
@@ -182,15 +210,25 @@ impl ReadQueue {
         is_subscribed: bool,
         has_failed: bool,
     ) {
-        let Some(state) = self.items.get_mut(item) else { return };
+        let Some(state) = self.items.get_mut(item) else {
+            return;
+        };
         state.is_running = false;
         state.is_subscribed = is_subscribed;
         state.digest = digest;
-        if let Some((_, at)) = state.early_push.take().filter(|(pushed, _)| Some(*pushed) != digest) {
+        if let Some((_, at)) = state
+            .early_push
+            .take()
+            .filter(|(pushed, _)| Some(*pushed) != digest)
+        {
             state.is_due = true;
             state.changed = Some(at);
         }
-        state.failures = if has_failed { state.failures.saturating_add(1) } else { 0 };
+        state.failures = if has_failed {
+            state.failures.saturating_add(1)
+        } else {
+            0
+        };
         if !(1..ATTEMPTS).contains(&state.failures) {
             self.unread.remove(item);
         }
@@ -226,17 +264,28 @@ mod tests {
 
     #[test]
     fn only_a_first_push_of_what_was_read_causes_no_read() {
-        let item = SourceItem::Service(Arc::new(ServiceKey::new("public", "shop", "orders").expect("a legal name")));
-        let [same, other] = [1, 2].map(|weight| Some(PushDigest::default().with(&[json!({"weight": weight})])));
+        let item = SourceItem::Service(Arc::new(
+            ServiceKey::new("public", "shop", "orders").expect("a legal name"),
+        ));
+        let [same, other] =
+            [1, 2].map(|weight| Some(PushDigest::default().with(&[json!({"weight": weight})])));
         for pushes in [vec![same], vec![other], vec![None], vec![same, same]] {
             for early in 0..=pushes.len() {
                 let (mut queue, names) = (ReadQueue::default(), ("shop".into(), "orders".into()));
                 queue.add(&item, None);
                 assert!(queue.begin(false).is_some());
-                pushes[..early].iter().for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
+                pushes[..early]
+                    .iter()
+                    .for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
                 queue.finish_read(&item, same, true, false);
-                pushes[early..].iter().for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
-                assert_eq!(queue.begin(true).is_none(), pushes == [same], "{pushes:?}, {early} during the read");
+                pushes[early..]
+                    .iter()
+                    .for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
+                assert_eq!(
+                    queue.begin(true).is_none(),
+                    pushes == [same],
+                    "{pushes:?}, {early} during the read"
+                );
             }
         }
     }

@@ -1,8 +1,9 @@
-//! The data in the responses of the HTTP API of Nacos. An alias is the name of a member in another version.
+//! The data in the responses of the HTTP API of Nacos. An alias is the name of a member in another
+//! version.
 //!
-//! A member that decides what is copied is required, so that a strange response fails instead of looking empty.
-//! Instances, selectors and health checkers stay JSON here, because `roster_wire` reads them. `fixtures/` has responses
-//! of Nacos 2.5.1 and 3.0.3.
+//! A member that decides what is copied is required, so that a strange response fails instead of
+//! looking empty. Instances, selectors and health checkers stay JSON here, because `roster_wire`
+//! reads them. `fixtures/` has responses of Nacos 2.5.1 and 3.0.3.
 
 use std::collections::BTreeMap;
 
@@ -255,32 +256,52 @@ mod tests {
 
     #[test]
     fn recorded_responses_are_read_and_a_missing_member_is_an_error() {
-        for line in [include_str!("fixtures/2.5.1.txt"), include_str!("fixtures/3.0.3.txt")].concat().lines() {
-            let (path, data) = line.split_once(' ').expect("a path and the data of its response");
+        for line in [
+            include_str!("fixtures/2.5.1.txt"),
+            include_str!("fixtures/3.0.3.txt"),
+        ]
+        .concat()
+        .lines()
+        {
+            let (path, data) = line
+                .split_once(' ')
+                .expect("a path and the data of its response");
             let is_page = data.contains("pageItems");
             match path {
                 "/v1/console/namespaces" | "/v3/admin/core/namespace/list" => {
                     reads::<Vec<SourceNamespace>>(data, "namespace");
                 }
                 "/v1/ns/service/names" => reads::<ServicesByNamespace>(data, "META-INF/services"),
-                "/v3/admin/ns/client/publish/list" => reads::<Vec<PublishedService>>(data, "namespaceId"),
+                "/v3/admin/ns/client/publish/list" => {
+                    reads::<Vec<PublishedService>>(data, "namespaceId")
+                }
                 "/v1/ns/catalog/services" | "/v3/admin/ns/service/list" => {
                     reads::<Page<ServiceEntry>>(data, "groupName");
                 }
                 "/v1/ns/catalog/service" => reads::<CatalogService>(data, "clusters"),
-                "/v2/ns/service" | "/v3/admin/ns/service" => reads::<AdminService>(data, "protectThreshold"),
+                "/v2/ns/service" | "/v3/admin/ns/service" => {
+                    reads::<AdminService>(data, "protectThreshold")
+                }
                 "/v1/ns/catalog/instances" => reads::<Page<Value>>(data, "list"),
                 "/v1/cs/configs" if is_page => reads::<Page<ConfigEntry>>(data, "tenant"),
                 "/v3/admin/cs/config/list" => reads::<Page<ConfigEntry>>(data, "namespaceId"),
                 "/v1/cs/history" | "/v3/admin/cs/history/list" if is_page => {
                     reads::<Page<SourceHistoryEntry>>(data, "opType");
                 }
-                "/v1/auth/users" | "/v3/auth/user/list" => reads::<Page<UserEntry>>(data, "username"),
+                "/v1/auth/users" | "/v3/auth/user/list" => {
+                    reads::<Page<UserEntry>>(data, "username")
+                }
                 "/v1/auth/roles" | "/v3/auth/role/list" => reads::<Page<RoleEntry>>(data, "role"),
-                "/v1/auth/permissions" | "/v3/auth/permission/list" => reads::<Page<PermissionEntry>>(data, "resource"),
+                "/v1/auth/permissions" | "/v3/auth/permission/list" => {
+                    reads::<Page<PermissionEntry>>(data, "resource")
+                }
                 "/v2/core/loader/current" | "/v3/admin/core/loader/current" => {
-                    let all: BTreeMap<String, ConnectionEntry> = serde_json::from_str(data).expect("connections");
-                    assert!(all.into_values().all(|one| one.meta_info.is_some_and(|about| about.version.is_some())));
+                    let all: BTreeMap<String, ConnectionEntry> =
+                        serde_json::from_str(data).expect("connections");
+                    assert!(
+                        all.into_values()
+                            .all(|one| one.meta_info.is_some_and(|about| about.version.is_some()))
+                    );
                 }
                 _ => reads::<ConfigDetail>(data, "content"),
             }

@@ -13,37 +13,47 @@ use super::{CallCounters, ClientInstance, NacosClient, ServerEndpoint, ignore_pu
 const CONNECTIONS: usize = 300;
 const IN_FLIGHT: usize = 64;
 
-/// Overloads `node` for `duration`: 300 connections keep 64 registrations each in flight. Returns the number of
-/// responses, including refusals.
+/// Overloads `node` for `duration`: 300 connections keep 64 registrations each in flight. Returns
+/// the number of responses, including refusals.
 ///
-/// The flood has a thread of its own. On the runtime of the caller it would slow the clients that are measured.
+/// The flood has a thread of its own. On the runtime of the caller it would slow the clients that
+/// are measured.
 pub async fn flood(node: &ServerEndpoint, duration: Duration) -> std::io::Result<u64> {
     let node = node.clone();
     let (done, answered) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
         // The caller may have been cancelled.
         let _ = done.send(runtime.map(|runtime| runtime.block_on(register_all(&node, duration))));
     })?;
     answered.await.map_err(std::io::Error::other)?
 }
 
-/// Keeps all connections of the flood registering for `duration`, and reconnects them if needed. Returns the number of
-/// responses.
+/// Keeps all connections of the flood registering for `duration`, and reconnects them if needed.
+/// Returns the number of responses.
 async fn register_all(node: &ServerEndpoint, duration: Duration) -> u64 {
     let end = Instant::now() + duration;
     let counters = Arc::<CallCounters>::default();
     let mut clients = JoinSet::new();
     for number in 0..CONNECTIONS {
-        let node = ServerEndpoint { timeout: duration, ..node.clone() };
+        let node = ServerEndpoint {
+            timeout: duration,
+            ..node.clone()
+        };
         let counters = counters.clone();
         clients.spawn(timeout_at(end, async move {
             loop {
-                if let Ok(client) = &NacosClient::connect(&node, counters.clone(), ignore_pushes()).await {
+                if let Ok(client) =
+                    &NacosClient::connect(&node, counters.clone(), ignore_pushes()).await
+                {
                     let service = &format!("flood-{number}");
                     let register = |version| async move {
                         // Refusals are expected.
-                        let _ = client.register(service, &ClientInstance::new(60_000 + number, 80, version)).await;
+                        let _ = client
+                            .register(service, &ClientInstance::new(60_000 + number, 80, version))
+                            .await;
                     };
                     stream::iter((0..).take_while(|_| client.is_connected()))
                         .for_each_concurrent(IN_FLIGHT, register)

@@ -1,5 +1,5 @@
-//! The JSON messages of the load generator: requests that every Nacos server understands, and the parts of responses
-//! that the workloads check.
+//! The JSON messages of the load generator: requests that every Nacos server understands, and the
+//! parts of responses that the workloads check.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +40,9 @@ pub struct InstanceMetadata {
 }
 
 impl ClientInstance {
-    /// Creates a healthy ephemeral instance with `version` in its metadata, and an IP address made from `number`.
-    /// Numbers below 16 million give different addresses. They are loopback addresses, because servers connect to
-    /// persistent instances to check them.
+    /// Creates a healthy ephemeral instance with `version` in its metadata, and an IP address made
+    /// from `number`. Numbers below 16 million give different addresses. They are loopback
+    /// addresses, because servers connect to persistent instances to check them.
     pub fn new(number: usize, port: u16, version: u64) -> Self {
         let [_, b, c, d] = u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
         Self {
@@ -61,12 +61,15 @@ impl ClientInstance {
         }
     }
 
-    /// This instance as it must appear in a list from the server, for comparisons with responses and pushes.
+    /// This instance as it must appear in a list from the server, for comparisons with responses
+    /// and pushes.
     pub fn host(&self) -> ListedInstance {
         ListedInstance {
             ip: self.ip.clone(),
             port: self.port,
-            metadata: ListedMetadata { version: self.metadata.version.clone() },
+            metadata: ListedMetadata {
+                version: self.metadata.version.clone(),
+            },
         }
     }
 }
@@ -100,17 +103,32 @@ struct ClientRequestBody<'a> {
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 enum ClientRequestFields<'a> {
-    One { r#type: &'static str, instance: &'a ClientInstance },
-    Batch { r#type: &'static str, instances: &'a [ClientInstance] },
-    Query { cluster: &'static str, healthy_only: bool, udp_port: u16 },
-    Subscribe { subscribe: bool, clusters: &'a str },
+    One {
+        r#type: &'static str,
+        instance: &'a ClientInstance,
+    },
+    Batch {
+        r#type: &'static str,
+        instances: &'a [ClientInstance],
+    },
+    Query {
+        cluster: &'static str,
+        healthy_only: bool,
+        udp_port: u16,
+    },
+    Subscribe {
+        subscribe: bool,
+        clusters: &'a str,
+    },
 }
 
 impl ClientAction<'_> {
     /// The types of the request and of its response.
     pub(crate) fn types(self) -> (&'static str, &'static str) {
         match self {
-            ClientAction::Register(_) | ClientAction::Deregister(_) => ("InstanceRequest", "InstanceResponse"),
+            ClientAction::Register(_) | ClientAction::Deregister(_) => {
+                ("InstanceRequest", "InstanceResponse")
+            }
             ClientAction::Batch(_) => ("BatchInstanceRequest", "BatchInstanceResponse"),
             ClientAction::Query => ("ServiceQueryRequest", "QueryServiceResponse"),
             ClientAction::Subscribe(..) => ("SubscribeServiceRequest", "SubscribeServiceResponse"),
@@ -120,11 +138,27 @@ impl ClientAction<'_> {
     /// Encodes the JSON body of the request. `service` is the name without the group.
     pub(crate) fn body(self, service: &str) -> serde_json::Result<Vec<u8>> {
         let fields = match self {
-            ClientAction::Register(instance) => ClientRequestFields::One { r#type: "registerInstance", instance },
-            ClientAction::Deregister(instance) => ClientRequestFields::One { r#type: "deregisterInstance", instance },
-            ClientAction::Batch(instances) => ClientRequestFields::Batch { r#type: "batchRegisterInstance", instances },
-            ClientAction::Query => ClientRequestFields::Query { cluster: "", healthy_only: false, udp_port: 0 },
-            ClientAction::Subscribe(clusters) => ClientRequestFields::Subscribe { subscribe: true, clusters },
+            ClientAction::Register(instance) => ClientRequestFields::One {
+                r#type: "registerInstance",
+                instance,
+            },
+            ClientAction::Deregister(instance) => ClientRequestFields::One {
+                r#type: "deregisterInstance",
+                instance,
+            },
+            ClientAction::Batch(instances) => ClientRequestFields::Batch {
+                r#type: "batchRegisterInstance",
+                instances,
+            },
+            ClientAction::Query => ClientRequestFields::Query {
+                cluster: "",
+                healthy_only: false,
+                udp_port: 0,
+            },
+            ClientAction::Subscribe(clusters) => ClientRequestFields::Subscribe {
+                subscribe: true,
+                clusters,
+            },
         };
         serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
@@ -167,7 +201,8 @@ pub struct ListedService {
 }
 
 impl ListedService {
-    /// A copy of the instances, sorted by address, so that lists can be compared whatever order the server chose.
+    /// A copy of the instances, sorted by address, so that lists can be compared whatever order the
+    /// server chose.
     pub(crate) fn sorted_hosts(&self) -> Vec<ListedInstance> {
         let mut hosts = self.hosts.clone();
         hosts.sort_unstable();
@@ -217,6 +252,9 @@ mod tests {
         let text = |action: ClientAction<'_>| String::from_utf8(action.body("s").unwrap()).unwrap();
         assert!(text(ClientAction::Query).contains(r#""healthyOnly":false"#));
         assert!(text(ClientAction::Subscribe("")).contains(r#""subscribe":true,"clusters":"""#));
-        assert!(text(ClientAction::Batch(&[])).contains(r#""type":"batchRegisterInstance","instances":[]"#));
+        assert!(
+            text(ClientAction::Batch(&[]))
+                .contains(r#""type":"batchRegisterInstance","instances":[]"#)
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! A Nacos client for gRPC, with one HTTP/2 connection for its calls and its push stream.
 //!
-//! A call fails when its timeout is over, or when the response has another type than expected or a `resultCode` other
-//! than 200. The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects,
-//! because a new connection is another client for the server. It never retries, because that would hide errors.
+//! A call fails when its timeout is over, or when the response has another type than expected or a
+//! `resultCode` other than 200. The client acknowledges every push and sends the same health checks
+//! as the SDKs. It never reconnects, because a new connection is another client for the server. It
+//! never retries, because that would hide errors.
 
 mod flood;
 pub mod message;
@@ -55,7 +56,8 @@ pub struct ServerEndpoint {
     pub accepts_gzip: bool,
 }
 
-/// A client that is connected and set up. The server removes its instances and subscriptions when it is dropped.
+/// A client that is connected and set up. The server removes its instances and subscriptions when
+/// it is dropped.
 pub struct NacosClient {
     calls: Arc<UnaryCalls>,
     stream: PushStream,
@@ -75,8 +77,9 @@ struct UnaryCalls {
 }
 
 impl NacosClient {
-    /// Connects to a node under the name of the load generator, and does the Nacos handshake. `tally` counts the
-    /// traffic and the errors of the push stream. `on_push` is called for each push.
+    /// Connects to a node under the name of the load generator, and does the Nacos handshake.
+    /// `tally` counts the traffic and the errors of the push stream. `on_push` is called for each
+    /// push.
     pub async fn connect(
         address: &ServerEndpoint,
         tally: Arc<CallCounters>,
@@ -85,8 +88,9 @@ impl NacosClient {
         Self::connect_as(AGENT, address, tally, on_push).await
     }
 
-    /// Connects to a node, does the Nacos handshake, and starts the periodic health checks. The client calls itself
-    /// `agent`, which may be the name of an SDK. That name decides which leases the server gives the client.
+    /// Connects to a node, does the Nacos handshake, and starts the periodic health checks. The
+    /// client calls itself `agent`, which may be the name of an SDK. That name decides which leases
+    /// the server gives the client.
     pub async fn connect_as(
         agent: &str,
         address: &ServerEndpoint,
@@ -97,9 +101,13 @@ impl NacosClient {
             .map_err(|error| CallError::Failed(format!("{}: {error}", address.uri)))?;
         let counters = Arc::clone(&tally);
         let connector = service_fn(move |uri| connect_counted(uri, Arc::clone(&counters)));
-        let channel = endpoint.connect_timeout(address.timeout).connect_with_connector(connector).await;
-        let channel =
-            channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(error))))?;
+        let channel = endpoint
+            .connect_timeout(address.timeout)
+            .connect_with_connector(connector)
+            .await;
+        let channel = channel.map_err(|error| {
+            CallError::Failed(format!("connect to {}: {}", address.uri, chain(error)))
+        })?;
         let channel = NacosChannel {
             channel,
             timeout: address.timeout,
@@ -124,19 +132,33 @@ impl NacosClient {
         let on_request = move |request: ServerRequest| {
             if request.kind == "NotifySubscriberRequest" {
                 push_tally.push(request.size);
-                on_push(ReceivedPush { arrived: request.arrived.into_std(), body: request.body });
+                on_push(ReceivedPush {
+                    arrived: request.arrived.into_std(),
+                    body: request.body,
+                });
             } else if request.kind == "ConnectResetRequest" {
                 reset.store(true, Relaxed);
             }
         };
-        let stream = channel.handshake(options, on_request, move |error| tally.error(&error.to_string())).await;
-        let stream = stream.map_err(|error| CallError::Failed(format!("handshake with {}: {error}", address.uri)))?;
+        let stream = channel
+            .handshake(options, on_request, move |error| {
+                tally.error(&error.to_string())
+            })
+            .await;
+        let stream = stream.map_err(|error| {
+            CallError::Failed(format!("handshake with {}: {error}", address.uri))
+        })?;
         let health_checks = tokio::spawn(Arc::clone(&calls).keep_alive());
-        Ok(Self { calls, stream, health_checks, is_reset })
+        Ok(Self {
+            calls,
+            stream,
+            health_checks,
+            is_reset,
+        })
     }
 
-    /// Whether the push stream is open, and the client was not asked to move. If the network is cut, this stays true
-    /// until a call fails.
+    /// Whether the push stream is open, and the client was not asked to move. If the network is
+    /// cut, this stays true until a call fails.
     pub fn is_connected(&self) -> bool {
         self.stream.is_open() && !self.is_reset.load(Relaxed)
     }
@@ -146,24 +168,47 @@ impl NacosClient {
         self.calls.health_check().await.map(drop)
     }
 
-    /// Registers an ephemeral instance, which replaces this client's earlier instances of the service.
-    pub async fn register(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
-        self.send(service, ClientAction::Register(instance)).await.map(drop)
-    }
-
-    pub(crate) async fn deregister(&self, service: &str, instance: &ClientInstance) -> Result<(), CallError> {
-        self.send(service, ClientAction::Deregister(instance)).await.map(drop)
-    }
-
-    /// Registers several ephemeral instances in one request. They replace this client's earlier instances of the
+    /// Registers an ephemeral instance, which replaces this client's earlier instances of the
     /// service.
-    pub async fn batch(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
-        self.send(service, ClientAction::Batch(instances)).await.map(drop)
+    pub async fn register(
+        &self,
+        service: &str,
+        instance: &ClientInstance,
+    ) -> Result<(), CallError> {
+        self.send(service, ClientAction::Register(instance))
+            .await
+            .map(drop)
     }
 
-    /// Replaces this client's instances of a service with `instances`. Uses a plain registration for exactly one
-    /// instance, and a batch registration otherwise.
-    pub async fn publish(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
+    pub(crate) async fn deregister(
+        &self,
+        service: &str,
+        instance: &ClientInstance,
+    ) -> Result<(), CallError> {
+        self.send(service, ClientAction::Deregister(instance))
+            .await
+            .map(drop)
+    }
+
+    /// Registers several ephemeral instances in one request. They replace this client's earlier
+    /// instances of the service.
+    pub async fn batch(
+        &self,
+        service: &str,
+        instances: &[ClientInstance],
+    ) -> Result<(), CallError> {
+        self.send(service, ClientAction::Batch(instances))
+            .await
+            .map(drop)
+    }
+
+    /// Replaces this client's instances of a service with `instances`. Uses a plain registration
+    /// for exactly one instance, and a batch registration otherwise.
+    pub async fn publish(
+        &self,
+        service: &str,
+        instances: &[ClientInstance],
+    ) -> Result<(), CallError> {
         match instances {
             [one] => self.register(service, one).await,
             several => self.batch(service, several).await,
@@ -181,18 +226,29 @@ impl NacosClient {
         self.subscribe_to_clusters(service, "").await
     }
 
-    /// Subscribes to the instances of a service in `clusters`, and returns the current ones. The names of the clusters
-    /// are separated by commas. An empty text means all clusters.
-    pub async fn subscribe_to_clusters(&self, service: &str, clusters: &str) -> Result<ListedService, CallError> {
-        let reply = self.send(service, ClientAction::Subscribe(clusters)).await?;
+    /// Subscribes to the instances of a service in `clusters`, and returns the current ones. The
+    /// names of the clusters are separated by commas. An empty text means all clusters.
+    pub async fn subscribe_to_clusters(
+        &self,
+        service: &str,
+        clusters: &str,
+    ) -> Result<ListedService, CallError> {
+        let reply = self
+            .send(service, ClientAction::Subscribe(clusters))
+            .await?;
         view(reply, service)
     }
 
     /// Encodes and sends a request about a service, and returns the checked response.
-    async fn send(&self, service: &str, action: ClientAction<'_>) -> Result<ServerResponse, CallError> {
+    async fn send(
+        &self,
+        service: &str,
+        action: ClientAction<'_>,
+    ) -> Result<ServerResponse, CallError> {
         let (kind, reply_kind) = action.types();
-        let body =
-            action.body(service).map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
+        let body = action
+            .body(service)
+            .map_err(|error| CallError::Failed(format!("{kind} cannot be written: {error}")))?;
         self.calls.call(kind, reply_kind, body).await
     }
 }
@@ -204,7 +260,8 @@ impl Drop for NacosClient {
 }
 
 impl UnaryCalls {
-    /// Sends a request of the type `kind`, and counts the response. Fails unless that is a successful `reply_kind`.
+    /// Sends a request of the type `kind`, and counts the response. Fails unless that is a
+    /// successful `reply_kind`.
     async fn call(
         &self,
         kind: &'static str,
@@ -212,19 +269,28 @@ impl UnaryCalls {
         body: impl Into<Bytes>,
     ) -> Result<ServerResponse, CallError> {
         self.last_call.store(elapsed_ms(self.born), Relaxed);
-        let response = self.channel.send(kind, body.into(), self.token.clone()).await;
-        let (found, body) = response.map_err(|error| CallError::Failed(format!("{kind}: {error}")))?;
+        let response = self
+            .channel
+            .send(kind, body.into(), self.token.clone())
+            .await;
+        let (found, body) =
+            response.map_err(|error| CallError::Failed(format!("{kind}: {error}")))?;
         self.tally.reply(body.len());
         check(kind, reply_kind, &found, &body)
     }
 
     async fn health_check(&self) -> Result<ServerResponse, CallError> {
-        self.call("HealthCheckRequest", "HealthCheckResponse", COMMON_BODY).await
+        self.call("HealthCheckRequest", "HealthCheckResponse", COMMON_BODY)
+            .await
     }
 
-    /// Sends a health check whenever the connection has been idle for a period, as the SDKs do. Never completes.
+    /// Sends a health check whenever the connection has been idle for a period, as the SDKs do.
+    /// Never completes.
     async fn keep_alive(self: Arc<Self>) {
-        let mut ticks = time::interval_at(time::Instant::now() + HEALTH_CHECK_PERIOD, HEALTH_CHECK_PERIOD);
+        let mut ticks = time::interval_at(
+            time::Instant::now() + HEALTH_CHECK_PERIOD,
+            HEALTH_CHECK_PERIOD,
+        );
         ticks.set_missed_tick_behavior(time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -239,20 +305,31 @@ impl UnaryCalls {
     }
 }
 
-/// Opens the socket of a client. `tally` counts the bytes that arrive on it, as they are on the wire.
+/// Opens the socket of a client. `tally` counts the bytes that arrive on it, as they are on the
+/// wire.
 async fn connect_counted(
     uri: Uri,
     tally: Arc<CallCounters>,
 ) -> io::Result<TokioIo<InspectReader<TcpStream, impl FnMut(&[u8])>>> {
-    let socket = TcpStream::connect(uri.authority().map_or("", |authority| authority.as_str())).await?;
+    let socket =
+        TcpStream::connect(uri.authority().map_or("", |authority| authority.as_str())).await?;
     socket.set_nodelay(true)?;
-    Ok(TokioIo::new(InspectReader::new(socket, move |bytes: &[u8]| tally.received(bytes.len()))))
+    Ok(TokioIo::new(InspectReader::new(
+        socket,
+        move |bytes: &[u8]| tally.received(bytes.len()),
+    )))
 }
 
 /// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.
-fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<ServerResponse, CallError> {
-    let reply: ServerResponse = serde_json::from_slice(body)
-        .map_err(|error| CallError::Wrong(format!("{kind}: the {found} cannot be read: {error}")))?;
+fn check(
+    kind: &str,
+    reply_kind: &str,
+    found: &str,
+    body: &[u8],
+) -> Result<ServerResponse, CallError> {
+    let reply: ServerResponse = serde_json::from_slice(body).map_err(|error| {
+        CallError::Wrong(format!("{kind}: the {found} cannot be read: {error}"))
+    })?;
     if reply.result_code != 200 {
         let message = reply.message.as_deref().unwrap_or("no message");
         return Err(CallError::Failed(format!(
@@ -266,12 +343,18 @@ fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<Serve
     Ok(reply)
 }
 
-/// Takes the list of instances out of a response. A missing list, or the list of another service, is a wrong answer.
+/// Takes the list of instances out of a response. A missing list, or the list of another service,
+/// is a wrong answer.
 fn view(reply: ServerResponse, service: &str) -> Result<ListedService, CallError> {
     match reply.service_info {
         Some(view) if view.name == service => Ok(view),
-        Some(view) => Err(CallError::Wrong(format!("asked for {service}, got {}", view.name))),
-        None => Err(CallError::Wrong(format!("{service}: a reply without serviceInfo"))),
+        Some(view) => Err(CallError::Wrong(format!(
+            "asked for {service}, got {}",
+            view.name
+        ))),
+        None => Err(CallError::Wrong(format!(
+            "{service}: a reply without serviceInfo"
+        ))),
     }
 }
 
@@ -290,10 +373,26 @@ mod tests {
 
     #[test]
     fn refusals_are_errors_and_foreign_types_are_wrong() {
-        let check = |found: &str, body: &str| check("InstanceRequest", "InstanceResponse", found, body.as_bytes());
+        let check = |found: &str, body: &str| {
+            check(
+                "InstanceRequest",
+                "InstanceResponse",
+                found,
+                body.as_bytes(),
+            )
+        };
         assert!(check("InstanceResponse", r#"{"resultCode":200}"#).is_ok());
-        assert!(matches!(check("ErrorResponse", r#"{"resultCode":500,"errorCode":301}"#), Err(CallError::Failed(_))));
-        assert!(matches!(check("HealthCheckResponse", r#"{"resultCode":200}"#), Err(CallError::Wrong(_))));
-        assert!(matches!(check("InstanceResponse", "["), Err(CallError::Wrong(_))));
+        assert!(matches!(
+            check("ErrorResponse", r#"{"resultCode":500,"errorCode":301}"#),
+            Err(CallError::Failed(_))
+        ));
+        assert!(matches!(
+            check("HealthCheckResponse", r#"{"resultCode":200}"#),
+            Err(CallError::Wrong(_))
+        ));
+        assert!(matches!(
+            check("InstanceResponse", "["),
+            Err(CallError::Wrong(_))
+        ));
     }
 }

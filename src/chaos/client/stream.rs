@@ -1,7 +1,7 @@
 //! Hands the pushes of a client to the workload.
 //!
-//! A push is acknowledged before the workload gets it, so a slow workload never looks like a slow client. A stream that
-//! ends while its client still exists counts as an error.
+//! A push is acknowledged before the workload gets it, so a slow workload never looks like a slow
+//! client. A stream that ends while its client still exists counts as an error.
 
 use std::{sync::Arc, time::Instant};
 
@@ -28,7 +28,8 @@ impl ReceivedPush {
     }
 }
 
-/// A push callback that does nothing, for clients that have no subscriptions or do not check their pushes.
+/// A push callback that does nothing, for clients that have no subscriptions or do not check their
+/// pushes.
 pub fn ignore_pushes() -> PushCallback {
     Arc::new(|_| {})
 }

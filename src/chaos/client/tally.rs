@@ -56,7 +56,8 @@ pub struct TrafficCounts {
     pub pushes: u64,
     /// The bytes of their messages, without compression.
     pub push_bytes: u64,
-    /// All bytes that gRPC clients have read from their sockets, with compression and with the frames of HTTP/2.
+    /// All bytes that gRPC clients have read from their sockets, with compression and with the
+    /// frames of HTTP/2.
     pub wire_bytes: u64,
 }
 
@@ -134,7 +135,11 @@ impl CallCounters {
 
     /// The numbers of failed calls, of wrong answers and of lost pushes.
     pub fn failures(&self) -> (u64, u64, u64) {
-        (self.errors.load(Relaxed), self.wrong.load(Relaxed), self.lost.load(Relaxed))
+        (
+            self.errors.load(Relaxed),
+            self.wrong.load(Relaxed),
+            self.lost.load(Relaxed),
+        )
     }
 
     /// The number of refused HTTP requests by status.
@@ -147,7 +152,8 @@ impl CallCounters {
         self.notes.lock().clone()
     }
 
-    /// Keeps the text of a failure for the report, unless the same text or `NOTES_KEPT` texts are kept already.
+    /// Keeps the text of a failure for the report, unless the same text or `NOTES_KEPT` texts are
+    /// kept already.
     fn note(&self, text: &str) {
         let mut notes = self.notes.lock();
         if notes.len() < NOTES_KEPT && !notes.iter().any(|known| known == text) {

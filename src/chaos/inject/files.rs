@@ -1,4 +1,5 @@
-//! Faults of the files in a data directory. They hit one follower while the other voters are healthy.
+//! Faults of the files in a data directory. They hit one follower while the other voters are
+//! healthy.
 
 use std::{fs, time::Duration};
 
@@ -18,22 +19,31 @@ const LOST_WORK: Duration = Duration::from_secs(1);
 const ATTEMPTS: usize = 3;
 
 impl Injector {
-    /// Stops a follower, flips a random bit in its Raft store, and starts it. If the node notices the damage, its data
-    /// is removed so that it rejoins, as its error message advises.
+    /// Stops a follower, flips a random bit in its Raft store, and starts it. If the node notices
+    /// the damage, its data is removed so that it rejoins, as its error message advises.
     pub(super) async fn damage_file(&mut self, wanted: usize) -> Result<Injection> {
         let node = self.healthy_follower(wanted).await?;
-        let before = self.member(node).await.context("the node is not a member")?;
+        let before = self
+            .member(node)
+            .await
+            .context("the node is not a member")?;
         let process = &self.nodes.all[node];
         process.terminate().await?;
         let files = files_below(&process.data.join("raft/store"));
         let file = &files[self.rng.below(files.len())];
         let bit = flip_bit(file, self.rng.below(u32::MAX as usize) as u64)?;
-        let damage = format!("bit {bit} of {}", file.strip_prefix(&process.data)?.display());
+        let damage = format!(
+            "bit {bit} of {}",
+            file.strip_prefix(&process.data)?.display()
+        );
         self.nodes.launch(node)?;
         // With a damaged store it becomes a read replica, and the callers check what it answers.
         self.nodes.ready(node).await?;
         if self.raft(node).await["part"] == "member" {
-            return Ok(Injection { target: name(node), evidence: Some(format!("{damage} was not in use")) });
+            return Ok(Injection {
+                target: name(node),
+                evidence: Some(format!("{damage} was not in use")),
+            });
         }
         sleep(LOST_WORK).await;
         process.terminate().await?;
@@ -41,16 +51,23 @@ impl Injector {
         self.nodes.launch(node)?;
         let rejoined = self.rejoined(node, before).await?;
         self.nodes.ready(node).await?;
-        Ok(Injection { target: name(node), evidence: Some(format!("it noticed {damage}, and {rejoined}")) })
+        Ok(Injection {
+            target: name(node),
+            evidence: Some(format!("it noticed {damage}, and {rejoined}")),
+        })
     }
 
-    /// Restarts a follower with an older copy of its data directory, so that it lacks entries that it has acknowledged.
-    /// The node must quarantine the data and rejoin as a new member. An attempt that goes unnoticed because of an
-    /// election is repeated. If all do, the result has no evidence.
+    /// Restarts a follower with an older copy of its data directory, so that it lacks entries that
+    /// it has acknowledged. The node must quarantine the data and rejoin as a new member. An
+    /// attempt that goes unnoticed because of an election is repeated. If all do, the result has no
+    /// evidence.
     pub(super) async fn roll_back_disk(&mut self, wanted: usize) -> Result<Injection> {
         for _ in 0..ATTEMPTS {
             let node = self.healthy_follower(wanted).await?;
-            let before = self.member(node).await.context("the node is not a member")?;
+            let before = self
+                .member(node)
+                .await
+                .context("the node is not a member")?;
             let process = &self.nodes.all[node];
             let copy = process.data.with_extension("copy");
             let quarantine = process.data.join("raft.quarantine");
@@ -69,28 +86,43 @@ impl Injector {
             if quarantine.exists() || self.raft(node).await["term"] == term {
                 let evidence = self.rejoined(node, before).await?;
                 self.nodes.ready(node).await?;
-                fs::remove_dir_all(&quarantine).context("the node has not kept its rolled-back data")?;
-                return Ok(Injection { target: name(node), evidence: Some(evidence) });
+                fs::remove_dir_all(&quarantine)
+                    .context("the node has not kept its rolled-back data")?;
+                return Ok(Injection {
+                    target: name(node),
+                    evidence: Some(evidence),
+                });
             }
         }
-        Ok(Injection { target: name(wanted), evidence: None })
+        Ok(Injection {
+            target: name(wanted),
+            evidence: None,
+        })
     }
 
-    /// Chooses a follower whose files can be damaged safely: `wanted`, or the next node if `wanted` is the leader.
-    /// First waits until all nodes have joined and applied what the leader has committed so far. Fails if that takes
-    /// longer than `READY`.
+    /// Chooses a follower whose files can be damaged safely: `wanted`, or the next node if `wanted`
+    /// is the leader. First waits until all nodes have joined and applied what the leader has
+    /// committed so far. Fails if that takes longer than `READY`.
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
         let committed = self.raft(self.nodes.leader().await?).await["committed"].as_u64();
         let all_current = async {
             for node in 0..count {
-                while self.member(node).await.is_none() || self.raft(node).await["applied"].as_u64() < committed {
+                while self.member(node).await.is_none()
+                    || self.raft(node).await["applied"].as_u64() < committed
+                {
                     sleep(POLL_INTERVAL).await;
                 }
             }
         };
-        timeout(READY, all_current).await.context("not all nodes catch up, although the network is healthy")?;
-        Ok(if self.nodes.leader().await? == wanted { (wanted + 1) % count } else { wanted })
+        timeout(READY, all_current)
+            .await
+            .context("not all nodes catch up, although the network is healthy")?;
+        Ok(if self.nodes.leader().await? == wanted {
+            (wanted + 1) % count
+        } else {
+            wanted
+        })
     }
 
     /// The Raft status of a node. Null if it does not answer.

@@ -1,7 +1,7 @@
 //! Injects faults and repairs them.
 //!
-//! After an injection everything is repaired, even if the injection failed. Each injection returns evidence that the
-//! fault really happened.
+//! After an injection everything is repaired, even if the injection failed. Each injection returns
+//! evidence that the fault really happened.
 
 mod clients;
 mod files;
@@ -20,7 +20,8 @@ use super::{
     shim::ShimFault,
 };
 use crate::{
-    client::ServerEndpoint, fault::FaultGroup, load_balancer::LoadBalancer, proxy::LinkCondition, random::SeededRng,
+    client::ServerEndpoint, fault::FaultGroup, load_balancer::LoadBalancer, proxy::LinkCondition,
+    random::SeededRng,
 };
 
 /// Injects one fault after the other.
@@ -39,13 +40,17 @@ struct Injection {
 }
 
 impl Injector {
-    /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the faults of all seeds.
+    /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the
+    /// faults of all seeds.
     pub(crate) async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
         let node = match kind {
-            FaultKind::KillFollower | FaultKind::DamagedFile | FaultKind::RolledBackDisk | FaultKind::SlowRestart => {
-                self.leader_or_follower(false).await?
+            FaultKind::KillFollower
+            | FaultKind::DamagedFile
+            | FaultKind::RolledBackDisk
+            | FaultKind::SlowRestart => self.leader_or_follower(false).await?,
+            FaultKind::KillLeader | FaultKind::CutOffLeader => {
+                self.leader_or_follower(true).await?
             }
-            FaultKind::KillLeader | FaultKind::CutOffLeader => self.leader_or_follower(true).await?,
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
@@ -59,45 +64,74 @@ impl Injector {
             | FaultKind::FailingSync => self.any(),
             FaultKind::KillNonVoters => self.rng.below(self.nodes.size.voters),
             FaultKind::ClockJump => return self.draw_jump().await,
-            FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => self.any_running(),
+            FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => {
+                self.any_running()
+            }
             FaultKind::Delay
             | FaultKind::BandwidthLimit
             | FaultKind::ProxyReset
             | FaultKind::MoveClients
             | FaultKind::Loss => 0,
-            FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::Flood | FaultKind::HostileClient => {
-                self.any_ready().await
-            }
+            FaultKind::ConnectionStorm
+            | FaultKind::SlowSubscriber
+            | FaultKind::Flood
+            | FaultKind::HostileClient => self.any_ready().await,
         };
-        Ok(TargetedFault { kind, node, jump: 0 })
+        Ok(TargetedFault {
+            kind,
+            node,
+            jump: 0,
+        })
     }
 
     /// Chooses the node, the size and the direction of a clock jump.
     async fn draw_jump(&mut self) -> Result<TargetedFault> {
         // Half of the jumps go to the leader, and the other half to a random node.
-        let node = if self.rng.below(2) == 0 { self.leader_or_follower(true).await? } else { self.any() };
+        let node = if self.rng.below(2) == 0 {
+            self.leader_or_follower(true).await?
+        } else {
+            self.any()
+        };
         let seconds = 1 + self.rng.below(LARGEST_JUMP) as i64;
-        let jump = if self.rng.below(2) == 0 { seconds } else { -seconds };
-        Ok(TargetedFault { kind: FaultKind::ClockJump, node, jump })
+        let jump = if self.rng.below(2) == 0 {
+            seconds
+        } else {
+            -seconds
+        };
+        Ok(TargetedFault {
+            kind: FaultKind::ClockJump,
+            node,
+            jump,
+        })
     }
 
-    /// Injects and repairs one fault, and records its times and evidence in the journal, also if it fails. First waits
-    /// for faults that must not overlap with this one.
+    /// Injects and repairs one fault, and records its times and evidence in the journal, also if it
+    /// fails. First waits for faults that must not overlap with this one.
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let nodes = self.nodes.clone();
-        // No quorum survives a disk that lies while other voters are away, so these faults take turns. And a node that
-        // is cut off cannot tell the reset of its only proxied connection from a dead client. The last two voters need
-        // each other to commit a write.
+        // No quorum survives a disk that lies while other voters are away, so these faults take
+        // turns. And a node that is cut off cannot tell the reset of its only proxied connection
+        // from a dead client. The last two voters need each other to commit a write.
         let takes_turn = fault.kind.group() == FaultGroup::Network
             || fault.kind.changes_files()
             || matches!(fault.kind, FaultKind::ProxyReset | FaultKind::KillNonVoters);
-        let _turn = if takes_turn { Some(nodes.network_turn.acquire().await?) } else { None };
+        let _turn = if takes_turn {
+            Some(nodes.network_turn.acquire().await?)
+        } else {
+            None
+        };
         let from = self.journal.seconds();
         let done = self.dispatch(fault).await;
         let until = self.journal.seconds();
         let (injection, result) = match done {
             Ok(injection) => (injection, Ok(())),
-            Err(error) => (Injection { target: "?".into(), evidence: None }, Err(error)),
+            Err(error) => (
+                Injection {
+                    target: "?".into(),
+                    evidence: None,
+                },
+                Err(error),
+            ),
         };
         self.journal.injected(InjectedFault {
             fault,
@@ -110,18 +144,29 @@ impl Injector {
     }
 
     /// Dispatches a fault to the method that injects and repairs it.
-    async fn dispatch(&mut self, TargetedFault { kind, node, jump }: TargetedFault) -> Result<Injection> {
+    async fn dispatch(
+        &mut self,
+        TargetedFault { kind, node, jump }: TargetedFault,
+    ) -> Result<Injection> {
         let size = self.nodes.size;
         let around = |from, to| from == node || to == node;
         match kind {
-            FaultKind::KillFollower | FaultKind::KillLeader => self.kill(&[node], Duration::from_secs(1)).await,
+            FaultKind::KillFollower | FaultKind::KillLeader => {
+                self.kill(&[node], Duration::from_secs(1)).await
+            }
             FaultKind::SlowRestart => self.kill(&[node], Duration::from_secs(12)).await,
             FaultKind::KillMajority => self.kill_some(node, size.voters / 2 + 1, size.voters).await,
             FaultKind::KillAll => self.kill_some(node, size.nodes(), size.nodes()).await,
             FaultKind::KillNonVoters => self.kill_non_voters(node).await,
             FaultKind::Terminate => self.terminate(node).await,
-            FaultKind::Upgrade => self.switch(node, Release::ThisHeldBack, Release::Previous).await,
-            FaultKind::Rollback => self.switch(node, Release::Previous, Release::ThisHeldBack).await,
+            FaultKind::Upgrade => {
+                self.switch(node, Release::ThisHeldBack, Release::Previous)
+                    .await
+            }
+            FaultKind::Rollback => {
+                self.switch(node, Release::Previous, Release::ThisHeldBack)
+                    .await
+            }
             FaultKind::Pause => self.pause(node, processes::PAUSED).await,
             FaultKind::Freeze => self.pause(node, processes::FROZEN).await,
             FaultKind::CpuLimit => self.limit_cpu(node).await,
@@ -132,14 +177,24 @@ impl Injector {
             FaultKind::ClockJump => self.jump(node, jump).await,
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
             FaultKind::FailingSync => self.break_disk(node, ShimFault::Sync).await,
-            FaultKind::CutOff | FaultKind::CutOffLeader => Ok(self.degrade(name(node), &around, network::CUT).await),
+            FaultKind::CutOff | FaultKind::CutOffLeader => {
+                Ok(self.degrade(name(node), &around, network::CUT).await)
+            }
             FaultKind::DamagedFile => self.damage_file(node).await,
             FaultKind::RolledBackDisk => self.roll_back_disk(node).await,
-            FaultKind::BandwidthLimit => Ok(self.degrade("all".into(), &|_, _| true, LinkCondition::NARROW).await),
+            FaultKind::BandwidthLimit => Ok(self
+                .degrade("all".into(), &|_, _| true, LinkCondition::NARROW)
+                .await),
             FaultKind::Halves => Ok(self.halves(node).await),
-            FaultKind::OneWay => Ok(self.degrade(name(node), &|from, _| from == node, network::CUT).await),
-            FaultKind::Delay => Ok(self.degrade("all".into(), &|_, _| true, network::DELAY).await),
-            FaultKind::Loss => Ok(self.degrade("all".into(), &|_, _| true, network::LOSS).await),
+            FaultKind::OneWay => Ok(self
+                .degrade(name(node), &|from, _| from == node, network::CUT)
+                .await),
+            FaultKind::Delay => Ok(self
+                .degrade("all".into(), &|_, _| true, network::DELAY)
+                .await),
+            FaultKind::Loss => Ok(self
+                .degrade("all".into(), &|_, _| true, network::LOSS)
+                .await),
             FaultKind::SlowLink => Ok(self.degrade(name(node), &around, network::SLOW).await),
             FaultKind::ConnectionStorm => self.storm(node).await,
             FaultKind::SlowSubscriber => self.slow_subscriber(node).await,
@@ -152,18 +207,27 @@ impl Injector {
         self.rng.below(self.nodes.all.len())
     }
 
-    /// A random node that runs, or any node if none runs. A stopped node sends nothing that could be held back.
+    /// A random node that runs, or any node if none runs. A stopped node sends nothing that could
+    /// be held back.
     fn any_running(&mut self) -> usize {
         let running = |node: &usize| self.nodes.all[*node].pid().is_some();
         let running: Vec<usize> = (0..self.nodes.all.len()).filter(running).collect();
-        if running.is_empty() { self.any() } else { running[self.rng.below(running.len())] }
+        if running.is_empty() {
+            self.any()
+        } else {
+            running[self.rng.below(running.len())]
+        }
     }
 
     /// Waits for a leader. Returns the leader if `leads` is true, and a random follower otherwise.
     async fn leader_or_follower(&mut self, leads: bool) -> Result<usize> {
         let leader = self.nodes.leader().await?;
         let others = 1 + self.rng.below(self.nodes.all.len() - 1);
-        Ok(if leads { leader } else { (leader + others) % self.nodes.all.len() })
+        Ok(if leads {
+            leader
+        } else {
+            (leader + others) % self.nodes.all.len()
+        })
     }
 }
 

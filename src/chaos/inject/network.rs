@@ -10,24 +10,51 @@ use crate::proxy::LinkCondition;
 /// How long a cut lasts: longer than an election, and shorter than a lease.
 const LENGTH: Duration = Duration::from_secs(8);
 
-const HEALTHY: LinkCondition = LinkCondition { cut: false, delay: Duration::ZERO, loss: 0, rate: None };
-pub(super) const CUT: LinkCondition = LinkCondition { cut: true, ..HEALTHY };
-pub(super) const DELAY: LinkCondition = LinkCondition { delay: Duration::from_millis(80), ..HEALTHY };
-pub(super) const LOSS: LinkCondition = LinkCondition { loss: 10, ..HEALTHY };
-pub(super) const SLOW: LinkCondition = LinkCondition { rate: Some(64 << 10), ..HEALTHY };
+const HEALTHY: LinkCondition = LinkCondition {
+    cut: false,
+    delay: Duration::ZERO,
+    loss: 0,
+    rate: None,
+};
+pub(super) const CUT: LinkCondition = LinkCondition {
+    cut: true,
+    ..HEALTHY
+};
+pub(super) const DELAY: LinkCondition = LinkCondition {
+    delay: Duration::from_millis(80),
+    ..HEALTHY
+};
+pub(super) const LOSS: LinkCondition = LinkCondition {
+    loss: 10,
+    ..HEALTHY
+};
+pub(super) const SLOW: LinkCondition = LinkCondition {
+    rate: Some(64 << 10),
+    ..HEALTHY
+};
 
 impl Injector {
-    /// For a while, cuts all links between the largest minority, which begins at node `first`, and the other nodes.
+    /// For a while, cuts all links between the largest minority, which begins at node `first`, and
+    /// the other nodes.
     pub(super) async fn halves(&self, first: usize) -> Injection {
         let count = self.nodes.all.len();
         let is_small = |node: usize| (node + count - first) % count < count / 2;
-        let small: Vec<String> = (0..count).filter(|node| is_small(*node)).map(name).collect();
+        let small: Vec<String> = (0..count)
+            .filter(|node| is_small(*node))
+            .map(name)
+            .collect();
         let between = |from, to| is_small(from) != is_small(to);
-        self.degrade(format!("{} and the others", small.join(", ")), &between, CUT).await
+        self.degrade(
+            format!("{} and the others", small.join(", ")),
+            &between,
+            CUT,
+        )
+        .await
     }
 
-    /// Gives `condition` to the links that `is_hit` selects by sender and receiver, and repairs them after [`LENGTH`].
-    /// `target` names them in the report. The result has no evidence if no data was affected.
+    /// Gives `condition` to the links that `is_hit` selects by sender and receiver, and repairs
+    /// them after [`LENGTH`]. `target` names them in the report. The result has no evidence if no
+    /// data was affected.
     pub(super) async fn degrade(
         &self,
         target: String,
@@ -35,12 +62,20 @@ impl Injector {
         condition: LinkCondition,
     ) -> Injection {
         let links = &self.nodes.links;
-        let ways: &[_] = &Vec::from_iter(links.all().into_iter().filter(|(from, to)| is_hit(*from, *to)));
+        let ways: &[_] = &Vec::from_iter(
+            links
+                .all()
+                .into_iter()
+                .filter(|(from, to)| is_hit(*from, *to)),
+        );
         let before = links.held(ways);
         links.set(ways, condition);
         sleep(LENGTH).await;
         let held = links.held(ways) - before;
         links.set(ways, HEALTHY);
-        Injection { target, evidence: (held > 0).then(|| format!("{held} chunks were held back")) }
+        Injection {
+            target,
+            evidence: (held > 0).then(|| format!("{held} chunks were held back")),
+        }
     }
 }

@@ -18,7 +18,8 @@ use crate::{
 pub(super) const PAUSED: Duration = Duration::from_secs(6);
 pub(super) const FROZEN: Duration = Duration::from_secs(22);
 const AWAY: Duration = Duration::from_millis(500);
-/// How long the remaining nodes need to confirm that others are dead, and how long they may then need for a write.
+/// How long the remaining nodes need to confirm that others are dead, and how long they may then
+/// need for a write.
 const CONFIRMED: Duration = Duration::from_secs(3);
 const WRITTEN: Duration = Duration::from_secs(15);
 /// How long a clock stays wrong.
@@ -29,8 +30,14 @@ const BROKEN: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Injector {
-    /// Kills `count` consecutive nodes of the first `among`, beginning at `first`, and restarts them shortly after.
-    pub(super) async fn kill_some(&mut self, first: usize, count: usize, among: usize) -> Result<Injection> {
+    /// Kills `count` consecutive nodes of the first `among`, beginning at `first`, and restarts
+    /// them shortly after.
+    pub(super) async fn kill_some(
+        &mut self,
+        first: usize,
+        count: usize,
+        among: usize,
+    ) -> Result<Injection> {
         let nodes: Vec<usize> = (0..count).map(|step| (first + step) % among).collect();
         self.kill(&nodes, AWAY).await
     }
@@ -40,15 +47,27 @@ impl Injector {
         self.kill_during(nodes, sleep(away)).await
     }
 
-    /// Kills all non-voters and the node `voter`, and restarts them after a persistent write at another voter. The voter
-    /// dies too, because the others would otherwise be a majority of most clusters anyway. Fails if no write succeeds.
+    /// Kills all non-voters and the node `voter`, and restarts them after a persistent write at
+    /// another voter. The voter dies too, because the others would otherwise be a majority of most
+    /// clusters anyway. Fails if no write succeeds.
     pub(super) async fn kill_non_voters(&self, voter: usize) -> Result<Injection> {
         let size = self.nodes.size;
-        let nodes: Vec<usize> = (0..size.nodes()).filter(|node| *node == voter || *node >= size.voters).collect();
+        let nodes: Vec<usize> = (0..size.nodes())
+            .filter(|node| *node == voter || *node >= size.voters)
+            .collect();
         let survivor = &self.nodes.all[(voter + 1) % size.voters].main;
-        let target = format!("/nacos/v1/cs/configs?dataId=quorum&group=chaos&content={}", self.journal.seconds());
+        let target = format!(
+            "/nacos/v1/cs/configs?dataId=quorum&group=chaos&content={}",
+            self.journal.seconds()
+        );
         let write = async {
-            while !matches!(self.nodes.http.call(Method::POST, survivor, &target, Bytes::new()).await, Ok((200, _))) {
+            while !matches!(
+                self.nodes
+                    .http
+                    .call(Method::POST, survivor, &target, Bytes::new())
+                    .await,
+                Ok((200, _))
+            ) {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -58,12 +77,23 @@ impl Injector {
             is_written = timeout(WRITTEN, write).await.is_ok();
         };
         let Injection { target, evidence } = self.kill_during(&nodes, meanwhile).await?;
-        ensure!(is_written, "no persistent write succeeded within {WRITTEN:?} while {target} were dead");
-        Ok(Injection { target, evidence: evidence.map(|killed| format!("{killed}; a write succeeded meanwhile")) })
+        ensure!(
+            is_written,
+            "no persistent write succeeded within {WRITTEN:?} while {target} were dead"
+        );
+        Ok(Injection {
+            target,
+            evidence: evidence.map(|killed| format!("{killed}; a write succeeded meanwhile")),
+        })
     }
 
-    /// Kills these nodes with SIGKILL, restarts them when `meanwhile` has ended, and waits until they are ready.
-    async fn kill_during(&self, nodes: &[usize], meanwhile: impl Future<Output = ()>) -> Result<Injection> {
+    /// Kills these nodes with SIGKILL, restarts them when `meanwhile` has ended, and waits until
+    /// they are ready.
+    async fn kill_during(
+        &self,
+        nodes: &[usize],
+        meanwhile: impl Future<Output = ()>,
+    ) -> Result<Injection> {
         let mut were_killed = true;
         for node in nodes {
             let status = self.nodes.all[*node].kill()?;
@@ -77,21 +107,33 @@ impl Injector {
             self.nodes.ready(*node).await?;
         }
         let evidence = "killed with SIGKILL, and ready again".to_owned();
-        Ok(Injection { target: names(nodes), evidence: were_killed.then_some(evidence) })
+        Ok(Injection {
+            target: names(nodes),
+            evidence: were_killed.then_some(evidence),
+        })
     }
 
-    /// Stops a node with SIGTERM, restarts it, and waits until it is ready. Fails if it did not exit cleanly.
+    /// Stops a node with SIGTERM, restarts it, and waits until it is ready. Fails if it did not
+    /// exit cleanly.
     pub(super) async fn terminate(&mut self, node: usize) -> Result<Injection> {
         let status = self.nodes.all[node].terminate().await?;
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
         ensure!(status.success(), "{} exited with {status}", name(node));
-        Ok(Injection { target: name(node), evidence: Some("stopped with SIGTERM, and ready again".into()) })
+        Ok(Injection {
+            target: name(node),
+            evidence: Some("stopped with SIGTERM, and ready again".into()),
+        })
     }
 
     /// Throttles a node to 15 % of a core during a flood of registrations.
     pub(super) async fn limit_cpu(&self, node: usize) -> Result<Injection> {
-        let Some(pid) = self.nodes.all[node].pid() else { return Ok(Injection { target: name(node), evidence: None }) };
+        let Some(pid) = self.nodes.all[node].pid() else {
+            return Ok(Injection {
+                target: name(node),
+                evidence: None,
+            });
+        };
         let mut limit = CpuLimit::start(pid, 0.15)?;
         // The usual clients need less than the limit.
         self.flood(node).await?;
@@ -110,34 +152,48 @@ impl Injector {
         let was_paused = process.is_paused();
         process.signal(Signal::CONT)?;
         self.nodes.ready(node).await?;
-        Ok(Injection { target: name(node), evidence: was_paused.then(|| "SIGSTOP stopped it".into()) })
+        Ok(Injection {
+            target: name(node),
+            evidence: was_paused.then(|| "SIGSTOP stopped it".into()),
+        })
     }
 
-    /// Kills a node, deletes its data, restarts it, and waits until it has rejoined as a new Raft member.
+    /// Kills a node, deletes its data, restarts it, and waits until it has rejoined as a new Raft
+    /// member.
     pub(super) async fn empty(&mut self, node: usize) -> Result<Injection> {
-        let before = self.member(node).await.context("the node is not a member yet")?;
+        let before = self
+            .member(node)
+            .await
+            .context("the node is not a member yet")?;
         self.nodes.all[node].kill()?;
         self.nodes.all[node].empty()?;
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
-        Ok(Injection { target: name(node), evidence: Some(self.rejoined(node, before).await?) })
+        Ok(Injection {
+            target: name(node),
+            evidence: Some(self.rejoined(node, before).await?),
+        })
     }
 
-    /// Waits until `node` is a Raft member with another id than its old id `before`. Returns a sentence with both ids,
-    /// as evidence for the report. Fails after `READY`.
+    /// Waits until `node` is a Raft member with another id than its old id `before`. Returns a
+    /// sentence with both ids, as evidence for the report. Fails after `READY`.
     pub(super) async fn rejoined(&self, node: usize, before: u64) -> Result<String> {
         let until = Instant::now() + READY;
         loop {
             if let Some(now) = self.member(node).await.filter(|now| *now != before) {
                 return Ok(format!("member {before} came back as the new member {now}"));
             }
-            ensure!(Instant::now() < until, "{} did not become a member again within {READY:?}", name(node));
+            ensure!(
+                Instant::now() < until,
+                "{} did not become a member again within {READY:?}",
+                name(node)
+            );
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Shifts the wall clock of a node by `seconds` through the preloaded library, and sets it right after `JUMPED`.
-    /// The result has no evidence if the node never read the wrong clock.
+    /// Shifts the wall clock of a node by `seconds` through the preloaded library, and sets it
+    /// right after `JUMPED`. The result has no evidence if the node never read the wrong clock.
     pub(super) async fn jump(&mut self, node: usize, seconds: i64) -> Result<Injection> {
         let shim = self.shim(node)?;
         let before = shim.times()?;
@@ -146,43 +202,70 @@ impl Injector {
         let times = shim.times()? - before;
         shim.set(ShimFault::Nothing)?;
         let evidence = format!("it read the wrong clock {times} times ({seconds} s off)");
-        Ok(Injection { target: name(node), evidence: (times > 0).then_some(evidence) })
+        Ok(Injection {
+            target: name(node),
+            evidence: (times > 0).then_some(evidence),
+        })
     }
 
-    /// Makes the Raft files of a node fail with `wrong` until the node reports that its store failed, and a little
-    /// longer. Then repairs the disk and restarts the node. The result has no evidence if the node reported nothing
-    /// within `NOTICED`.
+    /// Makes the Raft files of a node fail with `wrong` until the node reports that its store
+    /// failed, and a little longer. Then repairs the disk and restarts the node. The result has no
+    /// evidence if the node reported nothing within `NOTICED`.
     pub(super) async fn break_disk(&mut self, node: usize, wrong: ShimFault) -> Result<Injection> {
         self.shim(node)?.set(wrong)?;
         let until = Instant::now() + NOTICED;
         let mut noticed = None;
         while noticed.is_none() && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
-            let raft = self.nodes.cluster(node).await.map(|cluster| cluster["raft"].clone());
-            noticed = raft.filter(|raft| raft["part"] == "broken").map(|raft| raft["why"].to_string());
+            let raft = self
+                .nodes
+                .cluster(node)
+                .await
+                .map(|cluster| cluster["raft"].clone());
+            noticed = raft
+                .filter(|raft| raft["part"] == "broken")
+                .map(|raft| raft["why"].to_string());
         }
         sleep(BROKEN).await;
         self.shim(node)?.set(ShimFault::Nothing)?;
         self.terminate(node).await?;
-        Ok(Injection { target: name(node), evidence: noticed.map(|why| format!("it reported: {why}")) })
+        Ok(Injection {
+            target: name(node),
+            evidence: noticed.map(|why| format!("it reported: {why}")),
+        })
     }
 
-    /// The handle that sets faults of the clock and the disk in a node. Fails if the nodes run without the preloaded
-    /// library.
+    /// The handle that sets faults of the clock and the disk in a node. Fails if the nodes run
+    /// without the preloaded library.
     fn shim(&self, node: usize) -> Result<&Shim> {
-        self.nodes.all[node].shim.as_ref().context("no library is preloaded into the nodes")
+        self.nodes.all[node]
+            .shim
+            .as_ref()
+            .context("no library is preloaded into the nodes")
     }
 
-    /// Asks a node for its Raft id. `None` if the node does not answer, or is not the voter or non-voter that it should be.
+    /// Asks a node for its Raft id. `None` if the node does not answer, or is not the voter or
+    /// non-voter that it should be.
     pub(super) async fn member(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];
-        let own = raft["voters"].as_array()?.iter().find(|member| member["id"] == raft["id"])?;
-        let expected = if node < self.nodes.size.voters { "votes" } else { "nonVoter" };
+        let own = raft["voters"]
+            .as_array()?
+            .iter()
+            .find(|member| member["id"] == raft["id"])?;
+        let expected = if node < self.nodes.size.voters {
+            "votes"
+        } else {
+            "nonVoter"
+        };
         raft["id"].as_u64().filter(|_| own[expected] == true)
     }
 }
 
 fn names(nodes: &[usize]) -> String {
-    nodes.iter().map(|node| name(*node)).collect::<Vec<_>>().join(", ")
+    nodes
+        .iter()
+        .map(|node| name(*node))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

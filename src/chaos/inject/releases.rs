@@ -9,26 +9,44 @@ use tokio::time::{Instant, sleep};
 use super::{Injection, Injector, name};
 use crate::nodes::{READY, Release};
 
-/// How long a node leads after it got another release. Only a leader sends its log and its snapshots to the others.
+/// How long a node leads after it got another release. Only a leader sends its log and its
+/// snapshots to the others.
 const LEADS: Duration = Duration::from_secs(2);
 /// How long a transfer of the leadership is tried while other faults go on, which may prevent it.
 const TRANSFER: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Injector {
-    /// Upgrades or rolls back a node to the release `to`. A node that already runs `to` is first restarted with `from`,
-    /// so that the release really changes.
-    pub(super) async fn switch(&mut self, node: usize, to: Release, from: Release) -> Result<Injection> {
+    /// Upgrades or rolls back a node to the release `to`. A node that already runs `to` is first
+    /// restarted with `from`, so that the release really changes.
+    pub(super) async fn switch(
+        &mut self,
+        node: usize,
+        to: Release,
+        from: Release,
+    ) -> Result<Injection> {
         if *self.nodes.all[node].release.lock() == to {
             self.restart_as(node, from, TRANSFER).await?;
         }
-        let role = if self.restart_as(node, to, TRANSFER).await? { "led" } else { "did not become the leader" };
-        Ok(Injection { target: name(node), evidence: Some(format!("started with the other release, and {role}")) })
+        let role = if self.restart_as(node, to, TRANSFER).await? {
+            "led"
+        } else {
+            "did not become the leader"
+        };
+        Ok(Injection {
+            target: name(node),
+            evidence: Some(format!("started with the other release, and {role}")),
+        })
     }
 
-    /// Restarts a node with `release`, and tries to make it the leader, so that it replicates to the others. Returns
-    /// whether it became the leader within `transfer`.
-    async fn restart_as(&mut self, node: usize, release: Release, transfer: Duration) -> Result<bool> {
+    /// Restarts a node with `release`, and tries to make it the leader, so that it replicates to
+    /// the others. Returns whether it became the leader within `transfer`.
+    async fn restart_as(
+        &mut self,
+        node: usize,
+        release: Release,
+        transfer: Duration,
+    ) -> Result<bool> {
         *self.nodes.all[node].release.lock() = release;
         self.terminate(node).await?;
         let leads = self.nodes.make_leader(node, transfer).await;
@@ -36,17 +54,29 @@ impl Injector {
         Ok(leads)
     }
 
-    /// Restarts each node with this binary and no `--max-cluster-version` limit, and makes it the leader once. Then
-    /// waits until all nodes have the newest cluster version.
+    /// Restarts each node with this binary and no `--max-cluster-version` limit, and makes it the
+    /// leader once. Then waits until all nodes have the newest cluster version.
     pub(crate) async fn finish_upgrade(&mut self) -> Result<()> {
         for node in 0..self.nodes.all.len() {
-            ensure!(self.restart_as(node, Release::This, READY).await?, "{} cannot become the leader", name(node));
+            ensure!(
+                self.restart_as(node, Release::This, READY).await?,
+                "{} cannot become the leader",
+                name(node)
+            );
         }
         let until = Instant::now() + READY;
         for node in 0..self.nodes.all.len() {
-            while self.nodes.cluster(node).await.is_none_or(|seen| seen["raft"]["version"] != ClusterVersion::NEWEST.0)
+            while self
+                .nodes
+                .cluster(node)
+                .await
+                .is_none_or(|seen| seen["raft"]["version"] != ClusterVersion::NEWEST.0)
             {
-                ensure!(Instant::now() < until, "{} does not have the new cluster version", name(node));
+                ensure!(
+                    Instant::now() < until,
+                    "{} does not have the new cluster version",
+                    name(node)
+                );
                 sleep(POLL_INTERVAL).await;
             }
         }

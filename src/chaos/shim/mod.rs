@@ -1,7 +1,9 @@
-//! A library that is preloaded into a node (LD_PRELOAD). It lets disks fail and clocks jump while the node runs.
+//! A library that is preloaded into a node (LD_PRELOAD). It lets disks fail and clocks jump while
+//! the node runs.
 //!
-//! `build.rs` compiles `source.rs`, and the result is embedded in this binary. The current fault is stored in a page of
-//! memory that the library shares with the chaos runner, so a check of it costs almost nothing.
+//! `build.rs` compiles `source.rs`, and the result is embedded in this binary. The current fault is
+//! stored in a page of memory that the library shares with the chaos runner, so a check of it costs
+//! almost nothing.
 
 use std::{
     fs::{self, File},
@@ -14,7 +16,8 @@ use anyhow::{Context, Result, ensure};
 
 /// Empty if the library could not be built for this platform.
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shim.so"));
-/// Environment variables of the library: the file with the shared page, and the directory whose files fail.
+/// Environment variables of the library: the file with the shared page, and the directory whose
+/// files fail.
 const PAGE: &str = "CHAOS_PAGE";
 const ROOT: &str = "CHAOS_ROOT";
 
@@ -31,33 +34,51 @@ pub enum ShimFault {
     Clock(i64),
 }
 
-/// Writes the embedded library that makes disks fail and clocks jump into `dir`, because `LD_PRELOAD` needs a file.
-/// Returns its path. Fails if this build has no such library.
+/// Writes the embedded library that makes disks fail and clocks jump into `dir`, because
+/// `LD_PRELOAD` needs a file. Returns its path. Fails if this build has no such library.
 pub fn install(dir: &Path) -> Result<PathBuf> {
-    ensure!(!LIBRARY.is_empty(), "this build has no library to preload, which needs Linux with glibc");
+    ensure!(
+        !LIBRARY.is_empty(),
+        "this build has no library to preload, which needs Linux with glibc"
+    );
     let library = dir.join("shim.so");
     fs::write(&library, LIBRARY)?;
     Ok(library)
 }
 
-/// Compiles the Rust file `source` with rustc into a shared library in `dir`, and returns the path of the library. For
-/// tests that preload a library of their own into a node. The source may use `real.rs`.
+/// Compiles the Rust file `source` with rustc into a shared library in `dir`, and returns the path
+/// of the library. For tests that preload a library of their own into a node. The source may use
+/// `real.rs`.
 pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
     let library = dir.join("shim.so");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
     let built = Command::new(&rustc)
-        .args(["--edition", "2024", "--cap-lints", "allow", "--crate-type", "cdylib", "-C", "panic=abort", "-o"])
+        .args([
+            "--edition",
+            "2024",
+            "--cap-lints",
+            "allow",
+            "--crate-type",
+            "cdylib",
+            "-C",
+            "panic=abort",
+            "-o",
+        ])
         .arg(&library)
         .arg(source)
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {rustc}"))?;
-    ensure!(built.status.success(), "{rustc}: {}", String::from_utf8_lossy(&built.stderr));
+    ensure!(
+        built.status.success(),
+        "{rustc}: {}",
+        String::from_utf8_lossy(&built.stderr)
+    );
     Ok(library)
 }
 
-/// The library of one node. The shared page contains three numbers: the fault, its parameter, and how often it
-/// happened.
+/// The library of one node. The shared page contains three numbers: the fault, its parameter, and
+/// how often it happened.
 pub struct Shim {
     library: PathBuf,
     page: PathBuf,
@@ -66,21 +87,35 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// Creates the file `page`, which the library maps as shared memory, with no fault set. Only files below `root` can
-    /// fail later.
+    /// Creates the file `page`, which the library maps as shared memory, with no fault set. Only
+    /// files below `root` can fail later.
     pub fn new(library: &Path, page: PathBuf, root: PathBuf) -> Result<Self> {
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(&page)?;
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&page)?;
         file.write_all_at(&[0; 24], 0)?;
-        Ok(Self { library: library.to_owned(), page, file, root })
+        Ok(Self {
+            library: library.to_owned(),
+            page,
+            file,
+            root,
+        })
     }
 
-    /// Makes the process of `command` load the library, so that [`Shim::set`] can inject faults into it.
+    /// Makes the process of `command` load the library, so that [`Shim::set`] can inject faults
+    /// into it.
     pub fn preload_into(&self, command: &mut Command) {
-        command.env("LD_PRELOAD", &self.library).env(PAGE, &self.page).env(ROOT, &self.root);
+        command
+            .env("LD_PRELOAD", &self.library)
+            .env(PAGE, &self.page)
+            .env(ROOT, &self.root);
     }
 
-    /// Makes `wrong` the active fault of the node, at once and in place of the previous fault. `ShimFault::Nothing`
-    /// ends the fault.
+    /// Makes `wrong` the active fault of the node, at once and in place of the previous fault.
+    /// `ShimFault::Nothing` ends the fault.
     pub fn set(&self, wrong: ShimFault) -> Result<()> {
         let (what, how) = match wrong {
             ShimFault::Nothing => (0_i64, 0),
@@ -92,7 +127,8 @@ impl Shim {
         Ok(self.file.write_all_at(&what.to_ne_bytes(), 0)?)
     }
 
-    /// How often the library has injected a fault so far. It is the evidence that a fault has reached the node.
+    /// How often the library has injected a fault so far. It is the evidence that a fault has
+    /// reached the node.
     pub(crate) fn times(&self) -> Result<u64> {
         let mut bytes = [0; 8];
         self.file.read_exact_at(&mut bytes, 16)?;

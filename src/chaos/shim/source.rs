@@ -1,5 +1,5 @@
-//! The preloaded library. `build.rs` compiles it on its own. The shared page contains the fault, its parameter, and
-//! how often it happened.
+//! The preloaded library. `build.rs` compiles it on its own. The shared page contains the fault,
+//! its parameter, and how often it happened.
 
 #[macro_use]
 mod real;
@@ -33,28 +33,49 @@ pub struct Timespec {
 }
 
 unsafe extern "C" {
-    fn mmap(at: *mut c_void, length: usize, access: c_int, how: c_int, file: c_int, from: i64) -> *mut c_void;
+    fn mmap(
+        at: *mut c_void,
+        length: usize,
+        access: c_int,
+        how: c_int,
+        file: c_int,
+        from: i64,
+    ) -> *mut c_void;
     fn __errno_location() -> *mut c_int;
 }
 
-/// The page that is shared with the chaos runner, mapped at the first call. None if it cannot be mapped.
+/// The page that is shared with the chaos runner, mapped at the first call. None if it cannot be
+/// mapped.
 fn page() -> Option<&'static FaultPage> {
     use std::os::fd::AsRawFd;
     static PAGE: OnceLock<usize> = OnceLock::new();
     let at = *PAGE.get_or_init(|| {
         let path = std::env::var_os("CHAOS_PAGE").unwrap_or_default();
-        let Ok(file) = std::fs::File::options().read(true).write(true).open(path) else { return 0 };
+        let Ok(file) = std::fs::File::options().read(true).write(true).open(path) else {
+            return 0;
+        };
         // The page is mapped for reading and writing, and shared.
-        let at = unsafe { mmap(std::ptr::null_mut(), size_of::<FaultPage>(), 3, 1, file.as_raw_fd(), 0) } as usize;
+        let at = unsafe {
+            mmap(
+                std::ptr::null_mut(),
+                size_of::<FaultPage>(),
+                3,
+                1,
+                file.as_raw_fd(),
+                0,
+            )
+        } as usize;
         if at == usize::MAX { 0 } else { at }
     });
     unsafe { (at as *const FaultPage).as_ref() }
 }
 
-/// Whether the fault `what` is active and the descriptor `file` is below `CHAOS_ROOT`. If so, sets `errno` to `why`,
-/// and counts the fault.
+/// Whether the fault `what` is active and the descriptor `file` is below `CHAOS_ROOT`. If so, sets
+/// `errno` to `why`, and counts the fault.
 fn fails(what: i64, why: c_int, file: c_int) -> bool {
-    let Some(page) = page().filter(|page| page.what.load(Relaxed) == what) else { return false };
+    let Some(page) = page().filter(|page| page.what.load(Relaxed) == what) else {
+        return false;
+    };
     let before = unsafe { *__errno_location() };
     let path = std::fs::read_link(format!("/proc/self/fd/{file}")).unwrap_or_default();
     let fails = std::env::var_os("CHAOS_ROOT").is_some_and(|root| path.starts_with(root));
@@ -81,33 +102,58 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_i
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> isize {
     type WriteFn = unsafe extern "C" fn(c_int, *const c_void, usize) -> isize;
-    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"write", WriteFn)(file, bytes, length) } }
+    if fails(FULL, ENOSPC, file) {
+        -1
+    } else {
+        unsafe { real!(c"write", WriteFn)(file, bytes, length) }
+    }
 }
 
 /// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn pwrite64(file: c_int, bytes: *const c_void, length: usize, at: c_long) -> isize {
+pub unsafe extern "C" fn pwrite64(
+    file: c_int,
+    bytes: *const c_void,
+    length: usize,
+    at: c_long,
+) -> isize {
     type Pwrite64Fn = unsafe extern "C" fn(c_int, *const c_void, usize, c_long) -> isize;
-    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"pwrite64", Pwrite64Fn)(file, bytes, length, at) } }
+    if fails(FULL, ENOSPC, file) {
+        -1
+    } else {
+        unsafe { real!(c"pwrite64", Pwrite64Fn)(file, bytes, length, at) }
+    }
 }
 
 /// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ftruncate64(file: c_int, length: c_long) -> c_int {
     type Ftruncate64Fn = unsafe extern "C" fn(c_int, c_long) -> c_int;
-    if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"ftruncate64", Ftruncate64Fn)(file, length) } }
+    if fails(FULL, ENOSPC, file) {
+        -1
+    } else {
+        unsafe { real!(c"ftruncate64", Ftruncate64Fn)(file, length) }
+    }
 }
 
 /// Replaces the C function, and fails with `EIO` for the node's files while a sync fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsync(file: c_int) -> c_int {
     type FsyncFn = unsafe extern "C" fn(c_int) -> c_int;
-    if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fsync", FsyncFn)(file) } }
+    if fails(SYNC, EIO, file) {
+        -1
+    } else {
+        unsafe { real!(c"fsync", FsyncFn)(file) }
+    }
 }
 
 /// Replaces the C function, and fails with `EIO` for the node's files while a sync fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
     type FdatasyncFn = unsafe extern "C" fn(c_int) -> c_int;
-    if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fdatasync", FdatasyncFn)(file) } }
+    if fails(SYNC, EIO, file) {
+        -1
+    } else {
+        unsafe { real!(c"fdatasync", FdatasyncFn)(file) }
+    }
 }

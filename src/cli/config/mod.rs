@@ -1,5 +1,5 @@
-//! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export` and `import`, and
-//! `listeners.rs` has `listeners` and `--wait`. `sql_dump.rs` reads MySQL dumps.
+//! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export`
+//! and `import`, and `listeners.rs` has `listeners` and `--wait`. `sql_dump.rs` reads MySQL dumps.
 
 mod archive;
 mod directory;
@@ -21,8 +21,9 @@ use listeners::WaitOption;
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, HistoricalVersion, PromoteRequest, PublishRequest,
-    PublishResponse, RemoveConfigResponse, RestoreConfigRequest, RestoreConfigResponse,
+    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, HistoricalVersion, PromoteRequest,
+    PublishRequest, PublishResponse, RemoveConfigResponse, RestoreConfigRequest,
+    RestoreConfigResponse,
 };
 
 use crate::{ApiArgs, moment, printable, row, table};
@@ -43,7 +44,8 @@ pub(super) enum ConfigCommand {
     Promote(GrayReleaseArgs),
     /// Stop a gray release. Its clients get the content of the config again.
     Stop(GrayReleaseArgs),
-    /// Remove a config with its gray releases. Its versions stay, and `roster config restore` brings it back.
+    /// Remove a config with its gray releases. Its versions stay, and `roster config restore`
+    /// brings it back.
     Remove {
         #[command(flatten)]
         config: ConfigArgs,
@@ -75,9 +77,11 @@ pub(super) enum ConfigCommand {
     },
     /// List the clients that listen to a config, and whether they have its content.
     Listeners(ConfigArgs),
-    /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do, and 2 after an error.
+    /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do,
+    /// and 2 after an error.
     Diff(directory::DirectoryArgs),
-    /// Make the configs equal to the files DIR/GROUP/dataId, unless somebody changed one since the last diff or apply there.
+    /// Make the configs equal to the files DIR/GROUP/dataId, unless somebody changed one since the
+    /// last diff or apply there.
     Apply {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
@@ -89,7 +93,8 @@ pub(super) enum ConfigCommand {
     },
     /// Write the configs of a namespace to a zip file, which Nacos can import.
     Export(archive::ExportArgs),
-    /// Create configs from a zip file of Nacos or Roster, or from a MySQL dump of the database of Nacos.
+    /// Create configs from a zip file of Nacos or Roster, or from a MySQL dump of the database of
+    /// Nacos.
     Import(archive::ImportArgs),
 }
 
@@ -187,7 +192,10 @@ pub(super) struct ListConfigsArgs {
 }
 
 /// The query that names a config, followed by the parameters `more`.
-fn query<'a>(config: &'a ConfigReference, more: &[(&'static str, &'a str)]) -> Vec<(&'static str, &'a str)> {
+fn query<'a>(
+    config: &'a ConfigReference,
+    more: &[(&'static str, &'a str)],
+) -> Vec<(&'static str, &'a str)> {
     [&config.query(), more].concat()
 }
 
@@ -200,13 +208,22 @@ impl ConfigArgs {
         }
     }
 
-    /// Fetches the version of the config with this `revision`, or else the current one, with its content.
+    /// Fetches the version of the config with this `revision`, or else the current one, with its
+    /// content.
     async fn version(&self, revision: Option<u64>) -> anyhow::Result<ConfigDocument> {
-        let revision = revision.map(|revision| revision.to_string()).unwrap_or_default();
-        self.target.get("/configs/content", &query(&self.reference(), &[("revision", &revision)])).await
+        let revision = revision
+            .map(|revision| revision.to_string())
+            .unwrap_or_default();
+        self.target
+            .get(
+                "/configs/content",
+                &query(&self.reference(), &[("revision", &revision)]),
+            )
+            .await
     }
 
-    /// Prints `done` for a new content of this config, and with `--wait` waits until the listeners have it.
+    /// Prints `done` for a new content of this config, and with `--wait` waits until the listeners
+    /// have it.
     async fn report_published(
         &self,
         answer: &PublishResponse,
@@ -214,11 +231,14 @@ impl ConfigArgs {
         done: &str,
     ) -> anyhow::Result<ExitCode> {
         self.target.report(answer, done)?;
-        change.wait.until_delivered(&self.target, &[self.reference()], Some(&answer.md5)).await
+        change
+            .wait
+            .until_delivered(&self.target, &[self.reference()], Some(&answer.md5))
+            .await
     }
 
-    /// Removes the config, or only its gray release `gray` unless that is empty, and prints the outcome. It is no error
-    /// if there is none. With `--wait` it waits for the listeners.
+    /// Removes the config, or only its gray release `gray` unless that is empty, and prints the
+    /// outcome. It is no error if there is none. With `--wait` it waits for the listeners.
     async fn remove(&self, gray: &str, change: &ChangeOptions) -> anyhow::Result<ExitCode> {
         let config = self.reference();
         let query = query(&config, &[("gray", gray), ("message", &change.message)]);
@@ -231,14 +251,20 @@ impl ConfigArgs {
             (false, _) => format!("nothing to do: {name} has no gray release {gray}"),
         };
         self.target.report(&answer, &done)?;
-        change.wait.until_delivered(&self.target, &[config], None).await
+        change
+            .wait
+            .until_delivered(&self.target, &[config], None)
+            .await
     }
 }
 
 impl GrayReleaseArgs {
     /// The name of the gray release in the API: that for `--tag`, or else the beta.
     fn name(&self) -> String {
-        self.tag.as_ref().map_or_else(|| Audience::BETA.into(), |tag| Audience::Tag(tag.into()).gray_name().into())
+        self.tag.as_ref().map_or_else(
+            || Audience::BETA.into(),
+            |tag| Audience::Tag(tag.into()).gray_name().into(),
+        )
     }
 }
 
@@ -265,24 +291,53 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
                 replaced_md5: None,
                 message,
             };
-            let answer = args.config.target.post("/configs/promote", &request).await?;
-            args.config.report_published(&answer, &args.change, &done).await
+            let answer = args
+                .config
+                .target
+                .post("/configs/promote", &request)
+                .await?;
+            args.config
+                .report_published(&answer, &args.change, &done)
+                .await
         }
         ConfigCommand::Stop(args) => args.config.remove(&args.name(), &args.change).await,
         ConfigCommand::Remove { config, change } => config.remove("", &change).await,
         ConfigCommand::List(args) => list(args).await,
         ConfigCommand::History(config) => history(&config).await,
         ConfigCommand::Compare { config, from, to } => {
-            let diff = compare(&config.version(Some(from)).await?.content, &config.version(to).await?.content);
-            let shown = if diff.hunks.is_empty() { "both have the same content".into() } else { format_diff(&diff) };
+            let diff = compare(
+                &config.version(Some(from)).await?.content,
+                &config.version(to).await?.content,
+            );
+            let shown = if diff.hunks.is_empty() {
+                "both have the same content".into()
+            } else {
+                format_diff(&diff)
+            };
             config.target.report(&diff, &shown)
         }
-        ConfigCommand::Restore { config, revision, change } => {
+        ConfigCommand::Restore {
+            config,
+            revision,
+            change,
+        } => {
             let message = (&change.message).into();
-            let request = RestoreConfigRequest { config: config.reference(), revision, expected_md5: None, message };
-            let answer: RestoreConfigResponse = config.target.post("/configs/restore", &request).await?;
-            config.target.report(&answer, &format!("{} has the content of revision {revision}", config.data_id))?;
-            change.wait.until_delivered(&config.target, &[request.config], None).await
+            let request = RestoreConfigRequest {
+                config: config.reference(),
+                revision,
+                expected_md5: None,
+                message,
+            };
+            let answer: RestoreConfigResponse =
+                config.target.post("/configs/restore", &request).await?;
+            config.target.report(
+                &answer,
+                &format!("{} has the content of revision {revision}", config.data_id),
+            )?;
+            change
+                .wait
+                .until_delivered(&config.target, &[request.config], None)
+                .await
         }
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
         ConfigCommand::Diff(directory) => Ok(directory.diff().await.unwrap_or_else(|error| {
@@ -290,7 +345,11 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             roster_process::terminal::say(format_args!("roster: {error:#}"));
             ExitCode::from(2)
         })),
-        ConfigCommand::Apply { directory, skip_check, change } => directory.apply(skip_check, &change).await,
+        ConfigCommand::Apply {
+            directory,
+            skip_check,
+            change,
+        } => directory.apply(skip_check, &change).await,
         ConfigCommand::Export(args) => args.run().await,
         ConfigCommand::Import(args) => args.run().await,
     }
@@ -298,9 +357,24 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
 
 /// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
 async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
-    let SetConfigArgs { config, file, format, skip_check, expected, description, app, tags, beta_ips, tag, change } =
-        args;
-    let clients = beta_ips.as_ref().or(tag.as_ref()).map(|clients| format!(" for {clients}")).unwrap_or_default();
+    let SetConfigArgs {
+        config,
+        file,
+        format,
+        skip_check,
+        expected,
+        description,
+        app,
+        tags,
+        beta_ips,
+        tag,
+        change,
+    } = args;
+    let clients = beta_ips
+        .as_ref()
+        .or(tag.as_ref())
+        .map(|clients| format!(" for {clients}"))
+        .unwrap_or_default();
     let request = PublishRequest {
         config: config.reference(),
         content: read(&file)?,
@@ -315,38 +389,89 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         message: (&change.message).into(),
     };
     let answer = config.target.post("/configs/content", &request).await?;
-    config.report_published(&answer, &change, &format!("set {}{clients}", config.data_id)).await
+    config
+        .report_published(
+            &answer,
+            &change,
+            &format!("set {}{clients}", config.data_id),
+        )
+        .await
 }
 
 /// Runs `roster config list`: prints the configs of a namespace that match all filters.
 async fn list(
-    ListConfigsArgs { data_id, group, app, tags, containing, namespace, target }: ListConfigsArgs,
+    ListConfigsArgs {
+        data_id,
+        group,
+        app,
+        tags,
+        containing,
+        namespace,
+        target,
+    }: ListConfigsArgs,
 ) -> anyhow::Result<ExitCode> {
     let containing = containing.map(|text| format!("*{text}*"));
-    let filters = [("dataId", &data_id), ("group", &group), ("app", &app), ("tags", &tags), ("text", &containing)];
-    let mut query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
+    let filters = [
+        ("dataId", &data_id),
+        ("group", &group),
+        ("app", &app),
+        ("tags", &tags),
+        ("text", &containing),
+    ];
+    let mut query: Vec<_> = filters
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value.as_deref()?)))
+        .collect();
     query.push(("namespace", &namespace));
     let all: Vec<ConfigVersion> = target.get("/configs", &query).await?;
     let mut table = table(&[&VERSION_COLUMNS[..], &["GROUP", "DATA ID", "APP"]].concat());
     for one in &all {
-        table.add_row([version_cells(one), row(&[&one.config.group, &one.config.data_id, &one.app])].concat());
+        table.add_row(
+            [
+                version_cells(one),
+                row(&[&one.config.group, &one.config.data_id, &one.app]),
+            ]
+            .concat(),
+        );
     }
     target.report(&all, &table.to_string())
 }
 
 /// Runs `roster config history`: prints the versions of a config and of its gray releases.
 async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
-    let all: Vec<HistoricalVersion> = config.target.get("/configs/versions", &config.reference().query()).await?;
+    let all: Vec<HistoricalVersion> = config
+        .target
+        .get("/configs/versions", &config.reference().query())
+        .await?;
     let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());
-    for HistoricalVersion { version, current, removed } in &all {
-        let clients =
-            if version.gray.is_empty() { "all".into() } else { format!("{} {}", version.gray, version.gray_clients) };
+    for HistoricalVersion {
+        version,
+        current,
+        removed,
+    } in &all
+    {
+        let clients = if version.gray.is_empty() {
+            "all".into()
+        } else {
+            format!("{} {}", version.gray, version.gray_clients)
+        };
         let state = match removed {
-            Some(removal) => format!("removed {} by {} {}", moment(removal.at), removal.by.name(), removal.by.message),
+            Some(removal) => format!(
+                "removed {} by {} {}",
+                moment(removal.at),
+                removal.by.name(),
+                removal.by.message
+            ),
             None if *current => "current".into(),
             None => String::new(),
         };
-        table.add_row([version_cells(version), row(&[&clients, &version.by.message, &state])].concat());
+        table.add_row(
+            [
+                version_cells(version),
+                row(&[&clients, &version.by.message, &state]),
+            ]
+            .concat(),
+        );
     }
     config.target.report(&all, &table.to_string())
 }
@@ -356,14 +481,25 @@ const VERSION_COLUMNS: [&str; 5] = ["REVISION", "CHANGED", "BY", "BYTES", "FORMA
 
 /// The cells of a version for [`VERSION_COLUMNS`].
 fn version_cells(version: &ConfigVersion) -> Vec<String> {
-    row(&[&version.revision, &moment(version.changed_at), &version.by.name(), &version.bytes, &version.format])
+    row(&[
+        &version.revision,
+        &moment(version.changed_at),
+        &version.by.name(),
+        &version.bytes,
+        &version.format,
+    ])
 }
 
-/// Formats a diff so that it is safe to print. Each hunk begins with its header, and each line with its numbers in both
-/// contents.
+/// Formats a diff so that it is safe to print. Each hunk begins with its header, and each line with
+/// its numbers in both contents.
 fn format_diff(diff: &ContentDiff) -> String {
     let all = diff.hunks.iter().flat_map(|hunk| &hunk.lines);
-    let width = all.filter_map(|line| line.before.max(line.after)).max().unwrap_or_default().to_string().len();
+    let width = all
+        .filter_map(|line| line.before.max(line.after))
+        .max()
+        .unwrap_or_default()
+        .to_string()
+        .len();
     let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
     let mut lines = Vec::new();
     for hunk in &diff.hunks {
@@ -384,10 +520,13 @@ fn format_diff(diff: &ContentDiff) -> String {
 /// Reads a text file, or the standard input for `-`.
 fn read(file: &Path) -> anyhow::Result<String> {
     if file != Path::new("-") {
-        return std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
+        return std::fs::read_to_string(file)
+            .with_context(|| format!("cannot read {}", file.display()));
     }
     let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text).context("cannot read the standard input")?;
+    std::io::stdin()
+        .read_to_string(&mut text)
+        .context("cannot read the standard input")?;
     Ok(text)
 }
 
@@ -398,7 +537,10 @@ mod tests {
     #[test]
     fn a_diff_has_line_numbers_and_separates_its_hunks() {
         let before: String = (1..=12).map(|line| format!("k{line}\n")).collect();
-        let shown = format_diff(&compare(&before, &before.replace("k1\n", "").replace("k12", "x")));
+        let shown = format_diff(&compare(
+            &before,
+            &before.replace("k1\n", "").replace("k12", "x"),
+        ));
         let expected = [
             "@@ -1,4 +1,3 @@",
             " 1    - k1",

@@ -1,14 +1,15 @@
 //! Reads the tables `config_info` and `tenant_info` from a MySQL dump of the database of Nacos.
 //!
-//! sqlparser splits the dump into tokens, so it deals with quotes and comments. Only the statements for these two
-//! tables are read further. The others may have any syntax, and tools write much that no parser knows.
+//! sqlparser splits the dump into tokens, so it deals with quotes and comments. Only the statements
+//! for these two tables are read further. The others may have any syntax, and tools write much that
+//! no parser knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use roster_model::{
-    ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace, ParamName, check_param,
-    limits::CONFIG_WORDS,
+    ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace,
+    ParamName, check_param, limits::CONFIG_WORDS,
 };
 use sqlparser::{
     dialect::MySqlDialect,
@@ -19,17 +20,44 @@ use super::archive::{ImportContent, check};
 
 const CONFIGS: &str = "config_info";
 const NAMESPACES: &str = "tenant_info";
-/// The tables with gray releases and with the tags of configs. They are not imported, and the report says so.
-const IGNORED_TABLES: [&str; 4] = ["config_info_beta", "config_info_tag", "config_info_gray", "config_tags_relation"];
+/// The tables with gray releases and with the tags of configs. They are not imported, and the
+/// report says so.
+const IGNORED_TABLES: [&str; 4] = [
+    "config_info_beta",
+    "config_info_tag",
+    "config_info_gray",
+    "config_tags_relation",
+];
 /// The columns for a dump that names none. Old versions lack the last one.
-const CONFIG_COLUMNS: &str = "id data_id group_id content md5 gmt_create gmt_modified src_user src_ip app_name tenant_id c_desc c_use \
-                              effect type c_schema encrypted_data_key";
-const NAMESPACE_COLUMNS: &str = "id kp tenant_id tenant_name tenant_desc create_source gmt_create gmt_modified";
+const CONFIG_COLUMNS: &str = "id data_id group_id content md5 gmt_create gmt_modified src_user \
+                              src_ip app_name tenant_id c_desc c_use effect type c_schema \
+                              encrypted_data_key";
+const NAMESPACE_COLUMNS: &str =
+    "id kp tenant_id tenant_name tenant_desc create_source gmt_create gmt_modified";
 /// The words that can stand between the first word of a statement and its table.
-const MODIFIERS: [&str; 10] =
-    ["low_priority", "high_priority", "delayed", "ignore", "into", "from", "table", "if", "not", "exists"];
+const MODIFIERS: [&str; 10] = [
+    "low_priority",
+    "high_priority",
+    "delayed",
+    "ignore",
+    "into",
+    "from",
+    "table",
+    "if",
+    "not",
+    "exists",
+];
 /// The words that begin something else than a column in `CREATE TABLE`.
-const CONSTRAINTS: [&str; 8] = ["primary", "unique", "key", "index", "constraint", "fulltext", "foreign", "check"];
+const CONSTRAINTS: [&str; 8] = [
+    "primary",
+    "unique",
+    "key",
+    "index",
+    "constraint",
+    "fulltext",
+    "foreign",
+    "check",
+];
 
 type Tokens<'a> = &'a [TokenWithSpan];
 
@@ -44,36 +72,52 @@ struct DumpRow<'a> {
 struct DumpTables {
     /// The columns of each table that the dump has created.
     columns: BTreeMap<String, Vec<String>>,
-    /// Each with whether its tenant is empty. The default namespace has that tenant in Nacos 2, and `public` in Nacos
-    /// 3.
+    /// Each with whether its tenant is empty. The default namespace has that tenant in Nacos 2, and
+    /// `public` in Nacos 3.
     configs: BTreeMap<(ConfigKey, bool), Config>,
     namespaces: BTreeMap<String, Namespace>,
     ignored: Vec<String>,
-    /// Those of [`IGNORED_TABLES`] that `ignored` names already. Some tools write a statement for each row.
+    /// Those of [`IGNORED_TABLES`] that `ignored` names already. Some tools write a statement for
+    /// each row.
     ignored_tables: BTreeSet<String>,
 }
 
-/// Extracts the configs and namespaces from a MySQL dump of the database of Nacos, with notes on what is left out. The
-/// configs of the dump's default namespace go to `default_namespace`. An error names its line in the dump.
+/// Extracts the configs and namespaces from a MySQL dump of the database of Nacos, with notes on
+/// what is left out. The configs of the dump's default namespace go to `default_namespace`. An
+/// error names its line in the dump.
 pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportContent> {
     let text = str::from_utf8(bytes).map_err(|error| {
-        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        anyhow!("line {line}: this is no text in UTF-8; dump only {CONFIGS} and {NAMESPACES}, in utf8mb4")
+        let line = bytes[..error.valid_up_to()]
+            .split(|byte| *byte == b'\n')
+            .count();
+        anyhow!(
+            "line {line}: this is no text in UTF-8; dump only {CONFIGS} and {NAMESPACES}, in \
+             utf8mb4"
+        )
     })?;
     let tokens = Tokenizer::new(&MySqlDialect {}, text.trim_start_matches('\u{feff}'))
         .with_unescape(false)
         .tokenize_with_location();
-    let mut tokens = tokens.map_err(|error| anyhow!("line {}: {}", error.location.line, error.message))?;
+    let mut tokens =
+        tokens.map_err(|error| anyhow!("line {}: {}", error.location.line, error.message))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let mut tables = DumpTables::default();
-    for statement in tokens.split(|token| token.token == Token::SemiColon).filter(|statement| !statement.is_empty()) {
+    for statement in tokens
+        .split(|token| token.token == Token::SemiColon)
+        .filter(|statement| !statement.is_empty())
+    {
         tables.apply(statement, default_namespace)?;
     }
-    // MySQL needs no semicolon after the last statement, but nothing else tells a whole dump from one cut after a row.
-    let unfinished = tokens.rsplit(|token| token.token == Token::SemiColon).next().unwrap_or_default();
+    // MySQL needs no semicolon after the last statement, but nothing else tells a whole dump from
+    // one cut after a row.
+    let unfinished = tokens
+        .rsplit(|token| token.token == Token::SemiColon)
+        .next()
+        .unwrap_or_default();
     ensure!(
         !(0..unfinished.len()).any(|start| is_insert(&unfinished[start..])),
-        "line {}: the dump ends without a semicolon, so rows may be cut off; if it is whole, add one",
+        "line {}: the dump ends without a semicolon, so rows may be cut off; if it is whole, add \
+         one",
         line(&tokens[tokens.len() - 1..])
     );
     Ok(tables.into_content(default_namespace))
@@ -100,11 +144,13 @@ fn is_insert(tokens: Tokens<'_>) -> bool {
 
 /// Removes the first of `tokens` if it is `expected`, and returns whether it did.
 fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
-    tokens.first().is_some_and(|first| first.token == *expected) && tokens.split_off_first().is_some()
+    tokens.first().is_some_and(|first| first.token == *expected)
+        && tokens.split_off_first().is_some()
 }
 
-/// Removes a list in parentheses from the start of `tokens`, and returns the tokens of each item between its commas. If
-/// no complete list begins there, returns `None` and leaves `tokens` unchanged.
+/// Removes a list in parentheses from the start of `tokens`, and returns the tokens of each item
+/// between its commas. If no complete list begins there, returns `None` and leaves `tokens`
+/// unchanged.
 fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
     let mut items = Vec::new();
     let mut start = 1;
@@ -128,25 +174,35 @@ fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
     None
 }
 
-/// The table of a statement, and the tokens after its name. None unless the table is one of `names`.
+/// The table of a statement, and the tokens after its name. None unless the table is one of
+/// `names`.
 fn table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Tokens<'a>)> {
     let mut rest = statement.get(1..)?;
     while MODIFIERS.contains(&word(rest).as_str()) {
         rest = &rest[1..];
     }
-    if rest.get(1).is_some_and(|second| second.token == Token::Period) {
+    if rest
+        .get(1)
+        .is_some_and(|second| second.token == Token::Period)
+    {
         rest = &rest[2..];
     }
-    names.contains(&word(rest).as_str()).then(|| (word(rest), &rest[1..]))
+    names
+        .contains(&word(rest).as_str())
+        .then(|| (word(rest), &rest[1..]))
 }
 
-/// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f` into control
-/// characters.
+/// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f`
+/// into control characters.
 fn unescape(literal: &str, quote: char) -> String {
     let mut value = String::new();
     let mut chars = literal.chars();
     while let Some(c) = chars.next() {
-        let escaped = if c == '\\' || c == quote { chars.next() } else { None };
+        let escaped = if c == '\\' || c == quote {
+            chars.next()
+        } else {
+            None
+        };
         match escaped {
             None => value.push(c),
             Some('0') => value.push('\0'),
@@ -163,14 +219,22 @@ fn unescape(literal: &str, quote: char) -> String {
 }
 
 impl DumpRow<'_> {
-    /// Decodes the SQL literal in a column of this row as text. Empty if the column is missing, `NULL` or `DEFAULT`.
-    /// Fails for other expressions, such as function calls.
+    /// Decodes the SQL literal in a column of this row as text. Empty if the column is missing,
+    /// `NULL` or `DEFAULT`. Fails for other expressions, such as function calls.
     fn text(&self, column: &str) -> Result<String> {
-        let Some(value) = self.values.get(column) else { return Ok(String::new()) };
+        let Some(value) = self.values.get(column) else {
+            return Ok(String::new());
+        };
         // A character set may come first, as in `_utf8mb4'text'`.
-        let literal = if word(value).starts_with('_') { &value[1..] } else { value };
+        let literal = if word(value).starts_with('_') {
+            &value[1..]
+        } else {
+            value
+        };
         let text = match Vec::from_iter(literal.iter().map(|token| &token.token))[..] {
-            [Token::SingleQuotedString(text) | Token::NationalStringLiteral(text)] => Some(unescape(text, '\'')),
+            [Token::SingleQuotedString(text) | Token::NationalStringLiteral(text)] => {
+                Some(unescape(text, '\''))
+            }
             [Token::DoubleQuotedString(text)] => Some(unescape(text, '"')),
             [Token::Number(digits, _)] => Some(digits.clone()),
             [Token::HexStringLiteral(digits)] => {
@@ -181,7 +245,9 @@ impl DumpRow<'_> {
                     .collect::<Option<_>>()
                     .and_then(|bytes| String::from_utf8(bytes).ok())
             }
-            [Token::Word(_)] if ["null", "default"].contains(&word(literal).as_str()) => Some(String::new()),
+            [Token::Word(_)] if ["null", "default"].contains(&word(literal).as_str()) => {
+                Some(String::new())
+            }
             _ => None,
         };
         text.with_context(|| format!("{column} is no text in quotes"))
@@ -189,24 +255,36 @@ impl DumpRow<'_> {
 }
 
 impl DumpTables {
-    /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT` or `REPLACE` add rows. Skips statements
-    /// for other tables, notes updates and gray releases as ignored, and fails where configs could be misread.
+    /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT` or `REPLACE` add
+    /// rows. Skips statements for other tables, notes updates and gray releases as ignored, and
+    /// fails where configs could be misread.
     fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
         // What is left of a comment that consists of dashes.
         while skip(&mut statement, &Token::Minus) {}
         let verb = word(statement);
         let first_line = line(statement);
-        let adds_rows = |tokens: &Tokens<'_>| is_insert(tokens) && table(tokens, &[CONFIGS, NAMESPACES]).is_some();
-        if let Some(inner) = (1..statement.len()).map(|start| &statement[start..]).find(adds_rows) {
-            bail!("line {}: the statement before this one lacks its semicolon", line(inner));
+        let adds_rows = |tokens: &Tokens<'_>| {
+            is_insert(tokens) && table(tokens, &[CONFIGS, NAMESPACES]).is_some()
+        };
+        if let Some(inner) = (1..statement.len())
+            .map(|start| &statement[start..])
+            .find(adds_rows)
+        {
+            bail!(
+                "line {}: the statement before this one lacks its semicolon",
+                line(inner)
+            );
         }
         if is_insert(statement)
             && let Some((table, _)) = table(statement, &IGNORED_TABLES)
             && self.ignored_tables.insert(table.clone())
         {
-            self.ignored.push(format!("line {first_line}: the rows of {table}"));
+            self.ignored
+                .push(format!("line {first_line}: the rows of {table}"));
         }
-        let Some((table, mut rest)) = table(statement, &[CONFIGS, NAMESPACES]) else { return Ok(()) };
+        let Some((table, mut rest)) = table(statement, &[CONFIGS, NAMESPACES]) else {
+            return Ok(());
+        };
         let name = &statement[statement.len() - rest.len() - 1].token;
         ensure!(
             matches!(name, Token::Word(_)),
@@ -214,22 +292,30 @@ impl DumpTables {
         );
         match verb.as_str() {
             "create" => {
-                let items =
-                    list(&mut rest).with_context(|| format!("line {first_line}: {table} has no list of columns"))?;
+                let items = list(&mut rest).with_context(|| {
+                    format!("line {first_line}: {table} has no list of columns")
+                })?;
                 self.columns.insert(
                     table,
-                    items.into_iter().map(word).filter(|name| !CONSTRAINTS.contains(&name.as_str())).collect(),
+                    items
+                        .into_iter()
+                        .map(word)
+                        .filter(|name| !CONSTRAINTS.contains(&name.as_str()))
+                        .collect(),
                 );
             }
             "insert" | "replace" => self.insert(statement, &table, rest, default_namespace)?,
             "drop" | "truncate" | "delete" if table == CONFIGS && rest.is_empty() => {
                 ensure!(
                     self.configs.is_empty(),
-                    "line {first_line}: this removes the configs before it; dump one database at a time"
+                    "line {first_line}: this removes the configs before it; dump one database at \
+                     a time"
                 );
             }
             "update" | "delete" => {
-                self.ignored.push(format!("line {first_line}: this {verb} of {table} is not applied"));
+                self.ignored.push(format!(
+                    "line {first_line}: this {verb} of {table} is not applied"
+                ));
             }
             "drop" | "truncate" | "alter" | "lock" | "analyze" | "optimize" | "describe" => {}
             _ => bail!("line {first_line}: this is no statement for {table}"),
@@ -237,8 +323,9 @@ impl DumpTables {
         Ok(())
     }
 
-    /// Adds the rows of an `INSERT` or `REPLACE`. `rest` is what follows the name of the table. The columns come from
-    /// the statement, from an earlier `CREATE`, or else from the standard schema of Nacos.
+    /// Adds the rows of an `INSERT` or `REPLACE`. `rest` is what follows the name of the table. The
+    /// columns come from the statement, from an earlier `CREATE`, or else from the standard schema
+    /// of Nacos.
     fn insert(
         &mut self,
         statement: Tokens<'_>,
@@ -250,26 +337,39 @@ impl DumpTables {
             .map(|names| names.into_iter().map(word).collect())
             .or_else(|| self.columns.get(table).cloned());
         let optional = usize::from(named.is_none() && table == CONFIGS);
-        let usual = if table == CONFIGS { CONFIG_COLUMNS } else { NAMESPACE_COLUMNS };
+        let usual = if table == CONFIGS {
+            CONFIG_COLUMNS
+        } else {
+            NAMESPACE_COLUMNS
+        };
         let columns = named.unwrap_or_else(|| usual.split(' ').map(Into::into).collect());
         let mut at = line(statement);
         if word(rest) == "select" {
-            self.ignored.push(format!("line {at}: the rows that this query inserts into {table}"));
+            self.ignored.push(format!(
+                "line {at}: the rows that this query inserts into {table}"
+            ));
             return Ok(());
         }
-        ensure!(["values", "value"].contains(&word(rest).as_str()), "line {at}: VALUES is missing");
+        ensure!(
+            ["values", "value"].contains(&word(rest).as_str()),
+            "line {at}: VALUES is missing"
+        );
         rest = &rest[1..];
         let keeps_first = (1..=2).any(|position| word(&statement[position..]) == "ignore");
         loop {
             at = at.max(line(rest));
-            let values = list(&mut rest).with_context(|| format!("line {at}: the row is incomplete"))?;
+            let values =
+                list(&mut rest).with_context(|| format!("line {at}: the row is incomplete"))?;
             let found = values.len();
             let expected = columns.len();
             ensure!(
                 (expected - optional..=expected).contains(&found),
                 "line {at}: the row has {found} values for {expected} columns"
             );
-            let row = DumpRow { line: at, values: columns.iter().map(String::as_str).zip(values).collect() };
+            let row = DumpRow {
+                line: at,
+                values: columns.iter().map(String::as_str).zip(values).collect(),
+            };
             let added = if table == CONFIGS {
                 self.add_config(&row, default_namespace, keeps_first)
             } else {
@@ -281,18 +381,31 @@ impl DumpTables {
             }
         }
         // `ON DUPLICATE KEY UPDATE` may follow.
-        ensure!(rest.is_empty() || word(rest) == "on", "line {}: a comma or a semicolon is missing", line(rest));
+        ensure!(
+            rest.is_empty() || word(rest) == "on",
+            "line {}: a comma or a semicolon is missing",
+            line(rest)
+        );
         Ok(())
     }
 
-    /// Adds a row of `config_info`. It replaces an earlier row of the same config, unless `keeps_first` (`INSERT
-    /// IGNORE`). The MD5 and the syntax are not checked: dumps in project templates have wrong MD5s, and placeholders
-    /// of the type JSON.
-    fn add_config(&mut self, row: &DumpRow<'_>, default_namespace: &str, keeps_first: bool) -> Result<()> {
+    /// Adds a row of `config_info`. It replaces an earlier row of the same config, unless
+    /// `keeps_first` (`INSERT IGNORE`). The MD5 and the syntax are not checked: dumps in project
+    /// templates have wrong MD5s, and placeholders of the type JSON.
+    fn add_config(
+        &mut self,
+        row: &DumpRow<'_>,
+        default_namespace: &str,
+        keeps_first: bool,
+    ) -> Result<()> {
         let tenant = row.text("tenant_id")?;
         let content = row.text("content")?;
         let line = row.line;
-        let namespace = if ["", DEFAULT_NAMESPACE].contains(&tenant.as_str()) { default_namespace } else { &tenant };
+        let namespace = if ["", DEFAULT_NAMESPACE].contains(&tenant.as_str()) {
+            default_namespace
+        } else {
+            &tenant
+        };
         let key = ConfigKey::new(namespace, &row.text("group_id")?, &row.text("data_id")?)?;
         ensure!(
             row.text("encrypted_data_key")?.is_empty(),
@@ -302,21 +415,35 @@ impl DumpTables {
             self.ignored.push(format!("line {line}: {key} is empty"));
             return Ok(());
         }
-        let optional = |column| row.text(column).map(|text| (!text.is_empty()).then(|| text.into()));
-        let format = ConfigFormat::named(&row.text("type")?).unwrap_or(ConfigFormat::of_file(&key.id));
+        let optional = |column| {
+            row.text(column)
+                .map(|text| (!text.is_empty()).then(|| text.into()))
+        };
+        let format =
+            ConfigFormat::named(&row.text("type")?).unwrap_or(ConfigFormat::of_file(&key.id));
         let description = optional("c_desc")?.map(|whole: compact_str::CompactString| {
             if whole.chars().count() > CONFIG_WORDS {
-                self.ignored.push(format!("line {line}: the description of {key} after {CONFIG_WORDS} characters"));
+                self.ignored.push(format!(
+                    "line {line}: the description of {key} after {CONFIG_WORDS} characters"
+                ));
             }
             whole.chars().take(CONFIG_WORDS).collect()
         });
-        let attributes =
-            ConfigAttributes { format, description, app: optional("app_name")?, ..ConfigAttributes::default() };
+        let attributes = ConfigAttributes {
+            format,
+            description,
+            app: optional("app_name")?,
+            ..ConfigAttributes::default()
+        };
         let config = Config::new(key.clone(), &content, attributes, ChangedBy::default());
         check(&config)?;
-        let known = self.configs.entry((key.clone(), tenant.is_empty())).or_insert_with(|| config.clone());
+        let known = self
+            .configs
+            .entry((key.clone(), tenant.is_empty()))
+            .or_insert_with(|| config.clone());
         if known.md5 != config.md5 && !keeps_first {
-            self.ignored.push(format!("the content that {key} had before line {line}"));
+            self.ignored
+                .push(format!("the content that {key} had before line {line}"));
             *known = config;
         }
         Ok(())
@@ -329,34 +456,63 @@ impl DumpTables {
         check_param(ParamName::Namespace, &id)?;
         let is_illegal = check_param(ParamName::NamespaceName, &name).is_err();
         if is_illegal {
-            self.ignored.push(format!("line {}: the illegal name of the namespace {id}", row.line));
+            self.ignored.push(format!(
+                "line {}: the illegal name of the namespace {id}",
+                row.line
+            ));
         }
-        let name = if is_illegal || name.trim().is_empty() { &id } else { &name }.into();
-        self.namespaces
-            .insert(id.clone(), Namespace { id: id.into(), name, description: Some(row.text("tenant_desc")?.into()) });
+        let name = if is_illegal || name.trim().is_empty() {
+            &id
+        } else {
+            &name
+        }
+        .into();
+        self.namespaces.insert(
+            id.clone(),
+            Namespace {
+                id: id.into(),
+                name,
+                description: Some(row.text("tenant_desc")?.into()),
+            },
+        );
         Ok(())
     }
 
-    /// Returns the configs to import, and the namespaces that the dump defines or uses, except the default one. If a
-    /// config exists under a named and under the empty tenant, the named tenant wins.
+    /// Returns the configs to import, and the namespaces that the dump defines or uses, except the
+    /// default one. If a config exists under a named and under the empty tenant, the named tenant
+    /// wins.
     fn into_content(self, default_namespace: &str) -> ImportContent {
-        let Self { configs, mut namespaces, mut ignored, .. } = self;
+        let Self {
+            configs,
+            mut namespaces,
+            mut ignored,
+            ..
+        } = self;
         let mut configs: Vec<Config> = configs.into_values().collect();
         configs.dedup_by(|empty_tenant, kept| {
             let is_twin = empty_tenant.key == kept.key;
             if is_twin && empty_tenant.md5 != kept.md5 {
-                ignored.push(format!("the other content that {} has under the empty tenant", kept.key));
+                ignored.push(format!(
+                    "the other content that {} has under the empty tenant",
+                    kept.key
+                ));
             }
             is_twin
         });
         for id in configs.iter().map(|config| &config.key.namespace) {
-            namespaces.entry(id.to_string()).or_insert_with(|| Namespace {
-                id: id.clone(),
-                name: id.clone(),
-                description: None,
-            });
+            namespaces
+                .entry(id.to_string())
+                .or_insert_with(|| Namespace {
+                    id: id.clone(),
+                    name: id.clone(),
+                    description: None,
+                });
         }
         namespaces.retain(|id, _| !["", DEFAULT_NAMESPACE, default_namespace].contains(&id.trim()));
-        ImportContent { configs, namespaces: namespaces.into_values().collect(), ignored }
+        ImportContent {
+            configs,
+            namespaces: namespaces.into_values().collect(),
+            ignored,
+        }
     }
 }

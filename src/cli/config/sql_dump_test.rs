@@ -22,7 +22,14 @@ fn the_rows_of_both_tables_are_read_among_other_statements() {
     let configs: Vec<_> = content
         .configs
         .iter()
-        .map(|one| format!("{} {} {}", one.key, one.attributes.format.name(), one.content.text()))
+        .map(|one| {
+            format!(
+                "{} {} {}",
+                one.key,
+                one.attributes.format.name(),
+                one.content.text()
+            )
+        })
         .collect();
     assert_eq!(
         configs,
@@ -32,18 +39,30 @@ fn the_rows_of_both_tables_are_read_among_other_statements() {
             "shop.dev:G:订单.json json # paste it here"
         ]
     );
-    assert_eq!(Vec::from_iter(content.namespaces.iter().map(|one| one.name.as_str())), ["生产", "shop.dev"]);
+    assert_eq!(
+        Vec::from_iter(content.namespaces.iter().map(|one| one.name.as_str())),
+        ["生产", "shop.dev"]
+    );
     assert_eq!(
         content.ignored,
-        ["line 10: public:DEFAULT_GROUP:empty is empty", "line 11: this update of config_info is not applied"]
+        [
+            "line 10: public:DEFAULT_GROUP:empty is empty",
+            "line 11: this update of config_info is not applied"
+        ]
     );
 }
 
 #[test]
 fn gray_releases_and_tags_are_reported_once_for_each_table() {
-    for table in ["config_info_beta", "config_info_tag", "config_info_gray", "config_tags_relation"] {
+    for table in [
+        "config_info_beta",
+        "config_info_tag",
+        "config_info_gray",
+        "config_tags_relation",
+    ] {
         let rows = format!("INSERT INTO `{table}` VALUES (1);\n").repeat(2);
-        let content = read(format!("DROP TABLE {table};\n{rows}").as_bytes(), "public").expect("valid");
+        let content =
+            read(format!("DROP TABLE {table};\n{rows}").as_bytes(), "public").expect("valid");
         assert_eq!(content.ignored, [format!("line 2: the rows of {table}")]);
     }
 }
@@ -51,7 +70,9 @@ fn gray_releases_and_tags_are_reported_once_for_each_table() {
 #[test]
 fn insert_ignore_keeps_the_first_of_two_equal_configs() {
     for modifiers in ["IGNORE", "LOW_PRIORITY IGNORE"] {
-        let dump = format!("INSERT {modifiers} INTO config_info (data_id, content) VALUES ('a', '1'), ('a', '2');");
+        let dump = format!(
+            "INSERT {modifiers} INTO config_info (data_id, content) VALUES ('a', '1'), ('a', '2');"
+        );
         let content = read(dump.as_bytes(), "public").expect("valid");
         assert_eq!(content.configs[0].content.text(), "1", "{modifiers}");
     }
@@ -63,7 +84,11 @@ fn a_broken_dump_names_its_line() {
         ("'yaml'),", "'yaml')", 5),
         ("md5('x'),", "", 5),
         ("WRITE;", "WRITE", 10),
-        ("LOCK TABLES `config_info` WRITE", "DROP TABLE config_info", 9),
+        (
+            "LOCK TABLES `config_info` WRITE",
+            "DROP TABLE config_info",
+            9,
+        ),
         ("`nacos`.`config_info`", "\"config_info\"", 7),
         ("订单.json", "a b", 7),
         ("0x613D31", "concat('a', 'b')", 10),
@@ -72,7 +97,13 @@ fn a_broken_dump_names_its_line() {
         (", 1, 1);", ", 1, 1)", 12),
         ("INSERT INTO tenant", "INSRT INTO tenant", 12),
     ] {
-        let error = format!("{:#}", read(DUMP.replace(right, wrong).as_bytes(), "public").expect_err(wrong));
-        assert!(error.starts_with(&format!("line {line}:")), "{wrong}: {error}");
+        let error = format!(
+            "{:#}",
+            read(DUMP.replace(right, wrong).as_bytes(), "public").expect_err(wrong)
+        );
+        assert!(
+            error.starts_with(&format!("line {line}:")),
+            "{wrong}: {error}"
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! `roster dev`: runs a test cluster on this machine, with one process per node.
 //!
-//! No node outlives this process, however it ends: each node watches its standard input and stops when that is closed.
-//! If a node ends, a message says so, and the node is not restarted. So a developer can kill one and watch the others.
+//! No node outlives this process, however it ends: each node watches its standard input and stops
+//! when that is closed. If a node ends, a message says so, and the node is not restarted. So a
+//! developer can kill one and watch the others.
 
 mod node;
 
@@ -28,7 +29,8 @@ const PORT_STEP: u16 = 10;
 /// Nodes that need longer than this to stop are killed. A normal shutdown is always faster.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Run a test cluster on this machine. Set any server setting with an environment variable ROSTER_NAME.
+/// Run a test cluster on this machine. Set any server setting with an environment variable
+/// ROSTER_NAME.
 #[derive(Args)]
 pub(super) struct DevArgs {
     /// Number of nodes.
@@ -51,7 +53,8 @@ struct DevCluster {
     starts: JoinSet<(usize, bool)>,
 }
 
-/// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if all nodes exit before that.
+/// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if all nodes
+/// exit before that.
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
     let ports = ports(args.port, args.nodes)?;
     let mut signals = StopSignals::listen()?;
@@ -71,13 +74,18 @@ pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
 fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
     let last = u32::from(first) + u32::from((nodes - 1) * PORT_STEP + PEER_OFFSET);
     if last > u32::from(u16::MAX) {
-        bail!("--port {first}: {nodes} nodes need ports up to {last}, but the highest port is 65535");
+        bail!(
+            "--port {first}: {nodes} nodes need ports up to {last}, but the highest port is 65535"
+        );
     }
-    let ports: Vec<u16> = (0..nodes).map(|number| first + number * PORT_STEP).collect();
+    let ports: Vec<u16> = (0..nodes)
+        .map(|number| first + number * PORT_STEP)
+        .collect();
     for port in &ports {
         for taken in [*port, port + GRPC_OFFSET, port + PEER_OFFSET] {
-            TcpListener::bind((Ipv4Addr::LOCALHOST, taken))
-                .with_context(|| format!("port {taken} cannot be used; choose other ports with --port"))?;
+            TcpListener::bind((Ipv4Addr::LOCALHOST, taken)).with_context(|| {
+                format!("port {taken} cannot be used; choose other ports with --port")
+            })?;
         }
     }
     Ok(ports)
@@ -86,13 +94,22 @@ fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
 impl DevCluster {
     /// Starts one node for each main port, without waiting until the nodes are ready.
     fn start(args: &DevArgs, ports: &[u16]) -> anyhow::Result<Self> {
-        let addresses: Vec<String> = ports.iter().map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST)).collect();
+        let addresses: Vec<String> = ports
+            .iter()
+            .map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST))
+            .collect();
         let peers = addresses.join(",");
-        let mut cluster = Self { nodes: Vec::new(), ends: JoinSet::new(), starts: JoinSet::new() };
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            ends: JoinSet::new(),
+            starts: JoinSet::new(),
+        };
         for (position, (address, port)) in addresses.into_iter().zip(ports).enumerate() {
             let data = args.data.join(format!("node{}", position + 1));
             let (node, end) = DevNode::start(position + 1, &address, *port, &peers, data)?;
-            cluster.starts.spawn(async move { (position, node::becomes_ready(&address).await) });
+            cluster
+                .starts
+                .spawn(async move { (position, node::becomes_ready(&address).await) });
             cluster.ends.spawn(async move { (position, end.await) });
             cluster.nodes.push(node);
         }
@@ -106,7 +123,8 @@ impl DevCluster {
                 Some(Ok((position, ready))) = self.starts.join_next() => self.started(position, ready),
                 ended = self.ends.join_next() => match ended {
                     Some(Ok((position, status))) => self.ended(position, status),
-                    // `join_next` fails only if the task panicked or was aborted, and neither happens here.
+                    // `join_next` fails only if the task panicked or was aborted, and neither
+                    // happens here.
                     Some(Err(_)) => {}
                     None => return,
                 },
@@ -114,12 +132,16 @@ impl DevCluster {
         }
     }
 
-    /// Records that the starting node at `position` has become `ready` or has timed out. Prints the addresses of all
-    /// nodes if no other node is still starting.
+    /// Records that the starting node at `position` has become `ready` or has timed out. Prints the
+    /// addresses of all nodes if no other node is still starting.
     fn started(&mut self, position: usize, ready: bool) {
         let node = &mut self.nodes[position];
         if matches!(node.state, DevNodeState::Starting) {
-            node.state = if ready { DevNodeState::Ready } else { DevNodeState::Late };
+            node.state = if ready {
+                DevNodeState::Ready
+            } else {
+                DevNodeState::Late
+            };
             self.announce();
         }
     }
@@ -138,20 +160,41 @@ impl DevCluster {
 
     /// Prints the addresses, once every node has started or failed.
     fn announce(&self) {
-        if self.nodes.iter().any(|node| matches!(node.state, DevNodeState::Starting)) {
+        if self
+            .nodes
+            .iter()
+            .any(|node| matches!(node.state, DevNodeState::Starting))
+        {
             return;
         }
         let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "DATA"]);
         for node in &self.nodes {
             let pid = node.pid.map(|pid| pid.to_string()).unwrap_or_default();
             let data = node.data.display().to_string();
-            table.add_row([node.number.to_string(), node.address.clone(), node.state.to_string(), pid, data]);
+            table.add_row([
+                node.number.to_string(),
+                node.address.clone(),
+                node.state.to_string(),
+                pid,
+                data,
+            ]);
         }
-        let addresses: Vec<&str> = self.nodes.iter().map(|node| node.address.as_str()).collect();
-        let where_to = if self.nodes.iter().all(|node| matches!(node.state, DevNodeState::Ended(_))) {
+        let addresses: Vec<&str> = self
+            .nodes
+            .iter()
+            .map(|node| node.address.as_str())
+            .collect();
+        let where_to = if self
+            .nodes
+            .iter()
+            .all(|node| matches!(node.state, DevNodeState::Ended(_)))
+        {
             "no node runs".to_owned()
         } else {
-            format!("clients connect to {}; Ctrl-C stops all nodes", addresses.join(","))
+            format!(
+                "clients connect to {}; Ctrl-C stops all nodes",
+                addresses.join(",")
+            )
         };
         // If standard output is closed, the nodes still run on.
         let _ = print(format_args!("{table}\n\n{where_to}"));
@@ -167,7 +210,9 @@ impl DevCluster {
         let all = async { while self.ends.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
             // Aborting the tasks kills their processes.
-            say(format_args!("killing the nodes that did not stop within {STOP_TIMEOUT:?}"));
+            say(format_args!(
+                "killing the nodes that did not stop within {STOP_TIMEOUT:?}"
+            ));
             self.ends.shutdown().await;
         }
     }
@@ -179,7 +224,10 @@ mod tests {
 
     #[test]
     fn ports_that_are_not_there_or_taken_are_named() {
-        let fault = ports(64_530, 1).and(ports(64_530, 2)).expect_err("too high").to_string();
+        let fault = ports(64_530, 1)
+            .and(ports(64_530, 2))
+            .expect_err("too high")
+            .to_string();
         assert!(fault.contains("up to 65541"), "{fault}");
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let port = taken.local_addr().expect("bound").port();

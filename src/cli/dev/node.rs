@@ -1,4 +1,5 @@
-//! One node of `roster dev`: its process, its state, and its output with the node's number at the start of each line.
+//! One node of `roster dev`: its process, its state, and its output with the node's number at the
+//! start of each line.
 
 use std::{
     fmt, io,
@@ -58,8 +59,8 @@ pub(super) struct DevNode {
 }
 
 impl DevNode {
-    /// Starts the process of the node `number`, and copies its output to standard error. The returned future completes
-    /// when the process ends. Dropping the future kills the process.
+    /// Starts the process of the node `number`, and copies its output to standard error. The
+    /// returned future completes when the process ends. Dropping the future kills the process.
     pub(super) fn start(
         number: usize,
         address: &str,
@@ -67,21 +68,32 @@ impl DevNode {
         peers: &str,
         data: PathBuf,
     ) -> anyhow::Result<(Self, impl Future<Output = io::Result<ExitStatus>> + use<>)> {
-        let launcher =
-            NodeLauncher::new(std::process::Command::new(this_program()?), port, &data).member_of(peers, address);
+        let launcher = NodeLauncher::new(std::process::Command::new(this_program()?), port, &data)
+            .member_of(peers, address);
         let mut command = Command::from(launcher.command);
         if let Some(port) = dns_port(number) {
             command.args(["--dns", &port.to_string()]);
         }
         // Ctrl-C must reach only this process. It then stops all nodes.
         use_own_process_group(command.as_std_mut());
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        let mut child = command.spawn().with_context(|| format!("node {number} cannot be started"))?;
+        command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        let mut child = command
+            .spawn()
+            .with_context(|| format!("node {number} cannot be started"))?;
         let input = child.stdin.take();
         let pid = child.id();
         let forwarders = [
-            child.stdout.take().map(|from| tokio::spawn(forward_output(number, from))),
-            child.stderr.take().map(|from| tokio::spawn(forward_output(number, from))),
+            child
+                .stdout
+                .take()
+                .map(|from| tokio::spawn(forward_output(number, from))),
+            child
+                .stderr
+                .take()
+                .map(|from| tokio::spawn(forward_output(number, from))),
         ];
         let end = async move {
             let status = child.wait().await;
@@ -91,18 +103,27 @@ impl DevNode {
             }
             status
         };
-        let node = Self { number, address: address.to_owned(), data, pid, state: DevNodeState::Starting, input };
+        let node = Self {
+            number,
+            address: address.to_owned(),
+            data,
+            pid,
+            state: DevNodeState::Starting,
+            input,
+        };
         Ok((node, end))
     }
 
-    /// Closes the node's standard input, which makes it shut down as on SIGTERM. Does not wait for that.
+    /// Closes the node's standard input, which makes it shut down as on SIGTERM. Does not wait for
+    /// that.
     pub(super) fn ask_to_stop(&mut self) {
         self.input = None;
     }
 }
 
-/// The DNS port of the node `number`, which counts from 1. `None` unless `ROSTER_DNS` names a port. The nodes cannot
-/// share a port, so the first node gets that port, and each further node a port that is `PORT_STEP` higher.
+/// The DNS port of the node `number`, which counts from 1. `None` unless `ROSTER_DNS` names a port.
+/// The nodes cannot share a port, so the first node gets that port, and each further node a port
+/// that is `PORT_STEP` higher.
 fn dns_port(number: usize) -> Option<u16> {
     let first: u16 = std::env::var("ROSTER_DNS").ok()?.parse().ok()?;
     let above = PORT_STEP.checked_mul(u16::try_from(number - 1).ok()?)?;
@@ -113,7 +134,10 @@ fn dns_port(number: usize) -> Option<u16> {
 pub(super) async fn becomes_ready(address: &str) -> bool {
     let until = Instant::now() + READY_TIMEOUT;
     while Instant::now() < until {
-        if client::probe(&NodeAddress::plain(address), "readiness").await.is_ok_and(|ready| ready) {
+        if client::probe(&NodeAddress::plain(address), "readiness")
+            .await
+            .is_ok_and(|ready| ready)
+        {
             return true;
         }
         tokio::time::sleep(READY_POLL).await;

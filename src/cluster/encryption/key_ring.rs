@@ -1,4 +1,5 @@
-//! The key file. Each line has the id of a key and its 32 bytes in Base64. The id is optional, and `#` begins a comment.
+//! The key file. Each line has the id of a key and its 32 bytes in Base64. The id is optional, and
+//! `#` begins a comment.
 
 use std::{
     fmt, fs,
@@ -14,7 +15,8 @@ use thiserror::Error;
 
 use crate::encryption::{EncryptionKey, KEY_BYTES, random};
 
-/// Names a key. It is derived from the key, so the same id always means the same key. It is no secret.
+/// Names a key. It is derived from the key, so the same id always means the same key. It is no
+/// secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyId(pub(crate) [u8; 8]);
 
@@ -24,7 +26,8 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// The keys of a key file. The first one, the primary key, encrypts. All of them decrypt. Without keys, encryption is off.
+/// The keys of a key file. The first one, the primary key, encrypts. All of them decrypt. Without
+/// keys, encryption is off.
 #[derive(Clone, Debug, Default)]
 pub struct KeyRing(Arc<[EncryptionKey]>);
 
@@ -45,8 +48,9 @@ pub enum KeyFileError {
 /// Data is encrypted with a key that is not in the ring.
 #[derive(Clone, Debug, Error)]
 #[error(
-    "{path} is encrypted with the key {id}, but {problem}. Name a file with this key in --encryption-key-file, or for \
-     a node in the setting encryption_key_file (docs/guides/encryption.md)"
+    "{path} is encrypted with the key {id}, but {problem}. Name a file with this key in \
+     --encryption-key-file, or for a node in the setting encryption_key_file \
+     (docs/guides/encryption.md)"
 )]
 pub struct MissingKey {
     path: PathBuf,
@@ -57,25 +61,44 @@ pub struct MissingKey {
 impl KeyRing {
     /// Reads a key file. It must have at least one key.
     pub fn load(path: &Path) -> Result<Self, KeyFileError> {
-        let text = fs::read_to_string(path).map_err(|cause| KeyFileError::Io(path.to_owned(), cause))?;
+        let text =
+            fs::read_to_string(path).map_err(|cause| KeyFileError::Io(path.to_owned(), cause))?;
         let ring = Self::parse(path, &text)?;
-        if ring.0.is_empty() { Err(KeyFileError::Empty(path.to_owned())) } else { Ok(ring) }
+        if ring.0.is_empty() {
+            Err(KeyFileError::Empty(path.to_owned()))
+        } else {
+            Ok(ring)
+        }
     }
 
     fn parse(path: &Path, text: &str) -> Result<Self, KeyFileError> {
         let mut keys = Vec::new();
         for (line, number) in text.lines().zip(1..) {
-            let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
-            let Some((secret, id)) = words.split_last() else { continue };
-            let bytes = BASE64_STANDARD.decode(secret).ok().and_then(|bytes| bytes.try_into().ok());
-            let key = bytes.as_ref().map(EncryptionKey::new).filter(|key| id.is_empty() || *id == [key.id.to_string()]);
+            let words: Vec<&str> = line
+                .split('#')
+                .next()
+                .unwrap_or_default()
+                .split_whitespace()
+                .collect();
+            let Some((secret, id)) = words.split_last() else {
+                continue;
+            };
+            let bytes = BASE64_STANDARD
+                .decode(secret)
+                .ok()
+                .and_then(|bytes| bytes.try_into().ok());
+            let key = bytes
+                .as_ref()
+                .map(EncryptionKey::new)
+                .filter(|key| id.is_empty() || *id == [key.id.to_string()]);
             keys.push(key.ok_or_else(|| KeyFileError::Damaged(path.to_owned(), number))?);
         }
         Ok(Self(keys.into()))
     }
 
-    /// Puts a new random key first in a key file, and returns its id. A new file is readable only by its owner. An
-    /// existing one keeps its other keys, its owner and its mode, and is replaced atomically.
+    /// Puts a new random key first in a key file, and returns its id. A new file is readable only
+    /// by its owner. An existing one keeps its other keys, its owner and its mode, and is replaced
+    /// atomically.
     pub fn add_key(path: &Path) -> Result<KeyId, KeyFileError> {
         // A symbolic link stays, and its target is replaced.
         let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -111,8 +134,18 @@ impl KeyRing {
 
     /// The key with which the data in `path` says that it is encrypted.
     pub(crate) fn find(&self, id: KeyId, path: &Path) -> Result<&EncryptionKey, MissingKey> {
-        let problem = if self.0.is_empty() { "no key file is given" } else { "the key file does not have it" };
-        self.keys().find(|key| key.id == id).ok_or_else(|| MissingKey { path: path.to_owned(), id, problem })
+        let problem = if self.0.is_empty() {
+            "no key file is given"
+        } else {
+            "the key file does not have it"
+        };
+        self.keys()
+            .find(|key| key.id == id)
+            .ok_or_else(|| MissingKey {
+                path: path.to_owned(),
+                id,
+                problem,
+            })
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &EncryptionKey> {
@@ -122,7 +155,12 @@ impl KeyRing {
     /// A ring in which each key repeats one of these bytes.
     #[cfg(test)]
     pub(crate) fn of(bytes: &[u8]) -> Self {
-        Self(bytes.iter().map(|byte| EncryptionKey::new(&[*byte; KEY_BYTES])).collect())
+        Self(
+            bytes
+                .iter()
+                .map(|byte| EncryptionKey::new(&[*byte; KEY_BYTES]))
+                .collect(),
+        )
     }
 }
 
@@ -132,14 +170,28 @@ mod tests {
 
     #[test]
     fn a_line_is_a_key_with_or_without_its_id() {
-        let (secret, id) = (BASE64_STANDARD.encode([1; KEY_BYTES]), KeyRing::of(&[1]).primary_id());
-        let parse = |text: String| KeyRing::parse(Path::new("keys"), &text).map(|ring| ring.primary_id());
-        for line in [secret.clone(), format!("{} {secret} # of May", id.expect("a key"))] {
+        let (secret, id) = (
+            BASE64_STANDARD.encode([1; KEY_BYTES]),
+            KeyRing::of(&[1]).primary_id(),
+        );
+        let parse =
+            |text: String| KeyRing::parse(Path::new("keys"), &text).map(|ring| ring.primary_id());
+        for line in [
+            secret.clone(),
+            format!("{} {secret} # of May", id.expect("a key")),
+        ] {
             assert_eq!(parse(format!("# keys\n\n{line}\r\n")).expect("a key"), id);
         }
-        for line in [&secret[4..], &format!("0123456789abcdef {secret}"), "a password"] {
+        for line in [
+            &secret[4..],
+            &format!("0123456789abcdef {secret}"),
+            "a password",
+        ] {
             let error = parse(format!("\n{line}")).expect_err("no key").to_string();
-            assert!(error.starts_with("line 2 ") && !error.contains(&secret[4..]), "{error}");
+            assert!(
+                error.starts_with("line 2 ") && !error.contains(&secret[4..]),
+                "{error}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Accepts connections on the cluster port: only nodes that know the secret of the cluster, and have a certificate if
-//! that is needed, get to the gRPC services.
+//! Accepts connections on the cluster port: only nodes that know the secret of the cluster, and
+//! have a certificate if that is needed, get to the gRPC services.
 
 use std::{
     future::ready,
@@ -18,7 +18,9 @@ use tokio::{
 };
 use tonic::transport::server::Connected;
 
-use crate::peer::{HANDSHAKE_TIMEOUT, HandshakeError, Peers, handshake::RemoteNode, tls::PeerStream};
+use crate::peer::{
+    HANDSHAKE_TIMEOUT, HandshakeError, Peers, handshake::RemoteNode, tls::PeerStream,
+};
 
 /// The maximum number of handshakes at the same time.
 const HANDSHAKES: usize = 1_024;
@@ -29,8 +31,9 @@ pub struct Authenticated<S> {
     caller: RemoteNode,
 }
 
-/// Turns the connections accepted on the cluster port into those whose callers have passed the handshake. The others
-/// are closed. Handshakes run concurrently; if there are too many, a new handshake ends another one.
+/// Turns the connections accepted on the cluster port into those whose callers have passed the
+/// handshake. The others are closed. Handshakes run concurrently; if there are too many, a new
+/// handshake ends another one.
 pub fn authenticate<S>(
     peers: Arc<Peers>,
     accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
@@ -44,29 +47,40 @@ where
         let limit = limit.clone();
         async move {
             match accepted {
-                Ok((socket, from)) => limit.run(source(from), peers.authenticate(socket, from)).await?.map(Ok),
+                Ok((socket, from)) => limit
+                    .run(source(from), peers.authenticate(socket, from))
+                    .await?
+                    .map(Ok),
                 Err(error) => Some(Err(error)),
             }
         }
     };
     // There is always room for one more, which ends another handshake.
-    accepted.map(authenticate).buffer_unordered(HANDSHAKES + 1).filter_map(ready)
+    accepted
+        .map(authenticate)
+        .buffer_unordered(HANDSHAKES + 1)
+        .filter_map(ready)
 }
 
-/// The key under which a caller counts against the limits for handshakes and log messages, derived from its IP address.
-/// All callers with an unknown address share one key.
+/// The key under which a caller counts against the limits for handshakes and log messages, derived
+/// from its IP address. All callers with an unknown address share one key.
 fn source(address: Option<SocketAddr>) -> Source {
-    address.map(|address| address.ip().into()).unwrap_or_default()
+    address
+        .map(|address| address.ip().into())
+        .unwrap_or_default()
 }
 
 impl Peers {
-    /// Does the handshake on one accepted socket. Returns `None` if it fails or times out, and logs why a caller is
-    /// refused.
+    /// Does the handshake on one accepted socket. Returns `None` if it fails or times out, and logs
+    /// why a caller is refused.
     async fn authenticate<S>(&self, socket: S, from: Option<SocketAddr>) -> Option<Authenticated<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        match timeout(HANDSHAKE_TIMEOUT, self.credentials.as_listener(socket)).await.ok()? {
+        match timeout(HANDSHAKE_TIMEOUT, self.credentials.as_listener(socket))
+            .await
+            .ok()?
+        {
             Ok((socket, caller)) => Some(Authenticated { socket, caller }),
             // For example a probe that only opens a connection.
             Err(HandshakeError::Ended(_)) => None,
@@ -95,16 +109,26 @@ impl<S> Connected for Authenticated<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Authenticated<S> {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = bytes.filled().len();
         let result = Pin::new(&mut self.socket).poll_read(context, bytes);
-        self.caller.received.fetch_add(bytes.filled().len() - before, Relaxed);
+        self.caller
+            .received
+            .fetch_add(bytes.filled().len() - before, Relaxed);
         result
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Authenticated<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 

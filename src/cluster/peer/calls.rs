@@ -1,7 +1,7 @@
 //! Dials the cluster ports of other nodes.
 //!
-//! A connection begins with the handshake, so no call needs to identify its caller. If a connection ends, the next call
-//! opens a new one.
+//! A connection begins with the handshake, so no call needs to identify its caller. If a connection
+//! ends, the next call opens a new one.
 
 use hyper::Uri;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
@@ -18,7 +18,8 @@ use crate::peer::{
 
 /// Calls other nodes. They need not be members: a node that wants to join calls too.
 pub trait PeerDialer: Send + Sync + 'static {
-    /// A channel to the cluster port of the node with this main address. It connects when it is first used.
+    /// A channel to the cluster port of the node with this main address. It connects when it is
+    /// first used.
     fn channel(&self, address: &str) -> Result<Channel, AddressError>;
 }
 
@@ -29,19 +30,31 @@ impl PeerDialer for Peers {
 }
 
 impl Peers {
-    /// Creates a gRPC channel to the cluster port of the node with the main address `address`. The channel connects on
-    /// first use through `connector`, which the simulation replaces, and does the handshake. Fails for an illegal
-    /// address.
-    pub(crate) fn channel_over<C, S>(&self, connector: C, address: &str) -> Result<Channel, AddressError>
+    /// Creates a gRPC channel to the cluster port of the node with the main address `address`. The
+    /// channel connects on first use through `connector`, which the simulation replaces, and does
+    /// the handshake. Fails for an illegal address.
+    pub(crate) fn channel_over<C, S>(
+        &self,
+        connector: C,
+        address: &str,
+    ) -> Result<Channel, AddressError>
     where
-        C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
+        C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>, Future: Send>
+            + Clone
+            + Send
+            + Sync
+            + 'static,
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let credentials = self.credentials.clone();
         let connect = service_fn(move |target| {
             let credentials = credentials.clone();
             let connector = connector.clone();
-            async move { connect(&credentials, connector, target).await.map(|(socket, _)| socket) }
+            async move {
+                connect(&credentials, connector, target)
+                    .await
+                    .map(|(socket, _)| socket)
+            }
         });
         Ok(self.endpoint(address)?.connect_with_connector_lazy(connect))
     }
@@ -55,8 +68,9 @@ pub(super) fn tcp() -> HttpConnector {
     connector
 }
 
-/// Opens a connection and does the handshake, trying each authentication method on a new connection. Returns the
-/// connection and the node that answers. If all methods fail, the error is that of the first.
+/// Opens a connection and does the handshake, trying each authentication method on a new
+/// connection. Returns the connection and the node that answers. If all methods fail, the error is
+/// that of the first.
 pub(super) async fn connect<C, S>(
     credentials: &NodeCredentials,
     connector: C,
@@ -68,7 +82,11 @@ where
 {
     let mut refusal = None;
     for method in credentials.methods() {
-        let socket = connector.clone().oneshot(target.clone()).await.map_err(Into::into)?;
+        let socket = connector
+            .clone()
+            .oneshot(target.clone())
+            .await
+            .map_err(Into::into)?;
         match credentials.as_caller(method, socket.into_inner()).await {
             Ok((socket, node)) => return Ok((TokioIo::new(socket), node)),
             Err(error) => refusal = refusal.or(Some(error)),

@@ -1,7 +1,7 @@
 //! Encodes and decodes forwarded writes and their answers.
 //!
-//! The answer contains what the client publishes now. The forwarding node stores that before it answers its own caller,
-//! so the caller can read its own write.
+//! The answer contains what the client publishes now. The forwarding node stores that before it
+//! answers its own caller, so the caller can read its own write.
 
 use std::{ops::Range, time::Duration};
 
@@ -9,8 +9,8 @@ use roster_engine::node::{Beat, NodeError, Reply, Write, WriteOperation};
 use roster_model::{NodeId, PublicationState, RegistryError, Requester, SteadyTime};
 use roster_wire::{
     peer::{
-        MessageError, decode_client, decode_content, decode_instance, decode_service, decode_state, encode_content,
-        encode_instance, encode_service, encode_state,
+        MessageError, decode_client, decode_content, decode_instance, decode_service, decode_state,
+        encode_content, encode_instance, encode_service, encode_state,
     },
     proto::{
         peer as proto,
@@ -57,15 +57,17 @@ impl ForwardError {
     }
 }
 
-/// Encodes a write for the responsible node. `valid` lasts from when this node received the write until the receiver
-/// must refuse it as too late.
+/// Encodes a write for the responsible node. `valid` lasts from when this node received the write
+/// until the receiver must refuse it as too late.
 pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::ForwardRequest {
     let kind = match &write.what {
         WriteOperation::Register(content) => Kind::Register(encode_content(content)),
-        WriteOperation::RegisterBeating(instance) => Kind::RegisterBeating(encode_instance(instance)),
-        WriteOperation::Beat(instance) => {
-            Kind::Beat(proto::Beat { instance: instance.as_deref().map(encode_instance) })
+        WriteOperation::RegisterBeating(instance) => {
+            Kind::RegisterBeating(encode_instance(instance))
         }
+        WriteOperation::Beat(instance) => Kind::Beat(proto::Beat {
+            instance: instance.as_deref().map(encode_instance),
+        }),
         WriteOperation::Deregister => Kind::Deregister(proto::Deregister {}),
     };
     proto::ForwardRequest {
@@ -74,37 +76,61 @@ pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::Fo
         write: Some(kind),
         received: valid.start.0,
         expires: valid.end.0,
-        by: write.by.as_deref().map(|Requester { address, user }| proto::Requester {
-            address: address.to_string(),
-            user: user.as_deref().map(Into::into),
-        }),
+        by: write
+            .by
+            .as_deref()
+            .map(|Requester { address, user }| proto::Requester {
+                address: address.to_string(),
+                user: user.as_deref().map(Into::into),
+            }),
     }
 }
 
-/// Decodes a forwarded write. Fails unless its client is an address, because writes of gRPC connections are never
-/// forwarded.
+/// Decodes a forwarded write. Fails unless its client is an address, because writes of gRPC
+/// connections are never forwarded.
 pub(super) fn decode_write(request: proto::ForwardRequest) -> Result<Write, MessageError> {
     let client = decode_client(&request.client)?;
     if !client.is_address() {
-        return Err(MessageError::Range("the kind of a forwarded write's client"));
+        return Err(MessageError::Range(
+            "the kind of a forwarded write's client",
+        ));
     }
     let what = match request.write.ok_or(MessageError::Missing("a write"))? {
         Kind::Register(content) => WriteOperation::Register(decode_content(Some(content))?),
-        Kind::RegisterBeating(instance) => WriteOperation::RegisterBeating(Box::new(decode_instance(instance)?)),
-        Kind::Beat(beat) => WriteOperation::Beat(beat.instance.map(decode_instance).transpose()?.map(Box::new)),
+        Kind::RegisterBeating(instance) => {
+            WriteOperation::RegisterBeating(Box::new(decode_instance(instance)?))
+        }
+        Kind::Beat(beat) => WriteOperation::Beat(
+            beat.instance
+                .map(decode_instance)
+                .transpose()?
+                .map(Box::new),
+        ),
         Kind::Deregister(_) => WriteOperation::Deregister,
     };
     let by = request.by.map(decode_requester).transpose()?.map(Box::new);
-    Ok(Write { client, service: decode_service(request.service.as_ref())?, what, by })
+    Ok(Write {
+        client,
+        service: decode_service(request.service.as_ref())?,
+        what,
+        by,
+    })
 }
 
 fn decode_requester(requester: proto::Requester) -> Result<Requester, MessageError> {
-    let address = requester.address.parse().map_err(|_| MessageError::Range("the address of a requester"))?;
-    Ok(Requester { address, user: requester.user.map(Into::into) })
+    let address = requester
+        .address
+        .parse()
+        .map_err(|_| MessageError::Range("the address of a requester"))?;
+    Ok(Requester {
+        address,
+        user: requester.user.map(Into::into),
+    })
 }
 
-/// Encodes the result of a forwarded write, and what its client publishes now (`state`). `None` if the protocol has no
-/// form for the result, as for a full quota. The forwarding node then gets an error, and tries the write itself.
+/// Encodes the result of a forwarded write, and what its client publishes now (`state`). `None` if
+/// the protocol has no form for the result, as for a full quota. The forwarding node then gets an
+/// error, and tries the write itself.
 pub(super) fn encode_answer(
     result: Result<Reply, NodeError>,
     state: Option<&PublicationState>,
@@ -114,26 +140,39 @@ pub(super) fn encode_answer(
         Ok(Reply::Deregistered(any)) => Outcome::Deregistered(any),
         Ok(Reply::Beat(Beat::Unknown)) => Outcome::BeatUnknown(proto::BeatUnknown {}),
         Ok(Reply::Beat(Beat::Alive { interval })) => Outcome::Alive(interval),
-        Err(NodeError::Registry(RegistryError::ClientGone(client))) => Outcome::ClientGone(client.as_str().into()),
-        Err(NodeError::Registry(RegistryError::IsPersistent(service) | RegistryError::TakesNoBatch(service))) => {
-            Outcome::IsPersistent(encode_service(&service))
+        Err(NodeError::Registry(RegistryError::ClientGone(client))) => {
+            Outcome::ClientGone(client.as_str().into())
         }
+        Err(NodeError::Registry(
+            RegistryError::IsPersistent(service) | RegistryError::TakesNoBatch(service),
+        )) => Outcome::IsPersistent(encode_service(&service)),
         _ => return None,
     };
-    Some(proto::ForwardAnswer { result: Some(outcome), state: state.map(encode_state) })
+    Some(proto::ForwardAnswer {
+        result: Some(outcome),
+        state: state.map(encode_state),
+    })
 }
 
-/// Decodes the responsible node's answer: the result of the write, and what the client publishes now.
+/// Decodes the responsible node's answer: the result of the write, and what the client publishes
+/// now.
 pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<ForwardedReply, MessageError> {
     let result = match answer.result.ok_or(MessageError::Missing("a result"))? {
         Outcome::Done(_) => Ok(Reply::Done),
         Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),
         Outcome::BeatUnknown(_) => Ok(Reply::Beat(Beat::Unknown)),
         Outcome::Alive(interval) => Ok(Reply::Beat(Beat::Alive { interval })),
-        Outcome::ClientGone(client) => Err(RegistryError::ClientGone(decode_client(&client)?).into()),
-        Outcome::IsPersistent(service) => Err(RegistryError::IsPersistent(decode_service(Some(&service))?).into()),
+        Outcome::ClientGone(client) => {
+            Err(RegistryError::ClientGone(decode_client(&client)?).into())
+        }
+        Outcome::IsPersistent(service) => {
+            Err(RegistryError::IsPersistent(decode_service(Some(&service))?).into())
+        }
     };
-    Ok(ForwardedReply { result, state: answer.state.map(decode_state).transpose()? })
+    Ok(ForwardedReply {
+        result,
+        state: answer.state.map(decode_state).transpose()?,
+    })
 }
 
 #[cfg(test)]
@@ -149,7 +188,11 @@ mod tests {
     #[test]
     fn decoded_writes_are_those_that_were_encoded() {
         let (client, service) = (ClientId::address("10.0.0.1", 80), service());
-        let generated = Instance { id: InstanceId::pending(), weight: 0.5, ..Instance::default() };
+        let generated = Instance {
+            id: InstanceId::pending(),
+            weight: 0.5,
+            ..Instance::default()
+        };
         let one = || Box::new(generated.clone());
         for what in [
             WriteOperation::Register(Published::One(*one())),
@@ -159,27 +202,53 @@ mod tests {
             WriteOperation::Deregister,
         ] {
             let user = Some("ann".into());
-            let by = (what == WriteOperation::Deregister)
-                .then(|| Box::new(Requester { address: [10, 0, 0, 9].into(), user }));
-            let write = Write { client: client.clone(), service: service.clone(), what, by };
-            assert_eq!(decode_write(encode_write(&write, SteadyTime(5)..SteadyTime(7))), Ok(write));
+            let by = (what == WriteOperation::Deregister).then(|| {
+                Box::new(Requester {
+                    address: [10, 0, 0, 9].into(),
+                    user,
+                })
+            });
+            let write = Write {
+                client: client.clone(),
+                service: service.clone(),
+                what,
+                by,
+            };
+            assert_eq!(
+                decode_write(encode_write(&write, SteadyTime(5)..SteadyTime(7))),
+                Ok(write)
+            );
         }
     }
 
     #[test]
     fn writes_of_connected_clients_are_never_forwarded() {
-        let client = ClientId::connection(roster_model::NodeId(1), 0, 1, ([10, 0, 0, 1], 80).into());
+        let client =
+            ClientId::connection(roster_model::NodeId(1), 0, 1, ([10, 0, 0, 1], 80).into());
         let what = WriteOperation::Deregister;
-        let write = encode_write(&Write { client, service: service(), what, by: None }, SteadyTime(5)..SteadyTime(7));
+        let write = encode_write(
+            &Write {
+                client,
+                service: service(),
+                what,
+                by: None,
+            },
+            SteadyTime(5)..SteadyTime(7),
+        );
         assert!(decode_write(write).is_err());
     }
 
     #[test]
     fn the_caller_gets_the_refusal_that_the_responsible_node_made() {
-        let refusals = [RegistryError::ClientGone(ClientId::address("h", 1)), RegistryError::IsPersistent(service())];
+        let refusals = [
+            RegistryError::ClientGone(ClientId::address("h", 1)),
+            RegistryError::IsPersistent(service()),
+        ];
         for refused in refusals.map(NodeError::from) {
             let answer = encode_answer(Err(refused.clone()), None).expect("an answer");
-            let Err(again) = decode_answer(answer).expect("readable").result else { panic!("a refusal") };
+            let Err(again) = decode_answer(answer).expect("readable").result else {
+                panic!("a refusal")
+            };
             assert_eq!((again.to_string(), again), (refused.to_string(), refused));
         }
         assert!(encode_answer(Ok(Reply::Validated(None)), None).is_none());
@@ -197,7 +266,10 @@ mod tests {
         for reply in replies {
             let shown = format!("{reply:?}");
             let answer = encode_answer(Ok(reply), None).expect("an answer");
-            let again = decode_answer(answer).expect("readable").result.expect("no refusal");
+            let again = decode_answer(answer)
+                .expect("readable")
+                .result
+                .expect("no refusal");
             assert_eq!(format!("{again:?}"), shown);
         }
     }

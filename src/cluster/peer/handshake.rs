@@ -1,12 +1,14 @@
 //! The handshake: mutual authentication of two nodes.
 //!
-//! With certificates, the connection first becomes a TLS connection. Then both nodes send a `Hello` with random bytes,
-//! and a proof that they know the secret of the cluster. The secret itself is never sent. `proto/peer.proto` describes
-//! the steps.
+//! With certificates, the connection first becomes a TLS connection. Then both nodes send a `Hello`
+//! with random bytes, and a proof that they know the secret of the cluster. The secret itself is
+//! never sent. `proto/peer.proto` describes the steps.
 //!
 //! Promises:
-//! - A proof is only valid on its own connection, from its own side, and together with both unchanged `Hello`s.
-//! - A node that accepts a connection proves nothing until the caller has proved that it knows the secret.
+//! - A proof is only valid on its own connection, from its own side, and together with both
+//!   unchanged `Hello`s.
+//! - A node that accepts a connection proves nothing until the caller has proved that it knows the
+//!   secret.
 
 use std::{
     io,
@@ -37,8 +39,8 @@ use crate::peer::{
     tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller},
 };
 
-/// The maximum number of bytes of a step. HTTP and TLS begin with bytes that would be a greater length, so they are
-/// refused at once.
+/// The maximum number of bytes of a step. HTTP and TLS begin with bytes that would be a greater
+/// length, so they are refused at once.
 const STEP_BYTES: u16 = 4 * 1024;
 
 /// The first bytes of TLS records.
@@ -52,7 +54,8 @@ pub(crate) enum HandshakeError {
     Illegible(#[from] MessageError),
     /// The other node has another version of the protocol.
     #[error(
-        "the other node speaks version {0} of the cluster protocol, and this node speaks version {PROTOCOL_VERSION}"
+        "the other node speaks version {0} of the cluster protocol, and this node speaks version \
+         {PROTOCOL_VERSION}"
     )]
     Version(u32),
     /// The other node belongs to another cluster.
@@ -68,18 +71,22 @@ pub(crate) enum HandshakeError {
     Tls(#[from] PeerTlsError),
     /// This node has nothing that distinguishes other nodes from strangers.
     #[error(
-        "this node lets other machines connect, but has neither peer_secret nor peer_certificate, so it refuses all nodes; \
-         set one of them and restart it"
+        "this node lets other machines connect, but has neither peer_secret nor peer_certificate, \
+         so it refuses all nodes; set one of them and restart it"
     )]
     Unprotected,
     /// The secrets of the two nodes differ.
     #[error("the secret of the cluster (peer_secret) differs from that of this node")]
     Secret,
     /// The other node has the id of this node.
-    #[error("{0} is this node's own id: either the node dialled itself, or a data directory was copied")]
+    #[error(
+        "{0} is this node's own id: either the node dialled itself, or a data directory was copied"
+    )]
     OwnId(NodeId),
     /// The other node is not a member.
-    #[error("node {id} at {address:?} is not a member: neither its address nor its id is known here")]
+    #[error(
+        "node {id} at {address:?} is not a member: neither its address nor its id is known here"
+    )]
     Stranger {
         /// Id of the other node.
         id: NodeId,
@@ -123,7 +130,8 @@ impl HandshakeError {
     }
 }
 
-/// The node at the other end of a connection. It knows the secret of the cluster, but need not be a member.
+/// The node at the other end of a connection. It knows the secret of the cluster, but need not be a
+/// member.
 #[derive(Clone, Debug)]
 pub struct RemoteNode {
     pub(super) incarnation: Incarnation,
@@ -135,7 +143,8 @@ pub struct RemoteNode {
 /// How this node identifies itself, and what other nodes must know.
 pub(super) struct NodeCredentials {
     cluster: CompactString,
-    /// Usually one. While the secret changes or certificates are introduced there are more, the preferred one first.
+    /// Usually one. While the secret changes or certificates are introduced there are more, the
+    /// preferred one first.
     methods: Vec<AuthenticationMethod>,
     unprotected: bool,
     this: Incarnation,
@@ -163,16 +172,22 @@ struct Hellos {
 }
 
 impl Hellos {
-    /// The bytes that `side` signs as its proof. They contain the side and both `Hello`s, so a proof can be neither
-    /// reflected nor replayed.
+    /// The bytes that `side` signs as its proof. They contain the side and both `Hello`s, so a
+    /// proof can be neither reflected nor replayed.
     fn signed_by(&self, side: HandshakeSide) -> Vec<u8> {
-        [&[side as u8], &(self.caller.len() as u64).to_be_bytes()[..], &self.caller, &self.listener].concat()
+        [
+            &[side as u8],
+            &(self.caller.len() as u64).to_be_bytes()[..],
+            &self.caller,
+            &self.listener,
+        ]
+        .concat()
     }
 }
 
 impl NodeCredentials {
-    /// Derives the accepted authentication methods from the settings: the current secret, the previous secret, and,
-    /// while TLS is optional, both without TLS.
+    /// Derives the accepted authentication methods from the settings: the current secret, the
+    /// previous secret, and, while TLS is optional, both without TLS.
     pub(super) fn new(settings: &PeerSettings, cluster: &Cluster) -> Self {
         let secrets = || std::iter::once(&settings.secret).chain(&settings.previous_secret);
         let method = |secret: &PeerSecret, tls| AuthenticationMethod {
@@ -180,26 +195,30 @@ impl NodeCredentials {
             tls,
         };
         // Without a certificate, only a secret keeps strangers out.
-        let plain =
-            secrets().filter(|secret| settings.is_tls_optional && settings.tls.is_some() && !secret.0.is_empty());
+        let plain = secrets().filter(|secret| {
+            settings.is_tls_optional && settings.tls.is_some() && !secret.0.is_empty()
+        });
         let methods = secrets().map(|secret| method(secret, settings.tls.clone()));
         Self {
             cluster: settings.cluster.clone(),
-            methods: methods.chain(plain.map(|secret| method(secret, None))).collect(),
+            methods: methods
+                .chain(plain.map(|secret| method(secret, None)))
+                .collect(),
             unprotected: settings.unprotected,
             this: cluster.this,
             address: cluster.address.clone(),
         }
     }
 
-    /// The authentication methods, the preferred one first. A caller tries each on a new connection. There is at least
-    /// one.
+    /// The authentication methods, the preferred one first. A caller tries each on a new
+    /// connection. There is at least one.
     pub(super) fn methods(&self) -> &[AuthenticationMethod] {
         &self.methods
     }
 
-    /// Does the handshake on a connection that this node opened: starts TLS if `method` uses it, and both nodes prove
-    /// that they know the cluster secret. Returns the connection, ready for gRPC, and the node that answers.
+    /// Does the handshake on a connection that this node opened: starts TLS if `method` uses it,
+    /// and both nodes prove that they know the cluster secret. Returns the connection, ready for
+    /// gRPC, and the node that answers.
     pub(super) async fn as_caller<S>(
         &self,
         method: &AuthenticationMethod,
@@ -218,22 +237,41 @@ impl NodeCredentials {
         let listener = receive_hello(&mut socket).await?;
         let node = self.check(&listener)?;
         let hellos = Hellos { caller, listener };
-        send(&mut socket, Step::Proof(method.prove(HandshakeSide::Caller, &hellos))).await?;
-        method.verify(HandshakeSide::Listener, &hellos, &receive_proof(&mut socket).await?)?;
+        send(
+            &mut socket,
+            Step::Proof(method.prove(HandshakeSide::Caller, &hellos)),
+        )
+        .await?;
+        method.verify(
+            HandshakeSide::Listener,
+            &hellos,
+            &receive_proof(&mut socket).await?,
+        )?;
         Ok((socket, node))
     }
 
-    /// Does the handshake on a connection that another node opened, with TLS if the settings demand or allow it.
-    /// Returns the connection, ready for gRPC, and the calling node, which need not be a member. A refused caller is
-    /// sent the reason.
-    pub(super) async fn as_listener<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
+    /// Does the handshake on a connection that another node opened, with TLS if the settings demand
+    /// or allow it. Returns the connection, ready for gRPC, and the calling node, which need not be
+    /// a member. A refused caller is sent the reason.
+    pub(super) async fn as_listener<S>(
+        &self,
+        socket: S,
+    ) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut socket = peer_socket(socket);
-        let is_tls = socket.fill_buf().await?.first().is_some_and(|byte| TLS_RECORDS.contains(&u16::from(*byte)));
+        let is_tls = socket
+            .fill_buf()
+            .await?
+            .first()
+            .is_some_and(|byte| TLS_RECORDS.contains(&u16::from(*byte)));
         // Without a matching method the handshake fails, and says why.
-        let method = self.methods.iter().find(|method| method.tls.is_some() == is_tls).unwrap_or(&self.methods[0]);
+        let method = self
+            .methods
+            .iter()
+            .find(|method| method.tls.is_some() == is_tls)
+            .unwrap_or(&self.methods[0]);
         let mut socket = match &method.tls {
             None => Either::Left(socket),
             Some(tls) => Either::Right(Box::new(tls.answer(socket).await?)),
@@ -248,9 +286,12 @@ impl NodeCredentials {
         }
     }
 
-    /// The listener's steps of the handshake: exchanges `Hello`s, verifies the caller's certificate and proof, and only
-    /// then sends its own proof. Returns the caller.
-    async fn check_caller<S>(&self, socket: &mut PeerStream<S>) -> Result<RemoteNode, HandshakeError>
+    /// The listener's steps of the handshake: exchanges `Hello`s, verifies the caller's certificate
+    /// and proof, and only then sends its own proof. Returns the caller.
+    async fn check_caller<S>(
+        &self,
+        socket: &mut PeerStream<S>,
+    ) -> Result<RemoteNode, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -262,15 +303,30 @@ impl NodeCredentials {
         let hellos = Hellos { caller, listener };
         let proof = receive_proof(socket).await?;
         let is_tls = matches!(socket, Either::Right(_));
-        let mut methods = self.methods.iter().filter(|method| method.tls.is_some() == is_tls);
-        let method = methods.find(|method| method.verify(HandshakeSide::Caller, &hellos, &proof).is_ok());
-        send(socket, Step::Proof(method.ok_or(HandshakeError::Secret)?.prove(HandshakeSide::Listener, &hellos)))
-            .await?;
+        let mut methods = self
+            .methods
+            .iter()
+            .filter(|method| method.tls.is_some() == is_tls);
+        let method = methods.find(|method| {
+            method
+                .verify(HandshakeSide::Caller, &hellos, &proof)
+                .is_ok()
+        });
+        send(
+            socket,
+            Step::Proof(
+                method
+                    .ok_or(HandshakeError::Secret)?
+                    .prove(HandshakeSide::Listener, &hellos),
+            ),
+        )
+        .await?;
         Ok(node)
     }
 
-    /// Builds the encoded first message of a handshake: this node's protocol version, cluster, address and incarnation,
-    /// and a new random challenge that keeps old proofs from being replayed.
+    /// Builds the encoded first message of a handshake: this node's protocol version, cluster,
+    /// address and incarnation, and a new random challenge that keeps old proofs from being
+    /// replayed.
     fn hello(&self) -> Result<Bytes, HandshakeError> {
         let hello = proto::Hello {
             version: PROTOCOL_VERSION,
@@ -282,26 +338,36 @@ impl NodeCredentials {
         Ok(hello.encode_to_vec().into())
     }
 
-    /// Decodes another node's `Hello`, and returns who it claims to be; its proof is checked later. Fails for another
-    /// protocol version or cluster, for this node's own id, and always if this node is `unprotected`.
+    /// Decodes another node's `Hello`, and returns who it claims to be; its proof is checked later.
+    /// Fails for another protocol version or cluster, for this node's own id, and always if this
+    /// node is `unprotected`.
     ///
-    /// The version comes first, because the other fields may mean something else in another version.
+    /// The version comes first, because the other fields may mean something else in another
+    /// version.
     fn check(&self, hello: &Bytes) -> Result<RemoteNode, HandshakeError> {
         if self.unprotected {
             return Err(HandshakeError::Unprotected);
         }
-        let hello = proto::Hello::decode(hello.clone()).map_err(|_| MessageError::Missing("a hello"))?;
+        let hello =
+            proto::Hello::decode(hello.clone()).map_err(|_| MessageError::Missing("a hello"))?;
         if hello.version != PROTOCOL_VERSION {
             return Err(HandshakeError::Version(hello.version));
         }
         if hello.cluster != self.cluster {
-            return Err(HandshakeError::Cluster { ours: self.cluster.clone(), theirs: hello.cluster });
+            return Err(HandshakeError::Cluster {
+                ours: self.cluster.clone(),
+                theirs: hello.cluster,
+            });
         }
         let incarnation = decode_incarnation(hello.incarnation)?;
         if incarnation.node == self.this.node {
             return Err(HandshakeError::OwnId(incarnation.node));
         }
-        Ok(RemoteNode { incarnation, address: hello.address.into(), received: Arc::default() })
+        Ok(RemoteNode {
+            incarnation,
+            address: hello.address.into(),
+            received: Arc::default(),
+        })
     }
 }
 
@@ -311,13 +377,20 @@ impl AuthenticationMethod {
         Bytes::copy_from_slice(hmac::sign(&self.key, &hellos.signed_by(side)).as_ref())
     }
 
-    /// Checks that `side` has made `proof` with the cluster secret. The comparison takes constant time.
-    fn verify(&self, side: HandshakeSide, hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
+    /// Checks that `side` has made `proof` with the cluster secret. The comparison takes constant
+    /// time.
+    fn verify(
+        &self,
+        side: HandshakeSide,
+        hellos: &Hellos,
+        proof: &[u8],
+    ) -> Result<(), HandshakeError> {
         hmac::verify(&self.key, &hellos.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
     }
 }
 
-/// Wraps a socket, so that it fails when it is idle for too long, and its first byte can be peeked at.
+/// Wraps a socket, so that it fails when it is idle for too long, and its first byte can be peeked
+/// at.
 fn peer_socket<S: AsyncRead + AsyncWrite>(socket: S) -> PeerSocket<S> {
     let mut socket = TimeoutStream::new(socket);
     socket.set_read_timeout(Some(IDLE_TIMEOUT));
@@ -330,13 +403,18 @@ fn peer_socket<S: AsyncRead + AsyncWrite>(socket: S) -> PeerSocket<S> {
 /// Writes one step of the handshake, preceded by its length in two bytes.
 async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), HandshakeError> {
     let step = proto::Handshake { step: Some(step) }.encode_to_vec();
-    let length = u16::try_from(step.len()).ok().filter(|length| *length <= STEP_BYTES);
+    let length = u16::try_from(step.len())
+        .ok()
+        .filter(|length| *length <= STEP_BYTES);
     let length = length.ok_or(MessageError::Range("the length of the cluster name"))?;
-    socket.write_all(&[&length.to_be_bytes(), &*step].concat()).await?;
+    socket
+        .write_all(&[&length.to_be_bytes(), &*step].concat())
+        .await?;
     Ok(socket.flush().await?)
 }
 
-/// Reads one step of the handshake. A refusal by the other node becomes an error, and so does unexpected TLS.
+/// Reads one step of the handshake. A refusal by the other node becomes an error, and so does
+/// unexpected TLS.
 async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, HandshakeError> {
     let length = socket.read_u16().await?;
     if TLS_RECORDS.contains(&(length >> 8)) {
@@ -347,10 +425,14 @@ async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, Handshak
     }
     let mut step = vec![0; length.into()];
     socket.read_exact(&mut step).await?;
-    let step = proto::Handshake::decode(&*step).ok().and_then(|handshake| handshake.step);
+    let step = proto::Handshake::decode(&*step)
+        .ok()
+        .and_then(|handshake| handshake.step);
     match step.ok_or(MessageError::Missing("a step of the handshake"))? {
         // It goes into the log, and the other side may be anybody.
-        Step::Refusal(why) => Err(HandshakeError::RefusedByPeer(why.replace(char::is_control, " "))),
+        Step::Refusal(why) => Err(HandshakeError::RefusedByPeer(
+            why.replace(char::is_control, " "),
+        )),
         step => Ok(step),
     }
 }

@@ -27,15 +27,17 @@ use tonic::{
 use tower::BoxError;
 
 use crate::peer::{
-    Core, HANDSHAKE_TIMEOUT, HandshakeError, KEEPALIVE, PING_TIMEOUT, STREAM_WINDOW, TRANSPORT_WINDOW,
+    Core, HANDSHAKE_TIMEOUT, HandshakeError, KEEPALIVE, PING_TIMEOUT, STREAM_WINDOW,
+    TRANSPORT_WINDOW,
     logged_once::LoggedOnce,
     outgoing::{Queue, queue},
 };
 
-/// How long opening a TCP connection may take. After this time the node also stops waiting for a stream that is not
-/// open yet.
+/// How long opening a TCP connection may take. After this time the node also stops waiting for a
+/// stream that is not open yet.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before the first retry. It doubles up to the longest, and starts anew after a stream that lasted.
+/// Pause before the first retry. It doubles up to the longest, and starts anew after a stream that
+/// lasted.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
@@ -68,16 +70,22 @@ pub(super) enum LinkError {
 }
 
 impl From<BoxError> for LinkError {
-    /// Classifies why dialling a member failed: the member refused the handshake, this node refused it, or the member
-    /// is unreachable.
+    /// Classifies why dialling a member failed: the member refused the handshake, this node refused
+    /// it, or the member is unreachable.
     fn from(error: BoxError) -> Self {
         match error.downcast_ref::<HandshakeError>() {
             Some(HandshakeError::RefusedByPeer(why)) => Self::Refuses(why.clone()),
             Some(HandshakeError::Ended(_)) | None => {
-                // The text of a transport error says nothing. The reason is the last error of the chain.
-                let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
+                // The text of a transport error says nothing. The reason is the last error of the
+                // chain.
+                let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| {
+                    error.source()
+                });
                 let text = causes.last().map(ToString::to_string).unwrap_or_default();
-                Self::Unreachable { text, vacant: is_refused(&*error) }
+                Self::Unreachable {
+                    text,
+                    vacant: is_refused(&*error),
+                }
             }
             Some(refusal) => Self::Refused(refusal.clone()),
         }
@@ -141,18 +149,20 @@ impl PeerLink {
         }
     }
 
-    /// Sets the metric of this link to NaN, which says that the member was removed. Does not close the stream.
+    /// Sets the metric of this link to NaN, which says that the member was removed. Does not close
+    /// the stream.
     pub(super) fn forget(&self) {
         self.gauge(f64::NAN);
     }
 
-    /// Sets the metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was removed.
+    /// Sets the metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was
+    /// removed.
     fn gauge(&self, up: f64) {
         ::metrics::gauge!(names::PEER_LINK, "peer" => self.address.to_string()).set(up);
     }
 
-    /// The incarnation of the node to which this link last had a stream, even if that has ended. `None` before the
-    /// first stream.
+    /// The incarnation of the node to which this link last had a stream, even if that has ended.
+    /// `None` before the first stream.
     pub(super) fn known(&self) -> Option<Incarnation> {
         *self.known.lock()
     }
@@ -167,27 +177,37 @@ impl PeerLink {
         self.up.lock().as_ref().map(|up| up.peer)
     }
 
-    /// A gRPC client on this link's connection. `None` unless the stream is open and leads to the node `to`.
+    /// A gRPC client on this link's connection. `None` unless the stream is open and leads to the
+    /// node `to`.
     pub(super) fn client(&self, to: NodeId) -> Option<PeerChannelClient> {
-        self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| up.client.clone())
+        self.up
+            .lock()
+            .as_ref()
+            .filter(|up| up.peer.node == to)
+            .map(|up| up.client.clone())
     }
 
-    /// Calls `act` with the queue of outgoing messages. Returns `None` unless the stream is open and leads to the node
-    /// `to`.
+    /// Calls `act` with the queue of outgoing messages. Returns `None` unless the stream is open
+    /// and leads to the node `to`.
     pub(super) fn with_queue<T>(&self, to: NodeId, act: impl FnOnce(&Queue) -> T) -> Option<T> {
-        self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| act(&up.queue))
+        self.up
+            .lock()
+            .as_ref()
+            .filter(|up| up.peer.node == to)
+            .map(|up| act(&up.queue))
     }
 
-    /// Tells this link that its member has connected to this node, and so is up. If the link waits before its next
-    /// attempt to dial, it dials at once.
+    /// Tells this link that its member has connected to this node, and so is up. If the link waits
+    /// before its next attempt to dial, it dials at once.
     pub(super) fn called(&self) {
         if self.peer().is_none() {
             self.called.notify_waiters();
         }
     }
 
-    /// Keeps a stream to the member open: dials, reports each success and failure to the engine, and retries with
-    /// backoff. Never returns. If the future is dropped, the engine is not told that the stream ended.
+    /// Keeps a stream to the member open: dials, reports each success and failure to the engine,
+    /// and retries with backoff. Never returns. If the future is dropped, the engine is not told
+    /// that the stream ended.
     pub(super) async fn run<D, F>(&self, core: &dyn Core, dial: D)
     where
         D: Fn() -> F,
@@ -201,9 +221,15 @@ impl PeerLink {
             let dialed = match timeout(CONNECT_TIMEOUT, &mut dialing).await {
                 Ok(dialed) => dialed,
                 Err(_) => {
-                    // The member may be paused, or the link slow. A new attempt would be just as slow, so this one goes
-                    // on.
-                    feed_node(core, Input::Unlinked { address: self.address.clone(), vacant: false });
+                    // The member may be paused, or the link slow. A new attempt would be just as
+                    // slow, so this one goes on.
+                    feed_node(
+                        core,
+                        Input::Unlinked {
+                            address: self.address.clone(),
+                            vacant: false,
+                        },
+                    );
                     dialing.await
                 }
             };
@@ -213,10 +239,17 @@ impl PeerLink {
                 Ok(Err(error)) => error,
                 Err(_) => LinkError::Silent,
             };
-            *self.refusal.lock() =
-                matches!(error, LinkError::Refused(_) | LinkError::Refuses(_)).then(|| error.to_string());
-            let vacant = self.is_foreign.load(Relaxed) || matches!(error, LinkError::Unreachable { vacant: true, .. });
-            feed_node(core, Input::Unlinked { address: self.address.clone(), vacant });
+            *self.refusal.lock() = matches!(error, LinkError::Refused(_) | LinkError::Refuses(_))
+                .then(|| error.to_string());
+            let vacant = self.is_foreign.load(Relaxed)
+                || matches!(error, LinkError::Unreachable { vacant: true, .. });
+            feed_node(
+                core,
+                Input::Unlinked {
+                    address: self.address.clone(),
+                    vacant,
+                },
+            );
             if self.logged.is_new(&error.to_string()) {
                 tracing::warn!(peer = %self.address, "member {error}");
             }
@@ -230,18 +263,33 @@ impl PeerLink {
         }
     }
 
-    /// Marks the link as up, tells the engine, and sends queued messages to the member until the stream ends. Returns
-    /// why it ended.
-    async fn run_stream(&self, core: &dyn Core, peer: Incarnation, mut client: PeerChannelClient) -> LinkError {
+    /// Marks the link as up, tells the engine, and sends queued messages to the member until the
+    /// stream ends. Returns why it ended.
+    async fn run_stream(
+        &self,
+        core: &dyn Core,
+        peer: Incarnation,
+        mut client: PeerChannelClient,
+    ) -> LinkError {
         let cancel = CancellationToken::new();
         let (queue, outgoing) = queue(cancel.clone());
         *self.known.lock() = Some(peer);
         *self.refusal.lock() = None;
         // Before `Input::Linked`, because the node may answer it with messages.
-        *self.up.lock() = Some(OpenStream { peer, queue, client: client.clone() });
+        *self.up.lock() = Some(OpenStream {
+            peer,
+            queue,
+            client: client.clone(),
+        });
         let _down = DownOnDrop(self);
         self.gauge(1.0);
-        feed_node(core, Input::Linked { address: self.address.clone(), peer });
+        feed_node(
+            core,
+            Input::Linked {
+                address: self.address.clone(),
+                peer,
+            },
+        );
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");
         tokio::select! {
             () = cancel.cancelled() => LinkError::TooSlow,
@@ -253,14 +301,16 @@ impl PeerLink {
     }
 }
 
-/// Passes news about members or links to the engine. The engine never refuses these, so an error is only logged.
+/// Passes news about members or links to the engine. The engine never refuses these, so an error is
+/// only logged.
 pub(super) fn feed_node(core: &dyn Core, input: Input) {
     if let Err(rejection) = core.handle(input) {
         tracing::error!(%rejection, "the node refused information about its members");
     }
 }
 
-/// Builds the gRPC endpoint for `host:port`, with the keepalive and flow control of cluster traffic. Does not connect.
+/// Builds the gRPC endpoint for `host:port`, with the keepalive and flow control of cluster
+/// traffic. Does not connect.
 pub(super) fn endpoint(target: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{target}"))?
         .connect_timeout(HANDSHAKE_TIMEOUT)

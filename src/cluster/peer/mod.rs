@@ -1,16 +1,18 @@
-//! Streams between the nodes of a cluster. Each node opens one to each other member, and sends its messages on it.
+//! Streams between the nodes of a cluster. Each node opens one to each other member, and sends its
+//! messages on it.
 //!
-//! This module connects the members, checks who calls, and queues messages. The node (`engine/node/`) decides what is
-//! sent, and repeats what was not acknowledged.
+//! This module connects the members, checks who calls, and queues messages. The node
+//! (`engine/node/`) decides what is sent, and repeats what was not acknowledged.
 //!
 //! Promises:
 //! - The messages of a stream arrive in order. If one is lost, the stream ends.
-//! - The node gets `Input::Linked` before the first message is sent to a member, and `Input::Unlinked` after the stream
-//!   ended. It gets no `Unlinked` for a member that was removed.
+//! - The node gets `Input::Linked` before the first message is sent to a member, and
+//!   `Input::Unlinked` after the stream ended. It gets no `Unlinked` for a member that was removed.
 //! - Messages that wait for a slow member take a bounded amount of memory.
-//! - A node with another cluster name, protocol version or secret is refused, with the reason. The secret is never
-//!   sent.
-//! - With certificates, all connections use TLS, and nodes without a certificate for nodes are refused.
+//! - A node with another cluster name, protocol version or secret is refused, with the reason. The
+//!   secret is never sent.
+//! - With certificates, all connections use TLS, and nodes without a certificate for nodes are
+//!   refused.
 
 mod authentication;
 mod calls;
@@ -52,14 +54,15 @@ pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// A connection is dead if no byte has arrived for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
-/// The timeout of a ping must not end a connection: on a slow link the ping waits behind other bytes.
+/// The timeout of a ping must not end a connection: on a slow link the ping waits behind other
+/// bytes.
 const PING_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long a new connection may take until it can be used. With TLS that is five round trips.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of bytes in flight on a stream, and on a connection. On a slow link they fill its queue, and the
-/// heartbeats of all connections wait behind them. Small windows also make the receiver answer often, so the sender
-/// sees the progress (decision 59).
+/// The maximum number of bytes in flight on a stream, and on a connection. On a slow link they fill
+/// its queue, and the heartbeats of all connections wait behind them. Small windows also make the
+/// receiver answer often, so the sender sees the progress (decision 59).
 const STREAM_WINDOW: u32 = 64 * 1024;
 const TRANSPORT_WINDOW: u32 = 2 * STREAM_WINDOW;
 
@@ -76,14 +79,16 @@ pub struct PeerSettings {
     pub previous_secret: Option<PeerSecret>,
     /// While certificates are introduced: nodes without one are accepted if they know the secret.
     pub is_tls_optional: bool,
-    /// Other machines can connect, but there is neither a secret nor a certificate. Then all nodes are refused.
+    /// Other machines can connect, but there is neither a secret nor a certificate. Then all nodes
+    /// are refused.
     pub unprotected: bool,
-    /// Main addresses (`host:port`) of the members at the start. [`Peers::set_members`] changes them.
+    /// Main addresses (`host:port`) of the members at the start. [`Peers::set_members`] changes
+    /// them.
     pub members: Vec<CompactString>,
     /// Distance between the main port and the cluster port of each node.
     pub offset: u16,
-    /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps a main address or a
-    /// node id to `host:port`.
+    /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps
+    /// a main address or a node id to `host:port`.
     pub routes: BTreeMap<String, String>,
 }
 

@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peer::MESSAGE_BYTES;
 
-/// The maximum number of messages in the queue. On a slow link, the heartbeats of several minutes may wait behind one
-/// large batch.
+/// The maximum number of messages in the queue. On a slow link, the heartbeats of several minutes
+/// may wait behind one large batch.
 const MAX_MESSAGES: usize = 1_024;
 /// Approximate limit of the bytes in the queue. An empty queue takes a message of any size.
 const MAX_BYTES: usize = 2 * MESSAGE_BYTES;
@@ -56,20 +56,29 @@ pub(super) enum DropReason {
     Ended,
 }
 
-/// Creates both ends of the bounded queue of messages to one member: the end for adding messages, and the stream that
-/// gRPC sends. Cancelling `cut` ends the stream. The queue cancels `cut` itself when it is full.
+/// Creates both ends of the bounded queue of messages to one member: the end for adding messages,
+/// and the stream that gRPC sends. Cancelling `cut` ends the stream. The queue cancels `cut` itself
+/// when it is full.
 pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
     let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
     (
-        Queue { messages: sender, bytes: bytes.clone(), cut: cut.clone() },
-        OutgoingStream { messages: receiver, bytes, cut },
+        Queue {
+            messages: sender,
+            bytes: bytes.clone(),
+            cut: cut.clone(),
+        },
+        OutgoingStream {
+            messages: receiver,
+            bytes,
+            cut,
+        },
     )
 }
 
 impl Queue {
-    /// Queues a message without waiting. If the queue is full, the stream is ended, so that the receiver notices the
-    /// loss.
+    /// Queues a message without waiting. If the queue is full, the stream is ended, so that the
+    /// receiver notices the loss.
     pub(super) fn offer(&self, message: Message) -> Result<(), DropReason> {
         if self.cut.is_cancelled() {
             return Err(DropReason::Ended);
@@ -79,10 +88,12 @@ impl Queue {
         let offered = if waiting > 0 && waiting + weight > MAX_BYTES {
             Err(DropReason::Full)
         } else {
-            self.messages.try_send(QueuedMessages { message, weight }).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => DropReason::Full,
-                mpsc::error::TrySendError::Closed(_) => DropReason::Ended,
-            })
+            self.messages
+                .try_send(QueuedMessages { message, weight })
+                .map_err(|error| match error {
+                    mpsc::error::TrySendError::Full(_) => DropReason::Full,
+                    mpsc::error::TrySendError::Closed(_) => DropReason::Ended,
+                })
         };
         if offered.is_err() {
             self.cut.cancel();
@@ -94,23 +105,38 @@ impl Queue {
 impl Stream for OutgoingStream {
     type Item = proto::Frame;
 
-    /// Encodes the next queued message, and counts it in the metrics. A message above the size limit is logged and
-    /// skipped. The stream ends once `cut` is cancelled, even if messages still wait.
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<proto::Frame>> {
+    /// Encodes the next queued message, and counts it in the metrics. A message above the size
+    /// limit is logged and skipped. The stream ends once `cut` is cancelled, even if messages still
+    /// wait.
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<proto::Frame>> {
         loop {
-            // Cancelling wakes nobody. That is not needed: a full queue always has a next message to wake the reader.
-            let next = if self.cut.is_cancelled() { None } else { ready!(self.messages.poll_recv(context)) };
-            let Some(QueuedMessages { message, weight }) = next else { return Poll::Ready(None) };
+            // Cancelling wakes nobody. That is not needed: a full queue always has a next message
+            // to wake the reader.
+            let next = if self.cut.is_cancelled() {
+                None
+            } else {
+                ready!(self.messages.poll_recv(context))
+            };
+            let Some(QueuedMessages { message, weight }) = next else {
+                return Poll::Ready(None);
+            };
             self.bytes.fetch_sub(weight, Relaxed);
             let frame = encode(&message);
             let bytes = frame.encoded_len();
             if bytes <= MESSAGE_BYTES {
                 ::metrics::counter!(names::PEER_MESSAGES, "direction" => "sent").increment(1);
-                ::metrics::counter!(names::PEER_BYTES, "direction" => "sent").increment(bytes as u64);
+                ::metrics::counter!(names::PEER_BYTES, "direction" => "sent")
+                    .increment(bytes as u64);
                 return Poll::Ready(Some(frame));
             }
             dropped("oversized");
-            tracing::error!(bytes, "dropped a message to a member: it is longer than the limit");
+            tracing::error!(
+                bytes,
+                "dropped a message to a member: it is longer than the limit"
+            );
         }
     }
 }
@@ -128,9 +154,10 @@ fn weight(message: &Message) -> usize {
             Message::Sync { states, .. } => states.iter().map(|state| weight_of_state(state)).sum(),
             Message::Digest(digest) => digest.buckets.len() * 12,
             Message::Compared { differ, .. } => differ.len(),
-            Message::Contents { buckets, .. } => {
-                buckets.iter().map(|bucket| SMALL + bucket.states.len() * 3 * SMALL).sum()
-            }
+            Message::Contents { buckets, .. } => buckets
+                .iter()
+                .map(|bucket| SMALL + bucket.states.len() * 3 * SMALL)
+                .sum(),
             Message::Want { wanted } => wanted.len() * 2 * SMALL,
             Message::Heartbeat(heartbeat) => {
                 (heartbeat.missed.len() + heartbeat.lacks.len() + heartbeat.known.len()) * SMALL
@@ -143,9 +170,17 @@ fn weight(message: &Message) -> usize {
 /// Estimates the encoded size of a publication in bytes, from its instances and their metadata.
 fn weight_of_state(state: &PublicationState) -> usize {
     const STATE: usize = 128;
-    let instances = state.publication.iter().flat_map(|publication| publication.content.instances());
-    let labels = instances.clone().flat_map(|instance| instance.metadata.iter());
-    STATE * (2 + instances.count()) + labels.map(|(key, value)| key.len() + value.len()).sum::<usize>()
+    let instances = state
+        .publication
+        .iter()
+        .flat_map(|publication| publication.content.instances());
+    let labels = instances
+        .clone()
+        .flat_map(|instance| instance.metadata.iter());
+    STATE * (2 + instances.count())
+        + labels
+            .map(|(key, value)| key.len() + value.len())
+            .sum::<usize>()
 }
 
 #[cfg(test)]
@@ -175,7 +210,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_empty_queue_takes_a_message_of_any_size() {
-        let huge = Message::Compared { number: 1, differ: vec![0; MAX_BYTES + 1] };
+        let huge = Message::Compared {
+            number: 1,
+            differ: vec![0; MAX_BYTES + 1],
+        };
         let (queue, mut outgoing) = queue(CancellationToken::new());
         assert_eq!(queue.offer(huge.clone()), Ok(()));
         assert_eq!(queue.offer(taken(1)), Err(DropReason::Full));
@@ -185,7 +223,12 @@ mod tests {
     #[tokio::test]
     async fn a_message_that_is_too_long_is_skipped() {
         let (queue, mut outgoing) = queue(CancellationToken::new());
-        queue.offer(Message::Compared { number: 1, differ: vec![0; MESSAGE_BYTES] }).expect("waits");
+        queue
+            .offer(Message::Compared {
+                number: 1,
+                differ: vec![0; MESSAGE_BYTES],
+            })
+            .expect("waits");
         queue.offer(taken(1)).expect("waits");
         assert_eq!(outgoing.next().await, Some(encode(&taken(1))));
         drop(queue);

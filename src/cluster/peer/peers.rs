@@ -36,16 +36,21 @@ use crate::peer::{
 
 /// The address of a member has the wrong form.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0:?} is not the address of a member: it must be host:port, and the cluster port above that port must exist")]
+#[error(
+    "{0:?} is not the address of a member: it must be host:port, and the cluster port above that \
+     port must exist"
+)]
 pub struct AddressError(pub String);
 
 /// The other members and the streams to them.
 pub struct Peers {
     pub(super) core: Arc<dyn Core>,
     pub(super) credentials: Arc<NodeCredentials>,
-    /// One link for each member. A removed link has no stream, so an old copy of this list does no harm.
+    /// One link for each member. A removed link has no stream, so an old copy of this list does no
+    /// harm.
     links: watch::Sender<PeerLinks>,
-    /// Held while the members change, so that the node and the links see the changes in the same order.
+    /// Held while the members change, so that the node and the links see the changes in the same
+    /// order.
     changing: Mutex<()>,
     offset: u16,
     /// Why other nodes were refused.
@@ -60,9 +65,14 @@ type PeerLinks = Arc<[Arc<PeerLink>]>;
 impl Peers {
     /// Creates links to the members in the settings. Does not connect yet.
     pub fn new(core: Arc<dyn Core>, settings: &PeerSettings) -> Result<Arc<Self>, AddressError> {
-        let routes = settings.routes.iter().map(|(node, target)| Ok((node.clone(), parse_endpoint(target)?)));
+        let routes = settings
+            .routes
+            .iter()
+            .map(|(node, target)| Ok((node.clone(), parse_endpoint(target)?)));
         let by_address = routes.collect::<Result<BTreeMap<_, _>, _>>()?;
-        let by_id = by_address.iter().filter_map(|(node, target)| Some((node.parse().ok()?, target.clone())));
+        let by_id = by_address
+            .iter()
+            .filter_map(|(node, target)| Some((node.parse().ok()?, target.clone())));
         let peers = Self {
             credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
             offset: settings.offset,
@@ -73,28 +83,41 @@ impl Peers {
             by_address,
             core,
         };
-        peers.links.send_replace(peers.links_to(settings.members.iter())?);
+        peers
+            .links
+            .send_replace(peers.links_to(settings.members.iter())?);
         Ok(Arc::new(peers))
     }
 
-    /// Replaces the list of the other members. Tells the node, connects to new members and disconnects removed ones.
-    /// The entry of this node only tells it whether it votes. If an address is illegal, nothing changes.
-    pub fn set_members(&self, members: BTreeMap<CompactString, Suffrage>) -> Result<(), AddressError> {
+    /// Replaces the list of the other members. Tells the node, connects to new members and
+    /// disconnects removed ones. The entry of this node only tells it whether it votes. If an
+    /// address is illegal, nothing changes.
+    pub fn set_members(
+        &self,
+        members: BTreeMap<CompactString, Suffrage>,
+    ) -> Result<(), AddressError> {
         let _changing = self.changing.lock();
         let links = self.links_to(members.keys())?;
         // The node first: it ignores links to nodes that it does not know.
         feed_node(&*self.core, Input::Membership { members });
         self.links.send_if_modified(|before| {
-            let is_other = !before.iter().map(Arc::as_ptr).eq(links.iter().map(Arc::as_ptr));
+            let is_other = !before
+                .iter()
+                .map(Arc::as_ptr)
+                .eq(links.iter().map(Arc::as_ptr));
             *before = links;
             is_other
         });
         Ok(())
     }
 
-    /// Builds the list of links for these addresses, without this node and without duplicates. Reuses existing links,
-    /// and neither connects nor stores the list. Fails for an illegal address.
-    fn links_to<'a>(&self, members: impl Iterator<Item = &'a CompactString>) -> Result<PeerLinks, AddressError> {
+    /// Builds the list of links for these addresses, without this node and without duplicates.
+    /// Reuses existing links, and neither connects nor stores the list. Fails for an illegal
+    /// address.
+    fn links_to<'a>(
+        &self,
+        members: impl Iterator<Item = &'a CompactString>,
+    ) -> Result<PeerLinks, AddressError> {
         let own = self.core.cluster().address.clone();
         let others: BTreeSet<&CompactString> = members.filter(|address| **address != own).collect();
         let before = self.links();
@@ -108,42 +131,58 @@ impl Peers {
         others.into_iter().map(link).collect()
     }
 
-    /// Where to dial the member with this main address: the route configured for that address, or else its cluster
-    /// port. Unlike [`Self::endpoint`], it ignores routes by node id.
+    /// Where to dial the member with this main address: the route configured for that address, or
+    /// else its cluster port. Unlike [`Self::endpoint`], it ignores routes by node id.
     pub(super) fn endpoint_of(&self, address: &str) -> Result<Endpoint, AddressError> {
         let above = cluster_port(address, self.offset)?;
-        self.by_address.get(address).cloned().map_or_else(|| parse_endpoint(&above), Ok)
+        self.by_address
+            .get(address)
+            .cloned()
+            .map_or_else(|| parse_endpoint(&above), Ok)
     }
 
-    /// Where to dial the node with this main address: the route configured for the id of the node last seen there, or
-    /// else the route for the address, or else its cluster port. The id comes first, because the node may have moved.
+    /// Where to dial the node with this main address: the route configured for the id of the node
+    /// last seen there, or else the route for the address, or else its cluster port. The id comes
+    /// first, because the node may have moved.
     pub(super) fn endpoint(&self, address: &str) -> Result<Endpoint, AddressError> {
-        let routed = self.known_at(address).and_then(|node| self.by_id.get(&node).cloned());
+        let routed = self
+            .known_at(address)
+            .and_then(|node| self.by_id.get(&node).cloned());
         routed.map_or_else(|| self.endpoint_of(address), Ok)
     }
 
     /// Id of the node that last answered at a member's address.
     pub(super) fn known_at(&self, address: &str) -> Option<NodeId> {
         let links = self.links();
-        links.iter().find(|link| link.address == address)?.known().map(|known| known.node)
+        links
+            .iter()
+            .find(|link| link.address == address)?
+            .known()
+            .map(|known| known.node)
     }
 
-    /// A cheap copy of the current list of links, one for each other member, whether it is connected or not.
+    /// A cheap copy of the current list of links, one for each other member, whether it is
+    /// connected or not.
     fn links(&self) -> PeerLinks {
         self.links.borrow().clone()
     }
 
-    /// The members whose last handshake with this node was refused by either side, for `roster doctor`. Each has its
-    /// main address and the reason, worded to follow the address in a sentence, such as "refuses this node: ...".
+    /// The members whose last handshake with this node was refused by either side, for
+    /// `roster doctor`. Each has its main address and the reason, worded to follow the address in a
+    /// sentence, such as "refuses this node: ...".
     pub fn failed_handshakes(&self) -> Vec<(CompactString, String)> {
-        self.links().iter().filter_map(|link| Some((link.address.clone(), link.refusal.lock().clone()?))).collect()
+        self.links()
+            .iter()
+            .filter_map(|link| Some((link.address.clone(), link.refusal.lock().clone()?)))
+            .collect()
     }
 
-    /// Notes at which addresses a node of another Raft group answers. No member runs there, so a starting node does not
-    /// wait for one.
+    /// Notes at which addresses a node of another Raft group answers. No member runs there, so a
+    /// starting node does not wait for one.
     pub(crate) fn set_foreign(&self, addresses: &BTreeSet<CompactString>) {
         for link in self.links().iter() {
-            link.is_foreign.store(addresses.contains(&link.address), Relaxed);
+            link.is_foreign
+                .store(addresses.contains(&link.address), Relaxed);
         }
     }
 
@@ -152,7 +191,8 @@ impl Peers {
         self.links.subscribe()
     }
 
-    /// Connects to all members and reconnects when a stream ends. Follows changes of the members. Never returns.
+    /// Connects to all members and reconnects when a stream ends. Follows changes of the members.
+    /// Never returns.
     pub fn dial(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut changes = self.links.subscribe();
@@ -165,8 +205,8 @@ impl Peers {
                 for (_, task) in &gone {
                     task.abort();
                 }
-                // A new link to the same address may start only after the old one has ended. Otherwise the node would
-                // see their events mixed.
+                // A new link to the same address may start only after the old one has ended.
+                // Otherwise the node would see their events mixed.
                 while gone.iter().any(|(_, task)| !task.is_finished()) {
                     if let Some(ended) = tasks.join_next().await {
                         propagate_panic(ended);
@@ -179,7 +219,8 @@ impl Peers {
                     if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
                         let peers = self.clone();
                         let dialled = link.clone();
-                        let task = async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
+                        let task =
+                            async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
                         kept.push((link.clone(), tasks.spawn(task)));
                     }
                 }
@@ -194,12 +235,15 @@ impl Peers {
         })
     }
 
-    /// Queues a message for a node, or drops it if that is not possible. The node repeats important messages. Never
-    /// blocks.
+    /// Queues a message for a node, or drops it if that is not possible. The node repeats important
+    /// messages. Never blocks.
     pub fn deliver(&self, to: NodeId, message: Message) {
         let mut message = Some(message);
-        let offer =
-            |link: &Arc<PeerLink>| link.with_queue(to, |queue| message.take().map(|message| queue.offer(message)));
+        let offer = |link: &Arc<PeerLink>| {
+            link.with_queue(to, |queue| {
+                message.take().map(|message| queue.offer(message))
+            })
+        };
         match self.links().iter().find_map(offer).flatten() {
             Some(Ok(())) => {}
             Some(Err(DropReason::Full)) => dropped("full"),
@@ -207,10 +251,15 @@ impl Peers {
         }
     }
 
-    /// Forwards a write to `to`, the node that is responsible for the client, and waits up to `deadline`, without
-    /// retrying. If that node's registry refuses the write, the refusal is inside the `Ok`. [`ForwardError`] tells
-    /// whether an unanswered write may have happened.
-    pub async fn forward(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<ForwardedReply, ForwardError> {
+    /// Forwards a write to `to`, the node that is responsible for the client, and waits up to
+    /// `deadline`, without retrying. If that node's registry refuses the write, the refusal is
+    /// inside the `Ok`. [`ForwardError`] tells whether an unanswered write may have happened.
+    pub async fn forward(
+        &self,
+        to: NodeId,
+        write: &Write,
+        deadline: Duration,
+    ) -> Result<ForwardedReply, ForwardError> {
         let answered = self.call(to, write, deadline).await;
         let result = match &answered {
             Ok(ForwardedReply { result: Ok(_), .. }) => "ok",
@@ -221,18 +270,28 @@ impl Peers {
         answered
     }
 
-    /// Sends a forwarded write to the node `to`, and waits up to `deadline` for the answer. The request expires earlier
-    /// than that, so that it is not applied after this node has given up.
-    async fn call(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<ForwardedReply, ForwardError> {
+    /// Sends a forwarded write to the node `to`, and waits up to `deadline` for the answer. The
+    /// request expires earlier than that, so that it is not applied after this node has given up.
+    async fn call(
+        &self,
+        to: NodeId,
+        write: &Write,
+        deadline: Duration,
+    ) -> Result<ForwardedReply, ForwardError> {
         let found = self.links().iter().find_map(|link| link.client(to));
         let mut client = found.ok_or(ForwardError::NotLinked(to))?;
-        // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of
-        // clocks.
+        // After the deadline this node does the write itself, and the client goes on. The last
+        // third is for the skew of clocks.
         let now = self.core.steady_time();
-        let mut request = Request::new(encode_write(write, now..now + deadline.as_millis() as u64 * 2 / 3));
+        let mut request = Request::new(encode_write(
+            write,
+            now..now + deadline.as_millis() as u64 * 2 / 3,
+        ));
         // The other node then does not work on writes whose caller has given up.
         request.set_timeout(deadline);
-        let answer = timeout(deadline, client.forward(request)).await.map_err(|_| ForwardError::Late(deadline))?;
+        let answer = timeout(deadline, client.forward(request))
+            .await
+            .map_err(|_| ForwardError::Late(deadline))?;
         let answer = answer.map_err(|status| match status.code() {
             Code::DeadlineExceeded | Code::Cancelled => ForwardError::Late(deadline),
             _ => ForwardError::Failed(status.message().to_owned()),
@@ -240,10 +299,15 @@ impl Peers {
         Ok(decode_answer(answer.into_inner())?)
     }
 
-    /// Tells the link to the member with this address or node id that the member has connected to this node. If the
-    /// link has no stream, it dials at once instead of waiting for its next retry.
+    /// Tells the link to the member with this address or node id that the member has connected to
+    /// this node. If the link has no stream, it dials at once instead of waiting for its next
+    /// retry.
     pub(super) fn called(&self, address: &str, incarnation: Incarnation) {
-        for link in self.links().iter().filter(|link| link.is_to(address, incarnation.node)) {
+        for link in self
+            .links()
+            .iter()
+            .filter(|link| link.is_to(address, incarnation.node))
+        {
             link.called();
         }
     }
@@ -251,35 +315,58 @@ impl Peers {
     /// Fails with `Stranger` unless the id or the address of `other` is that of a current member.
     pub(super) fn check_member(&self, other: &RemoteNode) -> Result<(), HandshakeError> {
         let id = other.incarnation.node;
-        if self.core.cluster().peer(id).is_some() || self.links().iter().any(|link| link.is_to(&other.address, id)) {
+        if self.core.cluster().peer(id).is_some()
+            || self
+                .links()
+                .iter()
+                .any(|link| link.is_to(&other.address, id))
+        {
             return Ok(());
         }
-        Err(HandshakeError::Stranger { id, address: other.address.to_string() })
+        Err(HandshakeError::Stranger {
+            id,
+            address: other.address.to_string(),
+        })
     }
 
-    /// Connects to a member, does the handshake, and asks whether it accepts this node as a member. Returns who
-    /// answered, and a client that never reconnects. Fails if another link already has a stream to that node.
+    /// Connects to a member, does the handshake, and asks whether it accepts this node as a member.
+    /// Returns who answered, and a client that never reconnects. Fails if another link already has
+    /// a stream to that node.
     async fn open(&self, link: &PeerLink) -> Result<(Incarnation, PeerChannelClient), LinkError> {
         let cluster = self.core.cluster();
         let known = link.known().map(|known| known.node);
         let by_id = known.and_then(|node| self.by_id.get(&node).cloned());
         // The node may have named another address than the one in the list of members.
-        let own_address = known.and_then(|node| cluster.peer(node)).map(|peer| &peer.address);
+        let own_address = known
+            .and_then(|node| cluster.peer(node))
+            .map(|peer| &peer.address);
         let moved = own_address.filter(|address| **address != link.address);
-        let moved = moved.and_then(|address| endpoint(&cluster_port(address, self.offset).ok()?).ok());
+        let moved =
+            moved.and_then(|address| endpoint(&cluster_port(address, self.offset).ok()?).ok());
         let endpoint = by_id.or(moved).unwrap_or_else(|| link.endpoint.clone());
         let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
         let peer = answering.incarnation;
         // The channel never reconnects, because another node may answer then.
         let mut socket = Some(socket);
-        let once =
-            service_fn(move |_| ready(socket.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))));
-        let channel = endpoint.connect_with_connector(once).await.map_err(BoxError::from)?;
+        let once = service_fn(move |_| {
+            ready(
+                socket
+                    .take()
+                    .ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)),
+            )
+        });
+        let channel = endpoint
+            .connect_with_connector(once)
+            .await
+            .map_err(BoxError::from)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
         client.authorize(AuthorizeRequest {}).await?;
         // With two streams each would replace the other, again and again.
         let links = self.links();
-        if let Some(other) = links.iter().find(|other| other.peer().is_some_and(|other| other.node == peer.node)) {
+        if let Some(other) = links
+            .iter()
+            .find(|other| other.peer().is_some_and(|other| other.node == peer.node))
+        {
             return Err(LinkError::SameNode(other.address.clone()));
         }
         Ok((peer, client))
@@ -291,8 +378,8 @@ fn parse_endpoint(target: &str) -> Result<Endpoint, AddressError> {
     endpoint(target).map_err(|_| AddressError(target.to_owned()))
 }
 
-/// Turns a main address `host:port` into the address of the cluster port, `host:(port + offset)`. Fails if the address
-/// is malformed or the port overflows.
+/// Turns a main address `host:port` into the address of the cluster port, `host:(port + offset)`.
+/// Fails if the address is malformed or the port overflows.
 fn cluster_port(address: &str, offset: u16) -> Result<String, AddressError> {
     let above = || {
         let (host, port) = address.rsplit_once(':')?;
@@ -308,10 +395,16 @@ mod tests {
 
     #[test]
     fn the_cluster_port_is_above_the_main_one() {
-        assert_eq!(cluster_port("n1.example:8848", 1_001), Ok("n1.example:9849".into()));
+        assert_eq!(
+            cluster_port("n1.example:8848", 1_001),
+            Ok("n1.example:9849".into())
+        );
         assert_eq!(cluster_port("[::1]:8848", 1_001), Ok("[::1]:9849".into()));
         for illegal in ["", "n1", "n1:", ":8848", "n1:x", "n1:65000"] {
-            assert_eq!(cluster_port(illegal, 1_001), Err(AddressError(illegal.into())));
+            assert_eq!(
+                cluster_port(illegal, 1_001),
+                Err(AddressError(illegal.into()))
+            );
         }
     }
 }

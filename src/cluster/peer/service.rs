@@ -1,4 +1,5 @@
-//! The server on the cluster port: receives the streams of the other members, and the writes that they forward.
+//! The server on the cluster port: receives the streams of the other members, and the writes that
+//! they forward.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +32,8 @@ use tonic::{
 };
 
 use crate::peer::{
-    HandshakeError, KEEPALIVE, MESSAGE_BYTES, PING_TIMEOUT, Peers, STREAM_WINDOW, TRANSPORT_WINDOW, authenticate,
+    HandshakeError, KEEPALIVE, MESSAGE_BYTES, PING_TIMEOUT, Peers, STREAM_WINDOW, TRANSPORT_WINDOW,
+    authenticate,
     forward::{decode_write, encode_answer},
     handshake::RemoteNode,
     link::feed_node,
@@ -41,15 +43,16 @@ use crate::peer::{
 
 /// The maximum number of calls at the same time on one connection: the stream and forwarded writes.
 const CALLS: u32 = 1_024;
-/// A member is alive if so many bytes of an unfinished message arrive in this interval. Pings alone are fewer.
+/// A member is alive if so many bytes of an unfinished message arrive in this interval. Pings alone
+/// are fewer.
 const PROGRESS_BYTES: usize = 512;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long open calls may take to end when this node stops.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Serves the cluster port until `stop` completes, and then gives open calls a second to end. Every connection must
-/// pass the handshake. Streams and forwarded writes are only for members, but the services in `others`, such as Raft,
-/// are also open to nodes that want to join.
+/// Serves the cluster port until `stop` completes, and then gives open calls a second to end. Every
+/// connection must pass the handshake. Streams and forwarded writes are only for members, but the
+/// services in `others`, such as Raft, are also open to nodes that want to join.
 pub fn serve(
     peers: Arc<Peers>,
     listener: TcpListener,
@@ -62,11 +65,16 @@ pub fn serve(
         let from = socket.peer_addr().ok();
         (socket, from)
     };
-    Box::pin(serve_on(peers, accepted.map(move |socket| socket.map(with_address)), others, stop))
+    Box::pin(serve_on(
+        peers,
+        accepted.map(move |socket| socket.map(with_address)),
+        others,
+        stop,
+    ))
 }
 
-/// Serves the cluster port as `serve` does, but on a stream of accepted connections with their remote addresses, so
-/// that the simulation can supply its own network.
+/// Serves the cluster port as `serve` does, but on a stream of accepted connections with their
+/// remote addresses, so that the simulation can supply its own network.
 pub(crate) async fn serve_on<S>(
     peers: Arc<Peers>,
     accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
@@ -135,16 +143,27 @@ struct PeerService {
 
 #[tonic::async_trait]
 impl Peer for PeerService {
-    /// Lets a caller find out whether this node accepts it as a member. [`MemberGate`] has already made that check.
-    async fn authorize(&self, _: Request<proto::AuthorizeRequest>) -> Result<Response<proto::AuthorizeAnswer>, Status> {
+    /// Lets a caller find out whether this node accepts it as a member. [`MemberGate`] has already
+    /// made that check.
+    async fn authorize(
+        &self,
+        _: Request<proto::AuthorizeRequest>,
+    ) -> Result<Response<proto::AuthorizeAnswer>, Status> {
         Ok(Response::new(proto::AuthorizeAnswer {}))
     }
 
-    /// Reads a member's stream and passes its messages to the engine, until the stream ends or is replaced, the member
-    /// is removed, or this node stops. While a long message arrives, reports that the member is alive.
-    async fn link(&self, request: Request<Streaming<proto::Frame>>) -> Result<Response<proto::LinkEnd>, Status> {
+    /// Reads a member's stream and passes its messages to the engine, until the stream ends or is
+    /// replaced, the member is removed, or this node stops. While a long message arrives, reports
+    /// that the member is alive.
+    async fn link(
+        &self,
+        request: Request<Streaming<proto::Frame>>,
+    ) -> Result<Response<proto::LinkEnd>, Status> {
         let caller = caller(&request).clone();
-        let stream = self.streams.begin(caller.incarnation).map_err(|refusal| refusal.status())?;
+        let stream = self
+            .streams
+            .begin(caller.incarnation)
+            .map_err(|refusal| refusal.status())?;
         self.peers.called(&caller.address, caller.incarnation);
         let mut changes = self.peers.changes();
         // The caller may have been removed since the gate accepted it.
@@ -172,59 +191,83 @@ impl Peer for PeerService {
                     continue;
                 }
             };
-            let Some(frame) = frame else { return Ok(Response::new(proto::LinkEnd {})) };
+            let Some(frame) = frame else {
+                return Ok(Response::new(proto::LinkEnd {}));
+            };
             caller.received.store(0, Relaxed);
             self.take(&caller, frame);
         }
     }
 
-    /// Applies a write that another node has forwarded, and answers with its result and the client's current
-    /// publication.
-    async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
+    /// Applies a write that another node has forwarded, and answers with its result and the
+    /// client's current publication.
+    async fn forward(
+        &self,
+        request: Request<proto::ForwardRequest>,
+    ) -> Result<Response<proto::ForwardAnswer>, Status> {
         let request = request.into_inner();
         let valid = SteadyTime(request.received)..SteadyTime(request.expires);
         let write = decode_write(request).map_err(invalid_message)?;
         let core = &self.peers.core;
-        let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
+        let id = PublicationId {
+            client: write.client.clone(),
+            service: Arc::new(write.service.clone()),
+        };
         let result = core.handle(Input::Forwarded { valid, write });
         if matches!(result, Err(NodeError::Late)) {
-            return Err(Status::deadline_exceeded("this write arrived too late: its caller has given up"));
+            return Err(Status::deadline_exceeded(
+                "this write arrived too late: its caller has given up",
+            ));
         }
         let state = match core.handle(Input::State(id)) {
             Ok(Reply::State(state)) => state,
             _ => None,
         };
         let answer = encode_answer(result, state.as_deref());
-        answer.map(Response::new).ok_or_else(|| Status::internal("the node gave a reply that no write can have"))
+        answer
+            .map(Response::new)
+            .ok_or_else(|| Status::internal("the node gave a reply that no write can have"))
     }
 }
 
 impl PeerService {
-    /// Decodes a member's message and passes it to the engine. A message that cannot be decoded is logged and dropped.
+    /// Decodes a member's message and passes it to the engine. A message that cannot be decoded is
+    /// logged and dropped.
     fn take(&self, caller: &RemoteNode, frame: proto::Frame) {
         ::metrics::counter!(names::PEER_MESSAGES, "direction" => "received").increment(1);
-        ::metrics::counter!(names::PEER_BYTES, "direction" => "received").increment(frame.encoded_len() as u64);
+        ::metrics::counter!(names::PEER_BYTES, "direction" => "received")
+            .increment(frame.encoded_len() as u64);
         let message = match decode(frame) {
             Ok(message) => message,
             Err(illegal) => {
                 dropped("illegible");
-                if self.illegible.is_new(&format!("{} {illegal}", caller.incarnation.node)) {
+                if self
+                    .illegible
+                    .is_new(&format!("{} {illegal}", caller.incarnation.node))
+                {
                     tracing::warn!(peer = %caller.address, %illegal, "cannot decode a message of a member");
                 }
                 return;
             }
         };
-        let input = Input::Peer { address: caller.address.clone(), from: caller.incarnation, message };
+        let input = Input::Peer {
+            address: caller.address.clone(),
+            from: caller.incarnation,
+            message,
+        };
         if let Err(rejection) = self.peers.core.handle(input) {
             tracing::error!(peer = %caller.address, %rejection, "the node refused a message of a member");
         }
     }
 }
 
-/// The node that sent a gRPC request, as the handshake of its connection has identified it. Panics if the request did
-/// not come over such a connection.
+/// The node that sent a gRPC request, as the handshake of its connection has identified it. Panics
+/// if the request did not come over such a connection.
 fn caller<T>(request: &Request<T>) -> &RemoteNode {
-    request.extensions().get().expect("a connection is served after its handshake")
+    request
+        .extensions()
+        .get()
+        .expect("a connection is served after its handshake")
 }
 
 /// The newest stream of each node.
@@ -247,8 +290,8 @@ struct IncomingGuard<'a> {
 }
 
 impl IncomingStreams {
-    /// Registers a new stream, and ends the older stream of the same node. Fails if a newer incarnation of that node is
-    /// connected.
+    /// Registers a new stream, and ends the older stream of the same node. Fails if a newer
+    /// incarnation of that node is connected.
     fn begin(&self, incarnation: Incarnation) -> Result<IncomingGuard<'_>, HandshakeError> {
         let mut streams = self.0.lock();
         let before = streams.get(&incarnation.node);
@@ -257,17 +300,32 @@ impl IncomingStreams {
         }
         let number = before.map_or(0, |before| before.number + 1);
         let cut = CancellationToken::new();
-        if let Some(before) = streams.insert(incarnation.node, NewestStream { incarnation, cut: cut.clone(), number }) {
+        if let Some(before) = streams.insert(
+            incarnation.node,
+            NewestStream {
+                incarnation,
+                cut: cut.clone(),
+                number,
+            },
+        ) {
             before.cut.cancel();
         }
-        Ok(IncomingGuard { streams: self, node: incarnation.node, number, cut })
+        Ok(IncomingGuard {
+            streams: self,
+            node: incarnation.node,
+            number,
+            cut,
+        })
     }
 }
 
 impl Drop for IncomingGuard<'_> {
     fn drop(&mut self) {
         let mut streams = self.streams.0.lock();
-        if streams.get(&self.node).is_some_and(|newest| newest.number == self.number) {
+        if streams
+            .get(&self.node)
+            .is_some_and(|newest| newest.number == self.number)
+        {
             streams.remove(&self.node);
         }
     }

@@ -26,22 +26,29 @@ pub(super) type PeerSocket<S> = BufReader<Pin<Box<TimeoutStream<S>>>>;
 pub(crate) enum PeerTlsError {
     /// Only one of the two nodes uses TLS.
     #[error(
-        "one of the two nodes uses TLS and the other does not; all nodes need peer_certificate, peer_key and peer_ca, or none"
+        "one of the two nodes uses TLS and the other does not; all nodes need peer_certificate, \
+         peer_key and peer_ca, or none"
     )]
     OneSided,
     /// The other side has no certificate.
     #[error("the other side has no certificate; `roster cert` creates one for each node")]
     NoCertificate,
     /// The certificate comes from another CA.
-    #[error("the certificate of the other side does not come from a CA in the file peer_ca of this node")]
+    #[error(
+        "the certificate of the other side does not come from a CA in the file peer_ca of this \
+         node"
+    )]
     OtherCa,
     /// The certificate has expired, or is not valid yet.
-    #[error("the certificate of the other side has expired or is not valid yet; renew it, or set the clocks right")]
+    #[error(
+        "the certificate of the other side has expired or is not valid yet; renew it, or set the \
+         clocks right"
+    )]
     Expired,
     /// The certificate is for a client or another server.
     #[error(
-        "the certificate of the other side is not for a node, because it lacks the subject alternative name {NODE_NAME}; \
-         `roster cert` creates one"
+        "the certificate of the other side is not for a node, because it lacks the subject \
+         alternative name {NODE_NAME}; `roster cert` creates one"
     )]
     NotForNodes,
     /// Something else is wrong.
@@ -58,7 +65,10 @@ impl From<&Error> for PeerTlsError {
             Error::NoCertificatesPresented => Self::NoCertificate,
             Error::InvalidCertificate(Wrong::UnknownIssuer | Wrong::BadSignature) => Self::OtherCa,
             Error::InvalidCertificate(
-                Wrong::Expired | Wrong::ExpiredContext { .. } | Wrong::NotValidYet | Wrong::NotValidYetContext { .. },
+                Wrong::Expired
+                | Wrong::ExpiredContext { .. }
+                | Wrong::NotValidYet
+                | Wrong::NotValidYetContext { .. },
             ) => Self::Expired,
             Error::InvalidCertificate(
                 Wrong::NotValidForName
@@ -83,40 +93,45 @@ struct Sides {
 }
 
 impl Sides {
-    /// Builds the TLS settings for calling other nodes and for answering them. Fails if other nodes would not accept
-    /// the certificate.
+    /// Builds the TLS settings for calling other nodes and for answering them. Fails if other nodes
+    /// would not accept the certificate.
     fn new(credentials: &TlsCredentials) -> Result<Self, NodeCertificateError> {
         let (caller, called) = credentials.between_nodes()?;
-        Ok(Self { caller: Arc::new(caller), called: Arc::new(called) })
+        Ok(Self {
+            caller: Arc::new(caller),
+            called: Arc::new(called),
+        })
     }
 }
 
 impl PeerTls {
-    /// Builds the TLS settings for connections between nodes. Fails if other nodes would not accept the certificate.
+    /// Builds the TLS settings for connections between nodes. Fails if other nodes would not accept
+    /// the certificate.
     pub fn new(credentials: &TlsCredentials) -> Result<Self, NodeCertificateError> {
         Sides::new(credentials).map(|sides| Self(RwLock::new(sides)))
     }
 
-    /// Uses a renewed certificate and CA for new connections; open connections are unaffected. If other nodes would not
-    /// accept the certificate, this fails and the old one stays in use.
+    /// Uses a renewed certificate and CA for new connections; open connections are unaffected. If
+    /// other nodes would not accept the certificate, this fails and the old one stays in use.
     pub fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
         *self.0.write() = Sides::new(credentials)?;
         Ok(())
     }
 
-    /// Does the client side of the TLS handshake on a connection that this node opened. Fails unless the other side has
-    /// a certificate for nodes from the cluster's CA.
+    /// Does the client side of the TLS handshake on a connection that this node opened. Fails
+    /// unless the other side has a certificate for nodes from the cluster's CA.
     pub(super) async fn call<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let connector = TlsConnector::from(self.0.read().caller.clone());
-        let name = ServerName::try_from(NODE_NAME).map_err(|error| PeerTlsError::Failed(error.to_string()))?;
+        let name = ServerName::try_from(NODE_NAME)
+            .map_err(|error| PeerTlsError::Failed(error.to_string()))?;
         Ok(connector.connect(name, socket).await?.into())
     }
 
-    /// Does the server side of the TLS handshake. That only proves that the caller has some certificate from the
-    /// cluster's CA; [`check_caller`] checks that it is for a node.
+    /// Does the server side of the TLS handshake. That only proves that the caller has some
+    /// certificate from the cluster's CA; [`check_caller`] checks that it is for a node.
     pub(super) async fn answer<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -128,9 +143,15 @@ impl PeerTls {
 
 /// Fails unless the caller's certificate was issued for a node. A connection without TLS passes.
 pub(super) fn check_caller<S>(socket: &PeerStream<S>) -> Result<(), PeerTlsError> {
-    let Either::Right(tls) = socket else { return Ok(()) };
+    let Either::Right(tls) = socket else {
+        return Ok(());
+    };
     let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    if certificate.is_some_and(is_node) { Ok(()) } else { Err(PeerTlsError::NotForNodes) }
+    if certificate.is_some_and(is_node) {
+        Ok(())
+    } else {
+        Err(PeerTlsError::NotForNodes)
+    }
 }
 
 #[cfg(test)]
@@ -138,7 +159,8 @@ mod tests {
     use std::fs;
 
     use rcgen::{
-        BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, date_time_ymd,
+        BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+        KeyPair, date_time_ymd,
     };
     use roster_engine::membership::Cluster;
     use roster_model::{Incarnation, NodeId, Suffrage};
@@ -156,11 +178,17 @@ mod tests {
 
     impl Authority {
         fn new(name: &str) -> Self {
-            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+            let (mut params, key) = (
+                CertificateParams::default(),
+                KeyPair::generate().expect("a key"),
+            );
             params.distinguished_name.push(DnType::CommonName, name);
             params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
             let pem = params.self_signed(&key).expect("signed").pem();
-            Self { pem, issuer: Issuer::new(params, key) }
+            Self {
+                pem,
+                issuer: Issuer::new(params, key),
+            }
         }
 
         /// A new certificate, for a side that trusts `trusted`.
@@ -170,19 +198,36 @@ mod tests {
             change: impl FnOnce(&mut CertificateParams),
         ) -> (TlsCredentials, RootCertStore) {
             let mut params = CertificateParams::new([NODE_NAME.to_owned()]).expect("a name");
-            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            params.extended_key_usages = vec![
+                ExtendedKeyUsagePurpose::ServerAuth,
+                ExtendedKeyUsagePurpose::ClientAuth,
+            ];
             change(&mut params);
             let key = KeyPair::generate().expect("a key");
             let pem = params.signed_by(&key, &self.issuer).expect("signed").pem();
             let dir = tempfile::tempdir().expect("a directory");
-            let files = [("node.pem", pem), ("node.key", key.serialize_pem()), ("ca.pem", trusted.pem.clone())];
+            let files = [
+                ("node.pem", pem),
+                ("node.key", key.serialize_pem()),
+                ("ca.pem", trusted.pem.clone()),
+            ];
             let [certificate, key, ca] = files.map(|(name, content)| {
                 let path = dir.path().join(name);
                 fs::write(&path, content).expect("written");
                 path
             });
             let roots = roots(&ca).expect("a CA");
-            (TlsFiles { certificate, key, client_ca: Some(ca) }.load().expect("usable").0, roots)
+            (
+                TlsFiles {
+                    certificate,
+                    key,
+                    client_ca: Some(ca),
+                }
+                .load()
+                .expect("usable")
+                .0,
+                roots,
+            )
         }
 
         fn node(&self) -> PeerTls {
@@ -201,8 +246,14 @@ mod tests {
     async fn connect(tls: [Option<PeerTls>; 2]) -> [Result<(), HandshakeError>; 2] {
         let mut ids = 1..;
         let [caller, called] = tls.map(|tls| {
-            let settings = PeerSettings { tls: tls.map(Arc::new), ..PeerSettings::default() };
-            let this = Incarnation { node: NodeId(ids.next().expect("endless")), since: 5 };
+            let settings = PeerSettings {
+                tls: tls.map(Arc::new),
+                ..PeerSettings::default()
+            };
+            let this = Incarnation {
+                node: NodeId(ids.next().expect("endless")),
+                since: 5,
+            };
             let cluster = Cluster {
                 this,
                 address: "n:8848".into(),
@@ -220,7 +271,12 @@ mod tests {
                     .await
                     .map(|(socket, _)| assert!(matches!(socket, Either::Right(_))))
             },
-            async { called.as_listener(two).await.map(|(socket, _)| assert!(matches!(socket, Either::Right(_)))) },
+            async {
+                called
+                    .as_listener(two)
+                    .await
+                    .map(|(socket, _)| assert!(matches!(socket, Either::Right(_))))
+            },
         );
         [greeted, welcomed]
     }
@@ -228,15 +284,19 @@ mod tests {
     #[tokio::test]
     async fn only_nodes_with_a_certificate_for_nodes_are_accepted() {
         let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
-        assert_eq!(connect([Some(ca.node()), Some(ca.node())]).await, [Ok(()), Ok(())]);
+        assert_eq!(
+            connect([Some(ca.node()), Some(ca.node())]).await,
+            [Ok(()), Ok(())]
+        );
 
         let client = ca.issue(&ca, |params| {
             params.subject_alt_names.clear();
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         });
         let server = ca.issue(&ca, |params| {
-            params.subject_alt_names =
-                CertificateParams::new(["n1.example".to_owned()]).expect("a name").subject_alt_names;
+            params.subject_alt_names = CertificateParams::new(["n1.example".to_owned()])
+                .expect("a name")
+                .subject_alt_names;
         });
         let expired = ca.issue(&ca, |params| params.not_after = date_time_ymd(2020, 1, 1));
         let foreign = other.issue(&ca, |_| {});
@@ -246,9 +306,13 @@ mod tests {
             (expired, PeerTlsError::Expired, "CertificateExpired"),
             (foreign, PeerTlsError::OtherCa, "UnknownCA"),
         ] {
-            let [greeted, welcomed] = connect([Some(caller(Some(&own), roots)), Some(ca.node())]).await;
+            let [greeted, welcomed] =
+                connect([Some(caller(Some(&own), roots)), Some(ca.node())]).await;
             assert_eq!(welcomed, Err(refusal.into()));
-            assert!(matches!(&greeted, Err(HandshakeError::RefusedByPeer(why)) if why.contains(told)), "{greeted:?}");
+            assert!(
+                matches!(&greeted, Err(HandshakeError::RefusedByPeer(why)) if why.contains(told)),
+                "{greeted:?}"
+            );
         }
         let without = caller(None, ca.issue(&ca, |_| {}).1);
         let [_, welcomed] = connect([Some(without), Some(ca.node())]).await;
@@ -260,13 +324,20 @@ mod tests {
         let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
         let (foreign, _) = other.issue(&ca, |_| {});
         let (server, _) = ca.issue(&ca, |params| {
-            params.subject_alt_names =
-                CertificateParams::new(["n1.example".to_owned()]).expect("a name").subject_alt_names;
+            params.subject_alt_names = CertificateParams::new(["n1.example".to_owned()])
+                .expect("a name")
+                .subject_alt_names;
         });
-        for (own, refusal) in [(foreign, PeerTlsError::OtherCa), (server, PeerTlsError::NotForNodes)] {
+        for (own, refusal) in [
+            (foreign, PeerTlsError::OtherCa),
+            (server, PeerTlsError::NotForNodes),
+        ] {
             let called = ca.node();
             called.0.write().called = Arc::new(own.server(true).expect("settings"));
-            assert_eq!(connect([Some(ca.node()), Some(called)]).await[0], Err(refusal.into()));
+            assert_eq!(
+                connect([Some(ca.node()), Some(called)]).await[0],
+                Err(refusal.into())
+            );
         }
     }
 
@@ -274,17 +345,35 @@ mod tests {
     async fn nodes_with_and_without_tls_say_what_is_wrong() {
         let ca = Authority::new("ours");
         for tls in [[Some(ca.node()), None], [None, Some(ca.node())]] {
-            assert_eq!(connect(tls).await, [(); 2].map(|()| Err(PeerTlsError::OneSided.into())));
+            assert_eq!(
+                connect(tls).await,
+                [(); 2].map(|()| Err(PeerTlsError::OneSided.into()))
+            );
         }
     }
 
     #[test]
     fn a_node_refuses_a_certificate_that_others_would_refuse() {
         let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
-        let new = |(own, _): (TlsCredentials, _)| PeerTls::new(&own).map(|_| ()).map_err(|error| error.to_string());
+        let new = |(own, _): (TlsCredentials, _)| {
+            PeerTls::new(&own)
+                .map(|_| ())
+                .map_err(|error| error.to_string())
+        };
         let nameless = new(ca.issue(&ca, |params| params.subject_alt_names.clear()));
-        assert!(nameless.expect_err("a client").contains("lacks the subject alternative name"));
-        assert!(new(other.issue(&ca, |_| {})).expect_err("another CA").contains("does not come from a CA"));
-        assert_eq!(new(ca.issue(&ca, |params| params.not_after = date_time_ymd(2020, 1, 1))), Ok(()));
+        assert!(
+            nameless
+                .expect_err("a client")
+                .contains("lacks the subject alternative name")
+        );
+        assert!(
+            new(other.issue(&ca, |_| {}))
+                .expect_err("another CA")
+                .contains("does not come from a CA")
+        );
+        assert_eq!(
+            new(ca.issue(&ca, |params| params.not_after = date_time_ymd(2020, 1, 1))),
+            Ok(())
+        );
     }
 }

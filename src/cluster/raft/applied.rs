@@ -1,7 +1,8 @@
 //! The applied state in memory, and how log entries change it.
 //!
 //! Promises:
-//! - The same entries always give the same state, whether a node applies them as they arrive or again after a restart.
+//! - The same entries always give the same state, whether a node applies them as they arrive or
+//!   again after a restart.
 //! - If one entry cannot be decoded, none of its batch is applied.
 
 use std::io;
@@ -59,7 +60,9 @@ impl DecodedEntry {
             EntryPayload::Membership(members) => DecodedPayload::Members(members),
             EntryPayload::Normal(command) => {
                 let (id, proposal) = decode_command(&command.0).map_err(|error| {
-                    io::Error::other(format!("this version of Roster cannot decode entry {log_id} of the log: {error}"))
+                    io::Error::other(format!(
+                        "this version of Roster cannot decode entry {log_id} of the log: {error}"
+                    ))
                 })?;
                 DecodedPayload::Proposal(id, Box::new(proposal))
             }
@@ -69,7 +72,8 @@ impl DecodedEntry {
 }
 
 impl AppliedState {
-    /// Applies one log entry, and appends to `effects` what the registry, the disk and the proposer need to know.
+    /// Applies one log entry, and appends to `effects` what the registry, the disk and the proposer
+    /// need to know.
     pub(super) fn apply(&mut self, entry: DecodedEntry, effects: &mut Effects) {
         let answer = match entry.payload {
             DecodedPayload::Blank => None,
@@ -90,7 +94,10 @@ impl AppliedState {
 
     /// The last applied log entry and the hash of the state, by which members compare their data.
     fn checkpoint(&self) -> Checkpoint {
-        Checkpoint { last: self.meta.last_log_id, hash: self.state.hash() }
+        Checkpoint {
+            last: self.meta.last_log_id,
+            hash: self.state.hash(),
+        }
     }
 
     /// The index of the last applied log entry, or 0 if there is none.
@@ -102,7 +109,8 @@ impl AppliedState {
 /// The newest applied state, for all readers.
 #[derive(Debug)]
 pub struct SharedAppliedState {
-    /// Changed in place. While a reader keeps a clone, each change copies the parts of the map that it touches.
+    /// Changed in place. While a reader keeps a clone, each change copies the parts of the map that
+    /// it touches.
     current: RwLock<AppliedState>,
     /// Index of the last log entry whose changes the registry shows. 0 before the first.
     shown: watch::Sender<u64>,
@@ -115,7 +123,12 @@ impl SharedAppliedState {
         let shown = watch::Sender::new(state.index());
         let version = watch::Sender::new(state.state.version());
         let history = Mutex::new(CheckpointHistory::new(state.checkpoint()));
-        Self { current: RwLock::new(state), shown, version, history }
+        Self {
+            current: RwLock::new(state),
+            shown,
+            version,
+            history,
+        }
     }
 
     /// The last applied entry, and the hash of the state.
@@ -123,8 +136,9 @@ impl SharedAppliedState {
         self.history.lock().newest()
     }
 
-    /// Whether the checkpoint of another member proves that its data has diverged from this node's. False if the recent
-    /// history cannot tell, for example because the other member is ahead or far behind.
+    /// Whether the checkpoint of another member proves that its data has diverged from this node's.
+    /// False if the recent history cannot tell, for example because the other member is ahead or
+    /// far behind.
     pub(super) fn contradicts(&self, other: Checkpoint) -> bool {
         self.history.lock().contradicts(other)
     }
@@ -137,13 +151,18 @@ impl SharedAppliedState {
     /// Waits for a newer cluster version than `known`.
     pub(super) async fn version_after(&self, known: ClusterVersion) -> ClusterVersion {
         let mut versions = self.version.subscribe();
-        *versions.wait_for(|version| *version > known).await.expect("`self` holds the sender")
+        *versions
+            .wait_for(|version| *version > known)
+            .await
+            .expect("`self` holds the sender")
     }
 
-    /// Wakes the tasks that wait for a newer cluster version, if `state` has another version than before.
+    /// Wakes the tasks that wait for a newer cluster version, if `state` has another version than
+    /// before.
     fn announce_version(&self, state: &State) {
         let new = state.version();
-        self.version.send_if_modified(|version| std::mem::replace(version, new) != new);
+        self.version
+            .send_if_modified(|version| std::mem::replace(version, new) != new);
     }
 
     /// Returns when the registry shows the changes of the log entry with this index.
@@ -153,7 +172,11 @@ impl SharedAppliedState {
             return;
         }
         // This fails only without a sender, and `self` holds it.
-        let _ = self.shown.subscribe().wait_for(|shown| *shown >= index).await;
+        let _ = self
+            .shown
+            .subscribe()
+            .wait_for(|shown| *shown >= index)
+            .await;
     }
 
     /// A cheap clone of the newest state. May wait some milliseconds while entries are applied.
@@ -161,9 +184,10 @@ impl SharedAppliedState {
         self.current.read().clone()
     }
 
-    /// Applies committed entries to the state in memory, and wakes the tasks that wait for them. Calls `show` with the
-    /// changes, if there are any; `show` must return once the registry shows them. Returns what remains to be stored on
-    /// disk (the changed pairs and the new position in the log), and one answer for each entry.
+    /// Applies committed entries to the state in memory, and wakes the tasks that wait for them.
+    /// Calls `show` with the changes, if there are any; `show` must return once the registry shows
+    /// them. Returns what remains to be stored on disk (the changed pairs and the new position in
+    /// the log), and one answer for each entry.
     pub(super) async fn apply<F: Future<Output = ()>>(
         &self,
         entries: Vec<DecodedEntry>,
@@ -182,12 +206,14 @@ impl SharedAppliedState {
         if !effects.changes.is_empty() {
             show(effects.changes).await;
         }
-        self.shown.send_replace(meta.last_log_id.map_or(0, |last| last.index));
+        self.shown
+            .send_replace(meta.last_log_id.map_or(0, |last| last.index));
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state by one that the leader has sent, which may block for seconds. `show` gets the
-    /// differences from the old state, and must return once the registry shows them.
+    /// Replaces the whole state by one that the leader has sent, which may block for seconds.
+    /// `show` gets the differences from the old state, and must return once the registry shows
+    /// them.
     pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce(Vec<CommittedChange>)) {
         // This clone frees the old state, so that does not happen under the lock.
         let old = self.current();

@@ -1,5 +1,5 @@
-//! Backups: the applied state in the format of a snapshot's file. A node streams them from memory, so they need no
-//! disk.
+//! Backups: the applied state in the format of a snapshot's file. A node streams them from memory,
+//! so they need no disk.
 
 use std::{
     collections::BTreeMap,
@@ -43,9 +43,10 @@ impl Backup {
     pub const WARNING_HEADER: &str = "roster-warning";
 }
 
-/// Streams the applied state in the format of a snapshot file, for a backup or a read replica. Another thread encodes
-/// it as fast as the stream is read, and drops `guard` when it is done. If the reader stalls for a minute, the stream
-/// ends with an error. It is encrypted with the primary key of `keys`, if there is one.
+/// Streams the applied state in the format of a snapshot file, for a backup or a read replica.
+/// Another thread encodes it as fast as the stream is read, and drops `guard` when it is done. If
+/// the reader stalls for a minute, the stream ends with an error. It is encrypted with the primary
+/// key of `keys`, if there is one.
 pub(super) fn stream_state(
     applied: AppliedState,
     keys: KeyRing,
@@ -65,12 +66,16 @@ pub(super) fn stream_state(
 struct ChunkWriter(mpsc::Sender<Bytes>);
 
 impl Write for ChunkWriter {
-    /// Sends up to one chunk to the reader of the stream, and blocks while the channel is full. Fails if the reader is
-    /// gone, or has stalled for too long.
+    /// Sends up to one chunk to the reader of the stream, and blocks while the channel is full.
+    /// Fails if the reader is gone, or has stalled for too long.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let length = bytes.len().min(CHUNK_BYTES);
-        let sending = self.0.send_timeout(Bytes::copy_from_slice(&bytes[..length]), STALL_TIMEOUT);
-        Handle::current().block_on(sending).map_err(io::Error::other)?;
+        let sending = self
+            .0
+            .send_timeout(Bytes::copy_from_slice(&bytes[..length]), STALL_TIMEOUT);
+        Handle::current()
+            .block_on(sending)
+            .map_err(io::Error::other)?;
         Ok(length)
     }
 
@@ -94,13 +99,15 @@ struct NamespaceContents {
 }
 
 impl BackupContents {
-    /// Counts the users of a state, and the configs, persistent instances and settings in each namespace, to show an
-    /// operator what a backup or salvaged data contains.
+    /// Counts the users of a state, and the configs, persistent instances and settings in each
+    /// namespace, to show an operator what a backup or salvaged data contains.
     pub fn of(state: &State) -> Self {
         let mut contents = Self::default();
         for value in state.all_values() {
             contents.users += usize::from(matches!(value, CommittedValue::User(_)));
-            let Some(namespace) = value.namespace() else { continue };
+            let Some(namespace) = value.namespace() else {
+                continue;
+            };
             let counts = contents.namespaces.entry(namespace.into()).or_default();
             match value {
                 CommittedValue::Config(_) => counts.configs += 1,
@@ -115,10 +122,19 @@ impl BackupContents {
 
 impl fmt::Display for BackupContents {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (name, NamespaceContents { configs, instances, settings }) in &self.namespaces {
+        for (
+            name,
+            NamespaceContents {
+                configs,
+                instances,
+                settings,
+            },
+        ) in &self.namespaces
+        {
             writeln!(
                 out,
-                "namespace {name}: {configs} configs, {instances} persistent instances, {settings} settings of services"
+                "namespace {name}: {configs} configs, {instances} persistent instances, \
+                 {settings} settings of services"
             )?;
         }
         write!(out, "{} users", self.users)

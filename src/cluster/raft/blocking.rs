@@ -1,4 +1,5 @@
-//! Runs work that waits for the disk on another thread, so that it does not delay raft's heartbeats.
+//! Runs work that waits for the disk on another thread, so that it does not delay raft's
+//! heartbeats.
 
 use std::io;
 
@@ -12,11 +13,14 @@ where
     if turmoil::in_simulation() {
         return simulated::run(work).await;
     }
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)
 }
 
-/// The same for the simulation. The work runs on a thread of its own. Whenever it writes a file it pauses, and
-/// simulated time passes. Only one of the two threads runs at any moment, so that a seed always gives the same run.
+/// The same for the simulation. The work runs on a thread of its own. Whenever it writes a file it
+/// pauses, and simulated time passes. Only one of the two threads runs at any moment, so that a
+/// seed always gives the same run.
 #[cfg(test)]
 pub(crate) mod simulated {
     use std::{
@@ -31,8 +35,8 @@ pub(crate) mod simulated {
 
     /// How long writing a file takes, in simulated time.
     const WRITING: Duration = Duration::from_millis(500);
-    /// After this real time the simulation is taken for deadlocked: the writing thread holds a lock that raft waits
-    /// for.
+    /// After this real time the simulation is taken for deadlocked: the writing thread holds a lock
+    /// that raft waits for.
     const STUCK: Duration = Duration::from_secs(120);
 
     thread_local! {
@@ -41,7 +45,8 @@ pub(crate) mod simulated {
         pub(crate) static SLOW_SYNC: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// A thread that continues when it is told to. If this is dropped, the thread ends at its next pause.
+    /// A thread that continues when it is told to. If this is dropped, the thread ends at its next
+    /// pause.
     struct BlockingThread<T> {
         go_on: Option<SyncSender<()>>,
         thread: Option<JoinHandle<T>>,
@@ -61,7 +66,9 @@ pub(crate) mod simulated {
         }
     }
 
-    pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    pub(super) async fn run<T: Send + 'static>(
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
         let (pause, pauses) = sync_channel(1);
         let (go_on, goes_on) = sync_channel(1);
         let runtime = tokio::runtime::Handle::current();
@@ -74,7 +81,10 @@ pub(crate) mod simulated {
             PAUSE.set(None);
             done
         });
-        let mut worker = BlockingThread { go_on: Some(go_on), thread: Some(thread) };
+        let mut worker = BlockingThread {
+            go_on: Some(go_on),
+            thread: Some(thread),
+        };
         while pauses.recv().is_ok() {
             tokio::time::sleep(WRITING).await;
             let sent = worker.go_on.as_ref().map(|go_on| go_on.send(()));
@@ -94,15 +104,20 @@ pub(crate) mod simulated {
     /// To be called where a file is written.
     pub(crate) fn disk_takes_time() {
         PAUSE.with_borrow(|pause| {
-            let Some((pause, goes_on)) = pause else { return };
+            let Some((pause, goes_on)) = pause else {
+                return;
+            };
             // Sending fails if the machine crashed.
             let sent = pause.send(()).map_err(|_| RecvTimeoutError::Disconnected);
             match sent.and_then(|()| goes_on.recv_timeout(STUCK)) {
                 Ok(()) => {}
-                Err(RecvTimeoutError::Disconnected) => resume_unwind(Box::new("the machine crashed")),
+                Err(RecvTimeoutError::Disconnected) => {
+                    resume_unwind(Box::new("the machine crashed"))
+                }
                 Err(RecvTimeoutError::Timeout) => {
                     println!(
-                        "the simulation is deadlocked: raft waits for a lock that is held while a file is written"
+                        "the simulation is deadlocked: raft waits for a lock that is held while a \
+                         file is written"
                     );
                     abort();
                 }

@@ -1,11 +1,11 @@
 //! Bootstrap: a new node forms a group with the other initial members, or joins an existing group.
 //!
-//! Promises that nodes which start together bootstrap only one group. The first of them by address bootstraps it, and
-//! only after each other one has said that it has no data and was started with the same addresses. A node that finds an
-//! existing group asks to join it instead.
+//! Promises that nodes which start together bootstrap only one group. The first of them by address
+//! bootstraps it, and only after each other one has said that it has no data and was started with
+//! the same addresses. A node that finds an existing group asks to join it instead.
 //!
-//! A member id belongs to one data directory. A node whose directory was emptied gets a new id, because it may have
-//! forgotten its votes.
+//! A member id belongs to one data directory. A node whose directory was emptied gets a new id,
+//! because it may have forgotten its votes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -57,7 +57,8 @@ pub(super) struct NodeStatus {
     pub(super) members_at: u64,
     /// The main addresses of these members.
     pub(super) addresses: Vec<String>,
-    /// The newest cluster version that it understands, and the newest that its operator also allows.
+    /// The newest cluster version that it understands, and the newest that its operator also
+    /// allows.
     pub(super) newest_version: ClusterVersion,
     pub(super) allowed_version: ClusterVersion,
     /// The cluster version that it has applied.
@@ -90,8 +91,9 @@ enum BootstrapStep {
 }
 
 impl Group {
-    /// Makes this node a member of a Raft group: joins an existing group, or founds one with the other initial members.
-    /// Retries with backoff, and logs what it waits for. Returns only when this node has joined.
+    /// Makes this node a member of a Raft group: joins an existing group, or founds one with the
+    /// other initial members. Retries with backoff, and logs what it waits for. Returns only when
+    /// this node has joined.
     pub(super) async fn bootstrap_or_join(&self) {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
@@ -101,8 +103,8 @@ impl Group {
             if member.is_some_and(|running| running.has_joined()) {
                 return;
             }
-            // The leader that added this node may have died before it made the node a voter. So ask the current leader
-            // again.
+            // The leader that added this node may have died before it made the node a voter. So ask
+            // the current leader again.
             if let Some((_, leader)) = member.and_then(|running| running.leader()) {
                 sleep(LONGEST_PAUSE.mul_f64(self.jitter())).await;
                 if member.is_some_and(|running| !running.has_joined()) {
@@ -121,34 +123,45 @@ impl Group {
                     }
                 }
                 BootstrapStep::Join(at) => self.ask_to_join(&at).await,
-                BootstrapStep::Bootstrap(members) => self.bootstrap_group(running.as_deref(), members).await,
+                BootstrapStep::Bootstrap(members) => {
+                    self.bootstrap_group(running.as_deref(), members).await
+                }
             }
             sleep(pause.mul_f64(self.jitter())).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
     }
 
-    /// Asks the other seeds for their Raft status. Returns the answers, and the address and error of each seed that
-    /// gave none. If their cluster version is too new for this binary, tells the server to stop.
+    /// Asks the other seeds for their Raft status. Returns the answers, and the address and error
+    /// of each seed that gave none. If their cluster version is too new for this binary, tells the
+    /// server to stop.
     async fn ask_seeds(&self) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
-        let others = self.bootstrap.seeds.iter().filter(|seed| **seed != self.address());
+        let others = self
+            .bootstrap
+            .seeds
+            .iter()
+            .filter(|seed| **seed != self.address());
         let (answers, silent) = self.ask_all(others.cloned().collect(), None).await;
         // The server stops a node that is too old.
-        let _ = answers.iter().try_for_each(|other| self.check_binary(other.version));
+        let _ = answers
+            .iter()
+            .try_for_each(|other| self.check_binary(other.version));
         (answers, silent)
     }
 
-    /// Asks the seeds for their status, and decides whether this node joins an existing group, bootstraps a new group,
-    /// or waits.
+    /// Asks the seeds for their status, and decides whether this node joins an existing group,
+    /// bootstraps a new group, or waits.
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
         let own_address = self.address();
         let (answers, silent) = self.ask_seeds().await;
 
         let with_data = answers.iter().filter(|other| other.has_data);
-        if let Some(member) = with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless)) {
+        if let Some(member) =
+            with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless))
+        {
             self.recovery.found_group();
-            // A seed may be a stray node with a group of its own. Only the operator knows which data counts, unless the
-            // largest group works.
+            // A seed may be a stray node with a group of its own. Only the operator knows which
+            // data counts, unless the largest group works.
             let is_rival = |other: &&NodeStatus| {
                 other.has_data
                     && other.group().is_some()
@@ -157,35 +170,54 @@ impl Group {
             };
             if let Some(rival) = answers.iter().find(is_rival) {
                 return BootstrapStep::Wait(format!(
-                    "{} and {} belong to different clusters; stop the nodes of the one that you do not keep",
+                    "{} and {} belong to different clusters; stop the nodes of the one that you \
+                     do not keep",
                     member.address, rival.address
                 ));
             }
             let own_group = running.map(|running| running.identity.group);
             if own_group.is_some() && member.group() == own_group {
-                return BootstrapStep::Wait("this node was added to the group and waits for the leader".into());
+                return BootstrapStep::Wait(
+                    "this node was added to the group and waits for the leader".into(),
+                );
             }
             let needed = ClusterVersion::NON_VOTERS;
-            // A node that replaces a member gets the suffrage of that member, whatever its settings say.
-            let is_new = member.addresses.iter().all(|address| *address != own_address);
-            if is_new && self.bootstrap.suffrage.is_non_voter() && answers.iter().all(|other| other.version < needed) {
+            // A node that replaces a member gets the suffrage of that member, whatever its settings
+            // say.
+            let is_new = member
+                .addresses
+                .iter()
+                .all(|address| *address != own_address);
+            if is_new
+                && self.bootstrap.suffrage.is_non_voter()
+                && answers.iter().all(|other| other.version < needed)
+            {
                 // The leader may run an older release, which would try to make this node a voter.
                 return BootstrapStep::Wait(format!(
-                    "non-voters need cluster version {needed}, which {} does not have yet; finish the upgrade of the cluster",
+                    "non-voters need cluster version {needed}, which {} does not have yet; finish \
+                     the upgrade of the cluster",
                     member.address
                 ));
             }
             // A single member may have stored an address that only its own machine reaches.
-            let known =
-                if member.leader.is_empty() || member.members.len() == 1 { &*member.address } else { &*member.leader };
+            let known = if member.leader.is_empty() || member.members.len() == 1 {
+                &*member.address
+            } else {
+                &*member.leader
+            };
             return BootstrapStep::Join(known.into());
         }
         // Right after the start, openraft does not know yet whether this node votes.
         if running.is_some_and(RunningRaft::has_data) {
-            return BootstrapStep::Wait("this node has data of a group and waits for its leader".into());
+            return BootstrapStep::Wait(
+                "this node has data of a group and waits for its leader".into(),
+            );
         }
         if !self.bootstrap.is_initial_member {
-            let none = format!("none of {} is a member of a group", self.bootstrap.seeds.join(", "));
+            let none = format!(
+                "none of {} is a member of a group",
+                self.bootstrap.seeds.join(", ")
+            );
             return BootstrapStep::Wait(match silent.first() {
                 Some((address, why)) => format!("{none}, and {address} does not answer: {why}"),
                 None => none,
@@ -193,22 +225,35 @@ impl Group {
         }
         if let Some((address, why)) = silent.first() {
             return BootstrapStep::Wait(format!(
-                "all nodes must answer before they found a group, and {address} does not answer: {why}"
+                "all nodes must answer before they found a group, and {address} does not answer: \
+                 {why}"
             ));
         }
-        let initial_members: Vec<String> = self.initial_members().iter().map(ToString::to_string).collect();
-        if let Some(other) = answers.iter().find(|other| other.initial_members != initial_members) {
+        let initial_members: Vec<String> = self
+            .initial_members()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        if let Some(other) = answers
+            .iter()
+            .find(|other| other.initial_members != initial_members)
+        {
             return BootstrapStep::Wait(format!(
                 "all nodes must be started with the same peers, and {} was started with {}",
                 other.address,
                 other.initial_members.join(", ")
             ));
         }
-        if initial_members.first().is_some_and(|first| *first != own_address) {
+        if initial_members
+            .first()
+            .is_some_and(|first| *first != own_address)
+        {
             return BootstrapStep::Wait(format!("{} bootstraps the group", initial_members[0]));
         }
         let this = RaftMember::voter(own_address, self.disk_id);
-        let others = answers.into_iter().map(|other| RaftMember::voter(other.address, other.disk_id));
+        let others = answers
+            .into_iter()
+            .map(|other| RaftMember::voter(other.address, other.disk_id));
         let mut members: Vec<RaftMember> = others.chain([this]).collect();
         members.sort_by(|a, b| a.address.cmp(&b.address));
         BootstrapStep::Bootstrap((1..).zip(members).collect())
@@ -216,22 +261,47 @@ impl Group {
 
     /// Asks the node at `address` for its Raft status, on a new connection.
     pub(super) async fn node_at(&self, address: &str) -> Result<NodeStatus, String> {
-        let mut client = self.clients.connect(address).map_err(|status| status.message().to_owned())?;
-        let answered = timeout(HANDSHAKE_TIMEOUT, client.status(proto::StatusRequest::default())).await;
-        let answer = answered.map_err(|_| "no answer in time")?.map_err(|status| status.message().to_owned())?;
+        let mut client = self
+            .clients
+            .connect(address)
+            .map_err(|status| status.message().to_owned())?;
+        let answered = timeout(
+            HANDSHAKE_TIMEOUT,
+            client.status(proto::StatusRequest::default()),
+        )
+        .await;
+        let answer = answered
+            .map_err(|_| "no answer in time")?
+            .map_err(|status| status.message().to_owned())?;
         decode_status(address.into(), answer.into_inner())
     }
 
-    /// Asks the node at `address` for its Raft status, on a pooled connection. Only for the thread of Raft. The other
-    /// node compares `applied` with its own history.
-    pub(super) async fn ask(&self, address: &str, applied: Option<Checkpoint>) -> Result<NodeStatus, String> {
-        let request = proto::StatusRequest { applied: applied.map(Checkpoint::encode) };
-        let answer = self.control.hedged(address, |mut client| async move { client.status(request).await }).await;
-        decode_status(address.into(), answer.map_err(|status| status.message().to_owned())?)
+    /// Asks the node at `address` for its Raft status, on a pooled connection. Only for the thread
+    /// of Raft. The other node compares `applied` with its own history.
+    pub(super) async fn ask(
+        &self,
+        address: &str,
+        applied: Option<Checkpoint>,
+    ) -> Result<NodeStatus, String> {
+        let request = proto::StatusRequest {
+            applied: applied.map(Checkpoint::encode),
+        };
+        let answer = self
+            .control
+            .hedged(
+                address,
+                |mut client| async move { client.status(request).await },
+            )
+            .await;
+        decode_status(
+            address.into(),
+            answer.map_err(|status| status.message().to_owned())?,
+        )
     }
 
-    /// Asks the nodes at `addresses` concurrently for their Raft status; each compares `applied` with its own history.
-    /// Returns the answers, and the address and error of each node that gave none. Only for the thread of Raft.
+    /// Asks the nodes at `addresses` concurrently for their Raft status; each compares `applied`
+    /// with its own history. Returns the answers, and the address and error of each node that gave
+    /// none. Only for the thread of Raft.
     pub(super) async fn ask_all(
         &self,
         addresses: Vec<CompactString>,
@@ -249,32 +319,49 @@ impl Group {
         (answers, silent)
     }
 
-    /// Asks the node at the address `at` to add this node to its group. A failure is logged and shown in the status;
-    /// the caller retries.
+    /// Asks the node at the address `at` to add this node to its group. A failure is logged and
+    /// shown in the status; the caller retries.
     async fn ask_to_join(&self, at: &str) {
-        let join = proto::Join { address: self.address().to_string() };
+        let join = proto::Join {
+            address: self.address().to_string(),
+        };
         let change = proto::change_request::Change::Join(join);
-        if let Err(why) = self.request_change(at, change, Instant::now() + OPERATION_TIMEOUT).await {
+        if let Err(why) = self
+            .request_change(at, change, Instant::now() + OPERATION_TIMEOUT)
+            .await
+        {
             tracing::info!(at, %why, "this node could not join the group yet");
             if matches!(self.participation(), Participation::Waiting(_)) {
-                self.set_participation(Participation::Waiting(format!("this node cannot join at {at}: {why}")));
+                self.set_participation(Participation::Waiting(format!(
+                    "this node cannot join at {at}: {why}"
+                )));
             }
         }
     }
 
-    /// Asks the node at the address `at`, which must be the leader, to change the members, without retrying. Returns
-    /// the id of the affected member. After an `Unknown` error, such as a timeout, the change may still be made.
+    /// Asks the node at the address `at`, which must be the leader, to change the members, without
+    /// retrying. Returns the id of the affected member. After an `Unknown` error, such as a
+    /// timeout, the change may still be made.
     pub(super) async fn request_change(
         &self,
         at: &str,
         change: proto::change_request::Change,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
-        let mut client = self.clients.connect(at).map_err(|status| status.message().to_owned())?;
-        let time_limit = deadline.saturating_duration_since(Instant::now()).saturating_sub(ANSWER_MARGIN);
-        let request = proto::ChangeRequest { change: Some(change), timeout: time_limit.as_millis() as u64 };
+        let mut client = self
+            .clients
+            .connect(at)
+            .map_err(|status| status.message().to_owned())?;
+        let time_limit = deadline
+            .saturating_duration_since(Instant::now())
+            .saturating_sub(ANSWER_MARGIN);
+        let request = proto::ChangeRequest {
+            change: Some(change),
+            timeout: time_limit.as_millis() as u64,
+        };
         let answered = timeout_at(deadline, client.change(request)).await;
-        let answer = answered.map_err(|_| MemberChangeError::Unknown(format!("{at} did not answer in time")))?;
+        let answer = answered
+            .map_err(|_| MemberChangeError::Unknown(format!("{at} did not answer in time")))?;
         let answer = answer.map_err(|status| {
             if is_refused(&status) {
                 MemberChangeError::Refused(format!("nothing listens at {at}"))
@@ -287,20 +374,30 @@ impl Group {
             Some(change_answer::Result::NotLeader(_)) => Err(MemberChangeError::NotLeader),
             Some(change_answer::Result::Refused(why)) => Err(why.into()),
             Some(change_answer::Result::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
-            None => Err(MemberChangeError::Unknown(format!("the answer of {at} cannot be decoded"))),
+            None => Err(MemberChangeError::Unknown(format!(
+                "the answer of {at} cannot be decoded"
+            ))),
         }
     }
 
-    /// Founds a Raft group of `members`, which must include this node. Needs two calls: the first stores an identity
-    /// with a random group id, which starts Raft, and the second initializes Raft with the members. Failures are only
-    /// logged.
-    async fn bootstrap_group(&self, running: Option<&RunningRaft>, members: BTreeMap<u64, RaftMember>) {
-        let own = members.iter().find(|(_, member)| member.node == self.disk_id);
+    /// Founds a Raft group of `members`, which must include this node. Needs two calls: the first
+    /// stores an identity with a random group id, which starts Raft, and the second initializes
+    /// Raft with the members. Failures are only logged.
+    async fn bootstrap_group(
+        &self,
+        running: Option<&RunningRaft>,
+        members: BTreeMap<u64, RaftMember>,
+    ) {
+        let own = members
+            .iter()
+            .find(|(_, member)| member.node == self.disk_id);
         let (id, _) = own.expect("this node is one of the members");
         let Some(running) = running.filter(|running| running.identity.id == *id) else {
             match random_bits() {
                 Ok(group) => self.store_identity(MemberIdentity { group, id: *id }).await,
-                Err(error) => tracing::error!(%error, "cannot found a group without random numbers"),
+                Err(error) => {
+                    tracing::error!(%error, "cannot found a group without random numbers")
+                }
             }
             return;
         };
@@ -312,10 +409,15 @@ impl Group {
         }
     }
 
-    /// Stores the identity that a member of the group assigns to this new node. Returns the reason for refusing if
-    /// `disk_id` is not this node's, or if the node is starting, broken, removed, or has data as another member. An
-    /// error of the disk is only logged, because the sender repeats the request.
-    pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: MemberIdentity) -> Result<(), String> {
+    /// Stores the identity that a member of the group assigns to this new node. Returns the reason
+    /// for refusing if `disk_id` is not this node's, or if the node is starting, broken, removed,
+    /// or has data as another member. An error of the disk is only logged, because the sender
+    /// repeats the request.
+    pub(super) async fn accept_identity(
+        &self,
+        disk_id: NodeId,
+        identity: MemberIdentity,
+    ) -> Result<(), String> {
         if disk_id != self.disk_id {
             return Err("another node is at this address now".into());
         }
@@ -328,20 +430,27 @@ impl Group {
             Participation::Starting => return Err(STARTING.into()),
             Participation::Broken(why) => return Err(why),
             Participation::Removed => {
-                return Err("this node was removed; it needs a new data directory to join again".into());
+                return Err(
+                    "this node was removed; it needs a new data directory to join again".into(),
+                );
             }
         }
-        // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of
-        // it.
+        // The caller may give up while the disk works. Then the identity would be stored, and raft
+        // would never hear of it.
         let group = self.arc();
-        tokio::spawn(async move { group.store_identity(identity).await }).await.map_err(|panic| panic.to_string())
+        tokio::spawn(async move { group.store_identity(identity).await })
+            .await
+            .map_err(|panic| panic.to_string())
     }
 
-    /// Writes this node's identity to disk and, if it has changed, makes Raft start anew with it. Refuses if the node
-    /// has data as another member. Refusals and errors are only logged.
+    /// Writes this node's identity to disk and, if it has changed, makes Raft start anew with it.
+    /// Refuses if the node has data as another member. Refusals and errors are only logged.
     async fn store_identity(&self, identity: MemberIdentity) {
         let _storing = self.storing_identity.lock().await;
-        if self.running().is_ok_and(|running| running.identity != identity && running.has_data()) {
+        if self
+            .running()
+            .is_ok_and(|running| running.identity != identity && running.has_data())
+        {
             tracing::error!("this node has data of a group, so it does not become another member");
             return;
         }
@@ -354,21 +463,34 @@ impl Group {
         match off_thread(store).await {
             Ok(Ok(true)) => self.identity_changed.notify_one(),
             Ok(Ok(false)) => {}
-            Ok(Err(error)) => tracing::error!(%error, "cannot store which member of the group this node is"),
-            Err(panic) => tracing::error!(%panic, "storing which member of the group this node is failed"),
+            Ok(Err(error)) => {
+                tracing::error!(%error, "cannot store which member of the group this node is")
+            }
+            Err(panic) => {
+                tracing::error!(%panic, "storing which member of the group this node is failed")
+            }
         }
     }
 }
 
-fn decode_status(address: CompactString, answer: proto::StatusAnswer) -> Result<NodeStatus, String> {
-    let identity = answer.identity.map(|identity| MemberIdentity::decode(Some(identity))).transpose();
+fn decode_status(
+    address: CompactString,
+    answer: proto::StatusAnswer,
+) -> Result<NodeStatus, String> {
+    let identity = answer
+        .identity
+        .map(|identity| MemberIdentity::decode(Some(identity)))
+        .transpose();
     Ok(NodeStatus {
         address,
         identity: identity.map_err(|illegal| illegal.to_string())?,
         has_data: answer.has_data,
         initial_members: answer.initial_members,
         leader: answer.leader,
-        disk_id: answer.node.map(decode_node).ok_or("the answer lacks the id of the node")?,
+        disk_id: answer
+            .node
+            .map(decode_node)
+            .ok_or("the answer lacks the id of the node")?,
         suffrage: Suffrage::from_non_voter(answer.non_voter),
         members: answer.members,
         members_at: answer.members_at,

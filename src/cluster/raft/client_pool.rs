@@ -1,4 +1,5 @@
-//! Open connections to other nodes. On a slow link a new connection takes longer than an election, so they are kept.
+//! Open connections to other nodes. On a slow link a new connection takes longer than an election,
+//! so they are kept.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,18 +25,27 @@ pub(super) struct ClientPool {
 
 impl ClientPool {
     pub(super) fn new(dialer: Arc<dyn PeerDialer>) -> Self {
-        Self { dialer, clients: Mutex::default() }
+        Self {
+            dialer,
+            clients: Mutex::default(),
+        }
     }
 
-    /// Creates a Raft client for the node with this main address, without adding it to the pool. The client has a
-    /// connection of its own, which opens with the first request. Fails only for an illegal address.
+    /// Creates a Raft client for the node with this main address, without adding it to the pool.
+    /// The client has a connection of its own, which opens with the first request. Fails only for
+    /// an illegal address.
     pub(super) fn connect(&self, address: &str) -> Result<MemberClient, Status> {
-        let channel = self.dialer.channel(address).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
-        Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
+        let channel = self
+            .dialer
+            .channel(address)
+            .map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        Ok(RaftClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES))
     }
 
-    /// The pooled client for the node with this main address, created on first use. It connects lazily, so this fails
-    /// only for an illegal address.
+    /// The pooled client for the node with this main address, created on first use. It connects
+    /// lazily, so this fails only for an illegal address.
     pub(super) fn get(&self, address: &str) -> Result<MemberClient, Status> {
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(address) {
@@ -46,16 +56,21 @@ impl ClientPool {
         Ok(client)
     }
 
-    /// Drops the clients of the addresses for which `is_kept` is false. The next request to such an address opens a new
-    /// connection.
+    /// Drops the clients of the addresses for which `is_kept` is false. The next request to such an
+    /// address opens a new connection.
     pub(super) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
         self.clients.lock().retain(|address, _| is_kept(address));
     }
 
-    /// Sends a small request to the node at `address` on its pooled connection. That connection may be dead, so after
-    /// 400 ms without an answer the request is also sent on a new one. The request must therefore be safe to repeat.
-    /// Returns the first answer, and the pool keeps the connection that gave it. Gives up after 10 s.
-    pub(super) async fn hedged<T, F>(&self, address: &str, request: impl Fn(MemberClient) -> F) -> Result<T, Status>
+    /// Sends a small request to the node at `address` on its pooled connection. That connection may
+    /// be dead, so after 400 ms without an answer the request is also sent on a new one. The
+    /// request must therefore be safe to repeat. Returns the first answer, and the pool keeps the
+    /// connection that gave it. Gives up after 10 s.
+    pub(super) async fn hedged<T, F>(
+        &self,
+        address: &str,
+        request: impl Fn(MemberClient) -> F,
+    ) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {

@@ -10,22 +10,34 @@ use roster_wire::{
 };
 
 use crate::raft::types::{
-    Entry, LeaderId, LogId, RaftCommand, RaftMember, RaftMembership, SnapshotMeta, StoredMembership, Vote,
+    Entry, LeaderId, LogId, RaftCommand, RaftMember, RaftMembership, SnapshotMeta,
+    StoredMembership, Vote,
 };
 
 pub(super) fn encode_vote(vote: &Vote) -> proto::Ballot {
     let LeaderId { term, node_id } = vote.leader_id;
-    proto::Ballot { term, node: node_id, committed: vote.committed }
+    proto::Ballot {
+        term,
+        node: node_id,
+        committed: vote.committed,
+    }
 }
 
 pub(super) fn decode_vote(vote: Option<proto::Ballot>) -> Result<Vote, MessageError> {
     let vote = vote.ok_or(MessageError::Missing("a vote"))?;
-    Ok(Vote { leader_id: LeaderId::new(vote.term, vote.node), committed: vote.committed })
+    Ok(Vote {
+        leader_id: LeaderId::new(vote.term, vote.node),
+        committed: vote.committed,
+    })
 }
 
 pub(super) fn encode_log_id(id: &LogId) -> proto::LogId {
     let LeaderId { term, node_id } = id.leader_id;
-    proto::LogId { term, node: node_id, index: id.index }
+    proto::LogId {
+        term,
+        node: node_id,
+        index: id.index,
+    }
 }
 
 pub(super) fn decode_log_id(id: proto::LogId) -> LogId {
@@ -37,25 +49,39 @@ pub fn encode_entry(entry: &Entry) -> proto::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
         EntryPayload::Normal(command) => Some(Payload::Command(command.0.clone())),
-        EntryPayload::Membership(membership) => Some(Payload::Membership(encode_membership(membership))),
+        EntryPayload::Membership(membership) => {
+            Some(Payload::Membership(encode_membership(membership)))
+        }
     };
-    proto::Entry { id: Some(encode_log_id(&entry.log_id)), payload }
+    proto::Entry {
+        id: Some(encode_log_id(&entry.log_id)),
+        payload,
+    }
 }
 
-/// Converts a protobuf message into a Raft log entry. The proposal in it stays encoded and is not checked. Fails if the
-/// id is missing or the membership is invalid.
+/// Converts a protobuf message into a Raft log entry. The proposal in it stays encoded and is not
+/// checked. Fails if the id is missing or the membership is invalid.
 pub fn decode_entry(entry: proto::Entry) -> Result<Entry, MessageError> {
-    let id = entry.id.ok_or(MessageError::Missing("the id of an entry"))?;
+    let id = entry
+        .id
+        .ok_or(MessageError::Missing("the id of an entry"))?;
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(Payload::Command(bytes)) => EntryPayload::Normal(RaftCommand(bytes)),
-        Some(Payload::Membership(membership)) => EntryPayload::Membership(decode_membership(membership)?),
+        Some(Payload::Membership(membership)) => {
+            EntryPayload::Membership(decode_membership(membership)?)
+        }
     };
-    Ok(Entry { log_id: decode_log_id(id), payload })
+    Ok(Entry {
+        log_id: decode_log_id(id),
+        payload,
+    })
 }
 
 fn encode_membership(membership: &RaftMembership) -> proto::Membership {
-    let voters = |ids: &BTreeSet<u64>| proto::Voters { ids: ids.iter().copied().collect() };
+    let voters = |ids: &BTreeSet<u64>| proto::Voters {
+        ids: ids.iter().copied().collect(),
+    };
     let member = |(id, member): (&u64, &RaftMember)| proto::Member {
         id: *id,
         address: member.address.as_str().into(),
@@ -72,10 +98,25 @@ fn decode_membership(membership: proto::Membership) -> Result<RaftMembership, Me
     let member = |member: proto::Member| -> Result<(u64, RaftMember), MessageError> {
         let node = decode_node(member.node.ok_or(MessageError::Missing("a node"))?);
         let suffrage = Suffrage::from_non_voter(member.non_voter);
-        Ok((member.id, RaftMember { address: member.address.into(), node, suffrage }))
+        Ok((
+            member.id,
+            RaftMember {
+                address: member.address.into(),
+                node,
+                suffrage,
+            },
+        ))
     };
-    let members = membership.members.into_iter().map(member).collect::<Result<BTreeMap<_, _>, _>>()?;
-    let configs = membership.configs.into_iter().map(|voters| voters.ids.into_iter().collect()).collect();
+    let members = membership
+        .members
+        .into_iter()
+        .map(member)
+        .collect::<Result<BTreeMap<_, _>, _>>()?;
+    let configs = membership
+        .configs
+        .into_iter()
+        .map(|voters| voters.ids.into_iter().collect())
+        .collect();
     RaftMembership::new(configs, members).map_err(|_| MessageError::Range("a membership"))
 }
 
@@ -86,17 +127,22 @@ pub(super) fn encode_stored_membership(stored: &StoredMembership) -> proto::Stor
     }
 }
 
-/// Decodes a membership with the id of the log entry that set it. It may be empty only without such an entry, as before
-/// the bootstrap. A missing message is an error.
+/// Decodes a membership with the id of the log entry that set it. It may be empty only without such
+/// an entry, as before the bootstrap. A missing message is an error.
 pub(super) fn decode_stored_membership(
     stored: Option<proto::StoredMembership>,
 ) -> Result<StoredMembership, MessageError> {
     let stored = stored.ok_or(MessageError::Missing("a membership"))?;
-    let membership = stored.membership.ok_or(MessageError::Missing("a membership"))?;
+    let membership = stored
+        .membership
+        .ok_or(MessageError::Missing("a membership"))?;
     if stored.at.is_none() && membership.members.is_empty() {
         return Ok(StoredMembership::default());
     }
-    Ok(StoredMembership::new(stored.at.map(decode_log_id), decode_membership(membership)?))
+    Ok(StoredMembership::new(
+        stored.at.map(decode_log_id),
+        decode_membership(membership)?,
+    ))
 }
 
 pub(super) fn encode_meta(meta: &SnapshotMeta) -> proto::SnapshotMeta {

@@ -9,28 +9,33 @@ use crate::raft::{
     types::{RaftMetrics, TypeConfig},
 };
 
-/// A snapshot is due when the entries after the last one have so many bytes, and more than that snapshot. The second
-/// condition keeps the cost of snapshots in proportion to the changes.
+/// A snapshot is due when the entries after the last one have so many bytes, and more than that
+/// snapshot. The second condition keeps the cost of snapshots in proportion to the changes.
 const SNAPSHOT_BYTES: u64 = 16 << 20;
-/// So many bytes of the newest entries are not purged, so that a follower that was away briefly needs no snapshot.
+/// So many bytes of the newest entries are not purged, so that a follower that was away briefly
+/// needs no snapshot.
 const KEPT_BYTES: u64 = 8 << 20;
 /// After this time a snapshot is asked for again.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
 
 impl RunningRaft {
-    /// Limits the size of the log in bytes, which openraft does not: triggers a snapshot when enough bytes were
-    /// appended, and purges the entries that it covers, except for the newest megabytes. Returns only if Raft has
-    /// failed.
+    /// Limits the size of the log in bytes, which openraft does not: triggers a snapshot when
+    /// enough bytes were appended, and purges the entries that it covers, except for the newest
+    /// megabytes. Returns only if Raft has failed.
     pub(super) async fn compact_log(&self) -> Result<Infallible, Fatal<TypeConfig>> {
         loop {
             let known = self.metrics().snapshot;
             let size = self.snapshots.newest().map_or(0, |(_, file)| file.size());
-            let is_due =
-                self.log.bytes_after(known) >= SNAPSHOT_BYTES.max(size) && self.shared.checkpoint().last > known;
+            let is_due = self.log.bytes_after(known) >= SNAPSHOT_BYTES.max(size)
+                && self.shared.checkpoint().last > known;
             if is_due {
                 self.raft.trigger().snapshot().await?;
                 let is_written = |metrics: &RaftMetrics| metrics.snapshot > known;
-                let _ = self.raft.wait(Some(SNAPSHOT_RETRY)).metrics(is_written, "the snapshot is written").await;
+                let _ = self
+                    .raft
+                    .wait(Some(SNAPSHOT_RETRY))
+                    .metrics(is_written, "the snapshot is written")
+                    .await;
             }
             if let Some(snapshot) = self.metrics().snapshot {
                 let first_kept = self.log.first_within(KEPT_BYTES).min(snapshot.index + 1);

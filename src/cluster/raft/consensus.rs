@@ -18,30 +18,34 @@ pub enum MemberChange {
     Transfer(Option<String>),
 }
 
-/// Proposes to and reads the replicated state machine. The server uses [`Group`](crate::raft::Group); tests use simpler
-/// ones.
+/// Proposes to and reads the replicated state machine. The server uses
+/// [`Group`](crate::raft::Group); tests use simpler ones.
 #[tonic::async_trait]
 pub trait Consensus: Send + Sync {
-    /// Validates a change of persistent data, and commits it through the Raft leader. After `Ok`, this node has applied
-    /// the change. After `GroupError::Unknown` the change may still be made; all other errors mean that it was not
-    /// made.
+    /// Validates a change of persistent data, and commits it through the Raft leader. After `Ok`,
+    /// this node has applied the change. After `GroupError::Unknown` the change may still be made;
+    /// all other errors mean that it was not made.
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError>;
 
-    /// Waits until this node has applied every change that was acknowledged before the call, as a strong read needs.
-    /// Fails if no leader confirms that in time, or if this node's data differs from the leader's.
+    /// Waits until this node has applied every change that was acknowledged before the call, as a
+    /// strong read needs. Fails if no leader confirms that in time, or if this node's data differs
+    /// from the leader's.
     async fn catch_up(&self) -> Result<(), GroupError>;
 
-    /// Whether this node answers from its persistent data. False while it catches up after a start, or cannot trust its
-    /// data. A member that has given up finding a leader counts as recovered, although its data may be old.
+    /// Whether this node answers from its persistent data. False while it catches up after a start,
+    /// or cannot trust its data. A member that has given up finding a leader counts as recovered,
+    /// although its data may be old.
     fn is_recovered(&self) -> bool {
         true
     }
 
-    /// Waits until this node answers from its persistent data: it has caught up after its start or has given up finding
-    /// a leader, and it has no reason to distrust its data. There is no timeout.
+    /// Waits until this node answers from its persistent data: it has caught up after its start or
+    /// has given up finding a leader, and it has no reason to distrust its data. There is no
+    /// timeout.
     async fn recovered(&self) {}
 
-    /// Whether this node is in contact with a leader, so that [`catch_up`](Self::catch_up) will not take long.
+    /// Whether this node is in contact with a leader, so that [`catch_up`](Self::catch_up) will not
+    /// take long.
     fn has_leader(&self) -> bool {
         false
     }
@@ -56,24 +60,27 @@ pub trait Consensus: Send + Sync {
         KeyUsage::default()
     }
 
-    /// A cheap copy of the state that this node has applied, which may lag behind the leader. Fails while Raft does not
-    /// run on this node.
+    /// A cheap copy of the state that this node has applied, which may lag behind the leader. Fails
+    /// while Raft does not run on this node.
     fn state(&self) -> Result<State, GroupError> {
         Err(no_members())
     }
 
-    /// Changes the members. Returns the id of the member that was added, removed, promoted, demoted or made the leader.
+    /// Changes the members. Returns the id of the member that was added, removed, promoted, demoted
+    /// or made the leader.
     async fn change_members(&self, _change: MemberChange) -> Result<u64, GroupError> {
         Err(no_members())
     }
 
-    /// Starts writing a snapshot on this node, so that its log can be purged. Does not wait for the snapshot.
+    /// Starts writing a snapshot on this node, so that its log can be purged. Does not wait for the
+    /// snapshot.
     async fn snapshot(&self) -> Result<(), GroupError> {
         Err(no_members())
     }
 
-    /// Streams the whole applied state, after trying to catch up with the leader. If that fails, the backup is still
-    /// made, with a warning. Returns `GroupError::Busy` while another backup is being read.
+    /// Streams the whole applied state, after trying to catch up with the leader. If that fails,
+    /// the backup is still made, with a warning. Returns `GroupError::Busy` while another backup is
+    /// being read.
     async fn backup(&self) -> Result<Backup, GroupError> {
         Err(no_members())
     }

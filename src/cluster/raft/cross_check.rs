@@ -1,7 +1,8 @@
 //! A member checks its own data against what the other nodes say (decision 58).
 //!
-//! Raft assumes that a disk keeps what it has acknowledged, and that all nodes are in one group. These checks find
-//! where that is false. A node only ever takes itself out of service, so a stray node cannot stop a healthy cluster.
+//! Raft assumes that a disk keeps what it has acknowledged, and that all nodes are in one group.
+//! These checks find where that is false. A node only ever takes itself out of service, so a stray
+//! node cannot stop a healthy cluster.
 
 use std::time::Duration;
 
@@ -21,28 +22,37 @@ use crate::raft::{
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl RunningRaft {
-    /// Checks whether a request of the leader with this `vote` reveals that the local data has diverged or was rolled
-    /// back. If so, tells Raft to stop and returns false. A request of an outdated leader passes, because Raft refuses
-    /// it.
+    /// Checks whether a request of the leader with this `vote` reveals that the local data has
+    /// diverged or was rolled back. If so, tells Raft to stop and returns false. A request of an
+    /// outdated leader passes, because Raft refuses it.
     ///
-    /// `entries` are ids from the leader's log. `acknowledged` is the highest index that, according to the leader, this
-    /// node has acknowledged.
+    /// `entries` are ids from the leader's log. `acknowledged` is the highest index that, according
+    /// to the leader, this node has acknowledged.
     pub(super) fn check_leader(
         &self,
         vote: Vote,
         mut entries: impl Iterator<Item = LogId>,
         acknowledged: Option<u64>,
     ) -> bool {
-        // In this order, because an entry of a newer leader is applied only after its vote is stored.
+        // In this order, because an entry of a newer leader is applied only after its vote is
+        // stored.
         let applied = self.shared.checkpoint().last;
         let log = self.log.meta();
         if log.vote.is_some_and(|own| own > vote) {
             // A former leader knows nothing of today's log. Raft refuses its request.
             return true;
         }
-        let reason = if applied.is_some_and(|applied| entries.any(|entry| exclude_each_other(applied, entry))) {
+        let reason = if applied
+            .is_some_and(|applied| entries.any(|entry| exclude_each_other(applied, entry)))
+        {
             StopReason::Diverged
-        } else if applied.into_iter().chain(log.last()).map(|last| last.index).max() < acknowledged {
+        } else if applied
+            .into_iter()
+            .chain(log.last())
+            .map(|last| last.index)
+            .max()
+            < acknowledged
+        {
             StopReason::RolledBack
         } else {
             return true;
@@ -53,7 +63,8 @@ impl RunningRaft {
 }
 
 impl Group {
-    /// Compares this node's Raft data with that of the other nodes every few seconds. Never returns.
+    /// Compares this node's Raft data with that of the other nodes every few seconds. Never
+    /// returns.
     pub(super) async fn cross_check_regularly(&self, running: &RunningRaft) {
         loop {
             self.cross_check(running).await;
@@ -61,8 +72,9 @@ impl Group {
         }
     }
 
-    /// Runs one [`Self::cross_check`] if the members of this node's group are at most half of the configured nodes,
-    /// without non-voters. Called before the node becomes ready, so that a stray group never serves its data.
+    /// Runs one [`Self::cross_check`] if the members of this node's group are at most half of the
+    /// configured nodes, without non-voters. Called before the node becomes ready, so that a stray
+    /// group never serves its data.
     pub(super) async fn cross_check_if_minority(&self, running: &RunningRaft) {
         let members = running.members();
         if self.other_seeds(&members).count() >= without_non_voters(&members).count() {
@@ -78,26 +90,42 @@ impl Group {
         self.bootstrap.seeds.iter().filter(is_other).cloned()
     }
 
-    /// Asks the other members and seeds for their status. Stops Raft if this node was removed, was rolled back or has
-    /// diverged, and records other problems such as a missing quorum.
+    /// Asks the other members and seeds for their status. Stops Raft if this node was removed, was
+    /// rolled back or has diverged, and records other problems such as a missing quorum.
     async fn cross_check(&self, running: &RunningRaft) {
         let own = running.identity;
         let members = running.members();
         let committed = running.metrics().committed_membership_config;
         let known_at = committed.log_id().map_or(0, |at| at.index);
-        let addresses = running.other_addresses().into_iter().chain(self.other_seeds(&members)).collect();
-        let (answers, _) = self.ask_all(addresses, Some(running.shared.checkpoint())).await;
+        let addresses = running
+            .other_addresses()
+            .into_iter()
+            .chain(self.other_seeds(&members))
+            .collect();
+        let (answers, _) = self
+            .ask_all(addresses, Some(running.shared.checkpoint()))
+            .await;
 
-        // The other members stop sending anything to a removed node, so it learns of its removal only here.
+        // The other members stop sending anything to a removed node, so it learns of its removal
+        // only here.
         let has_removed_us = |other: &&NodeStatus| {
-            other.group() == Some(own.group) && other.members_at > known_at && !other.members.contains(&own.id)
+            other.group() == Some(own.group)
+                && other.members_at > known_at
+                && !other.members.contains(&own.id)
         };
         if committed.get_node(&own.id).is_some()
             && let Some(other) = answers.iter().find(has_removed_us)
         {
             // If a later member has this address, this directory is from before that member.
-            let is_replaced = other.addresses.iter().any(|address| *address == self.address());
-            return running.signals.stop(if is_replaced { StopReason::RolledBack } else { StopReason::Removed });
+            let is_replaced = other
+                .addresses
+                .iter()
+                .any(|address| *address == self.address());
+            return running.signals.stop(if is_replaced {
+                StopReason::RolledBack
+            } else {
+                StopReason::Removed
+            });
         }
         if members.get_node(&own.id).is_none() {
             // This node is joining, and has not received today's members yet.
@@ -111,16 +139,17 @@ impl Group {
         self.set_problems(problems.into_iter().flatten().collect());
     }
 
-    /// Tracks which configured nodes belong to another Raft group, and returns a problem if any do. That problem takes
-    /// this node out of service unless its own group has most of the configured nodes. Non-voters do not count:
-    /// they can neither keep a group working, nor stop one.
+    /// Tracks which configured nodes belong to another Raft group, and returns a problem if any do.
+    /// That problem takes this node out of service unless its own group has most of the configured
+    /// nodes. Non-voters do not count: they can neither keep a group working, nor stop one.
     fn find_separate_cluster(
         &self,
         running: &RunningRaft,
         members: &RaftMembership,
         answers: &[NodeStatus],
     ) -> Option<GroupProblem> {
-        // The last answer of a node counts while it is silent. Otherwise its restart would make this node ready.
+        // The last answer of a node counts while it is silent. Otherwise its restart would make
+        // this node ready.
         let mut foreign = running.foreign_nodes.lock();
         for other in answers {
             match other.group() {
@@ -136,28 +165,42 @@ impl Group {
         // A node that was removed from the members is not asked again, unless it is a seed.
         foreign.retain(|address| {
             self.bootstrap.seeds.contains(address)
-                || members.nodes().any(|(_, member)| member.address == *address)
+                || members
+                    .nodes()
+                    .any(|(_, member)| member.address == *address)
                 || answers.iter().any(|other| other.address == *address)
         });
-        let own = without_non_voters(members).filter(|member| !foreign.contains(&member.address)).count();
-        // `peers` names all nodes of a cluster. `join` only names some that were members once, so these count only if
-        // they object.
-        let counts = |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);
-        let configured = without_non_voters(members).count() + self.other_seeds(members).filter(counts).count();
+        let own = without_non_voters(members)
+            .filter(|member| !foreign.contains(&member.address))
+            .count();
+        // `peers` names all nodes of a cluster. `join` only names some that were members once, so
+        // these count only if they object.
+        let counts =
+            |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);
+        let configured =
+            without_non_voters(members).count() + self.other_seeds(members).filter(counts).count();
         self.peers.set_foreign(&foreign);
-        let problem = if own * 2 <= configured { GroupProblem::SeparateCluster } else { GroupProblem::ForeignNodes };
+        let problem = if own * 2 <= configured {
+            GroupProblem::SeparateCluster
+        } else {
+            GroupProblem::ForeignNodes
+        };
         (!foreign.is_empty()).then(|| problem(foreign.iter().cloned().collect()))
     }
 }
 
 /// The members that vote, or will once they have caught up.
 fn without_non_voters(members: &RaftMembership) -> impl Iterator<Item = &RaftMember> {
-    members.nodes().map(|(_, member)| member).filter(|member| member.suffrage.is_voter())
+    members
+        .nodes()
+        .map(|(_, member)| member)
+        .filter(|member| member.suffrage.is_voter())
 }
 
-/// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if a majority of the
-/// voters differs. Returns `StatesDiffer` if more of the others differ than agree. For that, a silent member still
-/// counts as differing if it does in `known`, the problems of the previous check.
+/// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if
+/// a majority of the voters differs. Returns `StatesDiffer` if more of the others differ than
+/// agree. For that, a silent member still counts as differing if it does in `known`, the problems
+/// of the previous check.
 fn compare_states(
     running: &RunningRaft,
     members: &RaftMembership,
@@ -165,20 +208,28 @@ fn compare_states(
     known: &[GroupProblem],
 ) -> Option<GroupProblem> {
     let other_voters = members.voter_ids().filter(|id| *id != running.identity.id);
-    let answering =
-        other_voters.filter_map(|id| answers.iter().find(|other| other.is_member(running.identity.group, id)));
+    let answering = other_voters.filter_map(|id| {
+        answers
+            .iter()
+            .find(|other| other.is_member(running.identity.group, id))
+    });
     let (differing, agreeing): (Vec<_>, Vec<_>) =
         answering.partition(|other| other.contradicts || running.shared.contradicts(other.applied));
     if differing.len() * 2 > members.voter_ids().count() {
         running.signals.stop(StopReason::Diverged);
     }
-    let mut differing: Vec<_> = differing.iter().map(|other| other.address.clone()).collect();
+    let mut differing: Vec<_> = differing
+        .iter()
+        .map(|other| other.address.clone())
+        .collect();
     for problem in known {
         if let GroupProblem::StatesDiffer(before) = problem {
             // Silence does not settle a dispute.
             let is_silent = |address: &&CompactString| {
                 answers.iter().all(|other| other.address != **address)
-                    && members.nodes().any(|(_, member)| member.address == **address)
+                    && members
+                        .nodes()
+                        .any(|(_, member)| member.address == **address)
             };
             differing.extend(before.iter().filter(is_silent).cloned());
         }
@@ -186,25 +237,37 @@ fn compare_states(
     (differing.len() > agreeing.len()).then_some(GroupProblem::StatesDiffer(differing))
 }
 
-/// Returns a problem if too few voters answer to form a quorum. It names the voters that came back with an empty data
-/// directory, or else all missing voters.
+/// Returns a problem if too few voters answer to form a quorum. It names the voters that came back
+/// with an empty data directory, or else all missing voters.
 fn find_missing_quorum(
     running: &RunningRaft,
     members: &RaftMembership,
     answers: &[NodeStatus],
 ) -> Option<GroupProblem> {
     let own = running.identity;
-    let is_missing = |id: &u64| *id != own.id && !answers.iter().any(|other| other.is_member(own.group, *id));
-    let missing: Vec<_> = members.voter_ids().filter(is_missing).filter_map(|id| members.get_node(&id)).collect();
+    let is_missing =
+        |id: &u64| *id != own.id && !answers.iter().any(|other| other.is_member(own.group, *id));
+    let missing: Vec<_> = members
+        .voter_ids()
+        .filter(is_missing)
+        .filter_map(|id| members.get_node(&id))
+        .collect();
     if missing.len() * 2 < members.voter_ids().count() {
         return None;
     }
-    let emptied = answers
-        .iter()
-        .filter(|other| missing.iter().any(|member| member.address == other.address && member.node != other.disk_id));
+    let emptied = answers.iter().filter(|other| {
+        missing
+            .iter()
+            .any(|member| member.address == other.address && member.node != other.disk_id)
+    });
     let emptied: Vec<_> = emptied.map(|other| other.address.clone()).collect();
     Some(if emptied.is_empty() {
-        GroupProblem::NoQuorum(missing.iter().map(|member| member.address.clone()).collect())
+        GroupProblem::NoQuorum(
+            missing
+                .iter()
+                .map(|member| member.address.clone())
+                .collect(),
+        )
     } else {
         GroupProblem::LostDisks(emptied)
     })

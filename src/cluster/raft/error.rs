@@ -10,8 +10,8 @@ pub enum GroupError {
     /// The change was refused, by this node or by the state machine. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] NodeError),
-    /// The group cannot be used: there is no leader, this node is not a member, or its store failed. Nothing changed.
-    /// Trying again later may help.
+    /// The group cannot be used: there is no leader, this node is not a member, or its store
+    /// failed. Nothing changed. Trying again later may help.
     #[error("the raft group cannot be written to: {0}; nothing was changed")]
     Unavailable(String),
     /// The change may have been made, or may still be made. Read before you repeat it.

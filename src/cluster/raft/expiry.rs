@@ -1,7 +1,8 @@
 //! Removes settings that nobody needs any more.
 //!
-//! The leader looks for them and proposes to remove each with the fingerprint that it has at that moment. If somebody
-//! changes a setting before the proposal is applied, the fingerprint differs and the setting stays.
+//! The leader looks for them and proposes to remove each with the fingerprint that it has at that
+//! moment. If somebody changes a setting before the proposal is applied, the fingerprint differs
+//! and the setting stays.
 //!
 //! An override that ended with a deregistration is removed at once, by each node that knows of it.
 
@@ -24,33 +25,42 @@ const RETRY: Duration = Duration::from_millis(200);
 const BATCH: usize = 256;
 
 impl Group {
-    /// While this node leads, periodically proposes to remove the expired settings of services and instances from the
-    /// Raft state. Never returns.
+    /// While this node leads, periodically proposes to remove the expired settings of services and
+    /// instances from the Raft state. Never returns.
     pub(super) async fn forget(&self, running: &RunningRaft) {
         loop {
             tokio::time::sleep(PAUSE).await;
-            if running.leader().is_some_and(|(id, _)| id == running.identity.id) {
+            if running
+                .leader()
+                .is_some_and(|(id, _)| id == running.identity.id)
+            {
                 self.forget_unneeded(running).await;
             }
         }
     }
 
-    /// Proposes to remove each operator's override that has ended because its instance was deregistered, unless it was
-    /// set again since. Runs on every member, not only the leader, and retries failures. Never returns.
+    /// Proposes to remove each operator's override that has ended because its instance was
+    /// deregistered, unless it was set again since. Runs on every member, not only the leader, and
+    /// retries failures. Never returns.
     pub(super) async fn forget_ended(&self, running: &RunningRaft) {
         loop {
             let ended = self.runtime.ended_overrides(BATCH).await;
             let state = running.shared.current().state;
             let unchanged = move |(key, at)| match state.get(&key)? {
-                CommittedValue::Override { value, .. } if value.at == at => {
-                    Some(ExpiredValue { was: state.fingerprint(&key)?, key })
-                }
+                CommittedValue::Override { value, .. } if value.at == at => Some(ExpiredValue {
+                    was: state.fingerprint(&key)?,
+                    key,
+                }),
                 _ => None,
             };
             let expired: Vec<ExpiredValue> = ended.into_iter().filter_map(unchanged).collect();
             if !expired.is_empty()
-                && let Err(error) =
-                    self.commit(&Proposal::Forget(expired), Instant::now() + self.settings.write_deadline).await
+                && let Err(error) = self
+                    .commit(
+                        &Proposal::Forget(expired),
+                        Instant::now() + self.settings.write_deadline,
+                    )
+                    .await
             {
                 tracing::debug!(%error, "overrides that have ended are not removed yet; trying again");
                 tokio::time::sleep(RETRY).await;
@@ -58,18 +68,23 @@ impl Group {
         }
     }
 
-    /// Scans all services once for expired settings, and proposes their removal in batches. Gives up at the first
-    /// failure, because the next scan finds them again.
+    /// Scans all services once for expired settings, and proposes their removal in batches. Gives
+    /// up at the first failure, because the next scan finds them again.
     async fn forget_unneeded(&self, running: &RunningRaft) {
         let mut after = None;
         loop {
             let (keys, next) = self.unneeded(after).await;
             let state = running.shared.current().state;
-            let was = |key: CommittedKey| state.fingerprint(&key).map(|was| ExpiredValue { key, was });
+            let was =
+                |key: CommittedKey| state.fingerprint(&key).map(|was| ExpiredValue { key, was });
             let expired: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
             for batch in expired.chunks(BATCH) {
-                if let Err(error) =
-                    self.commit(&Proposal::Forget(batch.to_vec()), Instant::now() + self.settings.write_deadline).await
+                if let Err(error) = self
+                    .commit(
+                        &Proposal::Forget(batch.to_vec()),
+                        Instant::now() + self.settings.write_deadline,
+                    )
+                    .await
                 {
                     tracing::debug!(%error, "unneeded settings are not removed yet; trying again");
                     return;
@@ -82,10 +97,14 @@ impl Group {
         }
     }
 
-    /// Asks the engine for the expired settings of the next services after the cursor `after`. Also returns the next
-    /// cursor, which is `None` at the end.
+    /// Asks the engine for the expired settings of the next services after the cursor `after`. Also
+    /// returns the next cursor, which is `None` at the end.
     async fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
-        match self.runtime.handle_without_blocking(Input::FindExpired { after }).await {
+        match self
+            .runtime
+            .handle_without_blocking(Input::FindExpired { after })
+            .await
+        {
             Ok(Reply::Expired(keys, next)) => (keys, next),
             _ => (Vec::new(), None),
         }

@@ -1,5 +1,5 @@
-//! The raft group as this node takes part in it: its settings, its state, and what all other files of this module
-//! share.
+//! The raft group as this node takes part in it: its settings, its state, and what all other files
+//! of this module share.
 
 use std::{
     collections::BTreeSet,
@@ -47,8 +47,8 @@ use crate::{
     },
 };
 
-/// The maximum number of proposals of this node's callers under way at the same time. Beyond that callers get
-/// [`GroupError::Busy`](super::GroupError::Busy).
+/// The maximum number of proposals of this node's callers under way at the same time. Beyond that
+/// callers get [`GroupError::Busy`](super::GroupError::Busy).
 pub const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
 const LEADER_PROPOSALS: usize = 16_384;
@@ -67,14 +67,16 @@ pub struct RaftSettings {
     pub election: (Duration, Duration),
     /// Number of log entries after which a node makes a snapshot.
     pub snapshot_entries: u64,
-    /// Number of entries that stay in the log after a snapshot, so that a follower that was away briefly needs no
-    /// snapshot.
+    /// Number of entries that stay in the log after a snapshot, so that a follower that was away
+    /// briefly needs no snapshot.
     pub kept_entries: u64,
     /// How long a node that starts and finds no leader refuses to answer from data that may be old.
     pub recovery: Duration,
-    /// Seed for elections, pauses and proposal ids. Must differ in each run of each node. Random if none is given.
+    /// Seed for elections, pauses and proposal ids. Must differ in each run of each node. Random if
+    /// none is given.
     pub seed: Option<u64>,
-    /// The newest cluster version that this node understands. Only tests pretend another one than that of the binary.
+    /// The newest cluster version that this node understands. Only tests pretend another one than
+    /// that of the binary.
     pub newest_version: ClusterVersion,
     /// The cluster version is not raised above this one while this node is a member.
     pub max_version: Option<ClusterVersion>,
@@ -96,7 +98,8 @@ impl RaftSettings {
 
     /// The newest cluster version that this node understands and its operator allows.
     pub(super) fn allowed_version(&self) -> ClusterVersion {
-        self.max_version.map_or(self.newest_version, |max| max.min(self.newest_version))
+        self.max_version
+            .map_or(self.newest_version, |max| max.min(self.newest_version))
     }
 }
 
@@ -107,8 +110,8 @@ pub struct Bootstrap {
     pub dir: PathBuf,
     /// The keys for that data, and for backups.
     pub keys: KeyRing,
-    /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together, this one included.
-    /// Otherwise: members that this node asks to join.
+    /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together,
+    /// this one included. Otherwise: members that this node asks to join.
     pub seeds: Vec<CompactString>,
     /// Whether the seeds may found a new group.
     pub is_initial_member: bool,
@@ -135,7 +138,8 @@ pub(super) struct RunningRaft {
     pub(super) state_machine_dropped: CancellationToken,
 }
 
-/// What the parts of a running raft tell each other. Its connections exist before [`RunningRaft`] does.
+/// What the parts of a running raft tell each other. Its connections exist before [`RunningRaft`]
+/// does.
 #[derive(Default)]
 pub(super) struct RaftSignals {
     /// Why raft must stop. Once this is set, the node answers no request of Raft.
@@ -161,7 +165,8 @@ pub(super) enum Participation {
     Waiting(String),
     /// Raft runs.
     Running(Arc<RunningRaft>),
-    /// Raft stopped because its store failed or its data is wrong. The text says why. Only a restart changes this.
+    /// Raft stopped because its store failed or its data is wrong. The text says why. Only a
+    /// restart changes this.
     Broken(String),
     /// The group removed this node.
     Removed,
@@ -200,8 +205,8 @@ pub struct Group {
     pub(super) leader_proposals: Semaphore,
     /// For the proposals and reads of callers.
     pub(super) clients: ClientPool,
-    /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never wait for other
-    /// threads.
+    /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never
+    /// wait for other threads.
     pub(super) control: Arc<ClientPool>,
     pub(super) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
     /// The state that the registry shows. It outlasts raft. None if no store was read.
@@ -217,8 +222,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Creates the group without starting raft. Fails if `roster cluster restore` or `recover` was interrupted in the
-    /// directory.
+    /// Creates the group without starting raft. Fails if `roster cluster restore` or `recover` was
+    /// interrupted in the directory.
     pub fn new(
         runtime: Arc<Runtime>,
         peers: Arc<Peers>,
@@ -227,11 +232,15 @@ impl Group {
     ) -> Result<Arc<Self>, MemberIdentityError> {
         IdentityFile::new(&bootstrap.dir).check_finished()?;
         let calls = peers.clone();
-        let medium = OnDisk { dir: bootstrap.dir.join("store"), keys: bootstrap.keys.clone() };
+        let medium = OnDisk {
+            dir: bootstrap.dir.join("store"),
+            keys: bootstrap.keys.clone(),
+        };
         Self::with(runtime, peers, calls, Arc::new(medium), bootstrap, settings)
     }
 
-    /// Like [`Group::new`], but with another network (`calls`) and another disk (`medium`), for the simulation.
+    /// Like [`Group::new`], but with another network (`calls`) and another disk (`medium`), for the
+    /// simulation.
     pub(super) fn with(
         runtime: Arc<Runtime>,
         peers: Arc<Peers>,
@@ -241,11 +250,17 @@ impl Group {
         settings: RaftSettings,
     ) -> Result<Arc<Self>, MemberIdentityError> {
         let disk_id = IdentityFile::new(&bootstrap.dir).disk_id()?;
-        let run_id = settings.seed.map_or_else(random_bits, |seed| Ok(seed.into()));
-        let run_id = run_id
-            .map_err(|error| MemberIdentityError::Io { path: bootstrap.dir.clone(), cause: io::Error::other(error) })?;
+        let run_id = settings
+            .seed
+            .map_or_else(random_bits, |seed| Ok(seed.into()));
+        let run_id = run_id.map_err(|error| MemberIdentityError::Io {
+            path: bootstrap.dir.clone(),
+            cause: io::Error::other(error),
+        })?;
         // Without random numbers nodes only retry at the same moments.
-        let random = settings.seed.unwrap_or_else(|| getrandom::u64().unwrap_or_default());
+        let random = settings
+            .seed
+            .unwrap_or_else(|| getrandom::u64().unwrap_or_default());
         Ok(Arc::new_cyclic(|this| Self {
             this: this.clone(),
             disk_id,
@@ -277,8 +292,8 @@ impl Group {
         }))
     }
 
-    /// The Raft gRPC service, which the server adds to the cluster port for other members and for nodes that want to
-    /// join.
+    /// The Raft gRPC service, which the server adds to the cluster port for other members and for
+    /// nodes that want to join.
     pub fn routes(self: &Arc<Self>) -> Routes {
         Routes::new(service::server(self.clone()))
     }
@@ -299,16 +314,22 @@ impl Group {
 
     /// The nodes that bootstrap the group together. Empty if this node joins a group.
     pub(super) fn initial_members(&self) -> &[CompactString] {
-        if self.bootstrap.is_initial_member { &self.bootstrap.seeds } else { &[] }
+        if self.bootstrap.is_initial_member {
+            &self.bootstrap.seeds
+        } else {
+            &[]
+        }
     }
 
-    /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same moments.
+    /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same
+    /// moments.
     pub(super) fn jitter(&self) -> f64 {
         let number = self.random.fetch_add(1, Ordering::Relaxed);
         0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
     }
 
-    /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch for that.
+    /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch
+    /// for that.
     pub(super) fn set_participation(&self, part: Participation) {
         self.part.send_replace(part);
     }
@@ -327,16 +348,22 @@ impl Group {
         matches!(self.participation(), Participation::Removed)
     }
 
-    /// Whether Raft has failed on this node, or the group has removed the node. Neither ends while the process runs, so
-    /// retrying a proposal is useless.
+    /// Whether Raft has failed on this node, or the group has removed the node. Neither ends while
+    /// the process runs, so retrying a proposal is useless.
     pub(super) fn is_out(&self) -> bool {
-        matches!(self.participation(), Participation::Broken(_) | Participation::Removed)
+        matches!(
+            self.participation(),
+            Participation::Broken(_) | Participation::Removed
+        )
     }
 
     /// Returns when the group removes this node.
     pub async fn removed(&self) {
         // This fails only without a sender, and `self` holds it.
-        let _ = self.watch_participation().wait_for(|part| matches!(part, Participation::Removed)).await;
+        let _ = self
+            .watch_participation()
+            .wait_for(|part| matches!(part, Participation::Removed))
+            .await;
     }
 
     /// Returns when the store has failed with [`StoreError::Stuck`]. The process must end then.
@@ -350,7 +377,8 @@ impl Group {
         self.rolled_back.cancelled().await;
     }
 
-    /// The applied state that the registry shows, even after Raft has stopped. `None` if no state was loaded yet.
+    /// The applied state that the registry shows, even after Raft has stopped. `None` if no state
+    /// was loaded yet.
     pub(super) fn applied(&self) -> Option<Arc<SharedAppliedState>> {
         self.applied.lock().clone()
     }
@@ -367,13 +395,14 @@ impl Group {
 }
 
 impl RunningRaft {
-    /// A copy of the state that openraft last reported, such as the role, the leader, the members and the log
-    /// positions.
+    /// A copy of the state that openraft last reported, such as the role, the leader, the members
+    /// and the log positions.
     pub(super) fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// The voters and learners according to the newest membership in this node's log, which may not be committed yet.
+    /// The voters and learners according to the newest membership in this node's log, which may not
+    /// be committed yet.
     pub(super) fn members(&self) -> RaftMembership {
         self.metrics().membership_config.membership().clone()
     }
@@ -415,14 +444,21 @@ impl RunningRaft {
         }
     }
 
-    /// Whether this node has finished joining: it votes, or the group has committed that it is a non-voter.
+    /// Whether this node has finished joining: it votes, or the group has committed that it is a
+    /// non-voter.
     pub(super) fn has_joined(&self) -> bool {
         let committed = self.metrics().committed_membership_config;
-        self.is_voter() || committed.get_node(&self.identity.id).is_some_and(|member| member.suffrage.is_non_voter())
+        self.is_voter()
+            || committed
+                .get_node(&self.identity.id)
+                .is_some_and(|member| member.suffrage.is_non_voter())
     }
 
     /// Whether this node votes, according to the newest membership that it knows.
     pub(super) fn is_voter(&self) -> bool {
-        self.metrics().membership_config.voter_ids().any(|voter| voter == self.identity.id)
+        self.metrics()
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter == self.identity.id)
     }
 }

@@ -1,13 +1,15 @@
 //! Stores which member of which group this node is.
 //!
-//! The file `identity` has one line: `roster-raft-identity 1 <group> <member> <new|used|recovering> <crc32>`.
+//! The file `identity` has one line: `roster-raft-identity 1 <group> <member> <new|used|recovering>
+//! <crc32>`.
 //! - Without this file the node has never voted.
 //! - `new`: the store beside the file may not exist yet.
-//! - `used`: the store exists. If it is missing now, somebody deleted it, and the node must not vote.
+//! - `used`: the store exists. If it is missing now, somebody deleted it, and the node must not
+//!   vote.
 //! - `recovering`: `roster cluster recover` has not finished.
 //!
-//! The file `disk` has the disk id: 128 random bits that are drawn once for each directory. If somebody empties the
-//! whole directory, the node gets another disk id and joins as another member.
+//! The file `disk` has the disk id: 128 random bits that are drawn once for each directory. If
+//! somebody empties the whole directory, the node gets another disk id and joins as another member.
 
 use std::{
     fs, io,
@@ -50,18 +52,24 @@ pub enum MemberIdentityError {
         cause: io::Error,
     },
     /// The checksum or the form of the file is wrong.
-    #[error("{path} is damaged; it says which member of the raft group this node is. {DAMAGE_ADVICE}")]
+    #[error(
+        "{path} is damaged; it says which member of the raft group this node is. {DAMAGE_ADVICE}"
+    )]
     Damaged {
         /// The file.
         path: PathBuf,
     },
     /// `roster cluster restore` was interrupted. Without this error the node would start empty.
-    #[error("`roster cluster restore` or `recover` was interrupted here, and has left {beside}; run the command again")]
+    #[error(
+        "`roster cluster restore` or `recover` was interrupted here, and has left {beside}; run \
+         the command again"
+    )]
     Restoring {
         /// The unfinished directory that the restore left.
         beside: PathBuf,
     },
-    /// `roster cluster recover` was interrupted. The log may already have the new members, but the old group id.
+    /// `roster cluster recover` was interrupted. The log may already have the new members, but the
+    /// old group id.
     #[error("`roster cluster recover` was interrupted in {dir}; run it again")]
     Recovering {
         /// The directory of the group's data.
@@ -81,7 +89,11 @@ enum Stage {
 }
 
 impl Stage {
-    const ALL: [(Self, &str); 3] = [(Self::New, "new"), (Self::Used, "used"), (Self::Recovering, "recovering")];
+    const ALL: [(Self, &str); 3] = [
+        (Self::New, "new"),
+        (Self::Used, "used"),
+        (Self::Recovering, "recovering"),
+    ];
 }
 
 /// The files `identity` and `disk` of a directory.
@@ -91,7 +103,9 @@ pub(super) struct IdentityFile {
 
 impl IdentityFile {
     pub(super) fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned() }
+        Self {
+            dir: dir.to_owned(),
+        }
     }
 
     fn path(&self) -> PathBuf {
@@ -100,20 +114,29 @@ impl IdentityFile {
 
     /// Wraps an I/O error in an error that names the identity file.
     fn failed(&self, cause: io::Error) -> MemberIdentityError {
-        MemberIdentityError::Io { path: self.path(), cause }
+        MemberIdentityError::Io {
+            path: self.path(),
+            cause,
+        }
     }
 
-    /// Returns the random id of this data directory, by which the group notices that a node's directory was emptied.
-    /// Draws and stores the id if there is none. Fails if its file is damaged or cannot be accessed.
+    /// Returns the random id of this data directory, by which the group notices that a node's
+    /// directory was emptied. Draws and stores the id if there is none. Fails if its file is
+    /// damaged or cannot be accessed.
     pub(super) fn disk_id(&self) -> Result<NodeId, MemberIdentityError> {
         let path = self.dir.join(DISK);
-        let failed = |cause| MemberIdentityError::Io { path: path.clone(), cause };
+        let failed = |cause| MemberIdentityError::Io {
+            path: path.clone(),
+            cause,
+        };
         if let Some(line) = durable::read(&path).map_err(failed)? {
-            let id = durable::unseal(&line).and_then(|line| line.strip_prefix("roster-raft-disk 1 ")?.parse().ok());
+            let id = durable::unseal(&line)
+                .and_then(|line| line.strip_prefix("roster-raft-disk 1 ")?.parse().ok());
             return id.ok_or(MemberIdentityError::Damaged { path });
         }
         let id = NodeId(random_bits().map_err(|error| failed(io::Error::other(error)))?);
-        self.replace(DISK, &format!("roster-raft-disk 1 {id}")).map_err(failed)?;
+        self.replace(DISK, &format!("roster-raft-disk 1 {id}"))
+            .map_err(failed)?;
         Ok(id)
     }
 
@@ -122,8 +145,8 @@ impl IdentityFile {
         Ok(self.read()?.map(|(identity, _)| identity))
     }
 
-    /// Whether the identity file says that the Raft store was created. If so, a missing or empty store means that data
-    /// was lost. False without an identity file.
+    /// Whether the identity file says that the Raft store was created. If so, a missing or empty
+    /// store means that data was lost. False without an identity file.
     pub(super) fn is_used(&self) -> Result<bool, MemberIdentityError> {
         Ok(self.read()?.is_some_and(|(_, stage)| stage == Stage::Used))
     }
@@ -135,7 +158,9 @@ impl IdentityFile {
             return Err(MemberIdentityError::Restoring { beside });
         }
         match self.read() {
-            Ok(Some((_, Stage::Recovering))) => Err(MemberIdentityError::Recovering { dir: self.dir.clone() }),
+            Ok(Some((_, Stage::Recovering))) => Err(MemberIdentityError::Recovering {
+                dir: self.dir.clone(),
+            }),
             // `load` reports a damaged file.
             _ => Ok(()),
         }
@@ -144,11 +169,14 @@ impl IdentityFile {
     /// Reads the identity and the stage of the store. `None` if there is no identity file.
     fn read(&self) -> Result<Option<(MemberIdentity, Stage)>, MemberIdentityError> {
         let line = durable::read(&self.path()).map_err(|cause| self.failed(cause))?;
-        line.map(|line| parse(&line).ok_or_else(|| MemberIdentityError::Damaged { path: self.path() })).transpose()
+        line.map(|line| {
+            parse(&line).ok_or_else(|| MemberIdentityError::Damaged { path: self.path() })
+        })
+        .transpose()
     }
 
-    /// Writes which member of which group this node is, with the stage `new`: the Raft store need not exist yet. This
-    /// also ends the stage `recovering`. Durable when this returns.
+    /// Writes which member of which group this node is, with the stage `new`: the Raft store need
+    /// not exist yet. This also ends the stage `recovering`. Durable when this returns.
     pub(super) fn store(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         let written = self.write(identity, Stage::New);
         #[cfg(test)]
@@ -156,33 +184,43 @@ impl IdentityFile {
         written
     }
 
-    /// Records in the identity file that the Raft store exists, so that a later start notices if the store was deleted.
-    /// Durable when this returns.
+    /// Records in the identity file that the Raft store exists, so that a later start notices if
+    /// the store was deleted. Durable when this returns.
     pub(super) fn mark_used(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::Used)
     }
 
-    /// Records that `roster cluster recover` is changing the store, so that no node starts on half-changed data.
-    /// Calling the method `store` ends that. Durable when this returns.
-    pub(super) fn begin_recovery(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
+    /// Records that `roster cluster recover` is changing the store, so that no node starts on
+    /// half-changed data. Calling the method `store` ends that. Durable when this returns.
+    pub(super) fn begin_recovery(
+        &self,
+        identity: MemberIdentity,
+    ) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::Recovering)
     }
 
     /// Atomically replaces the identity file. Durable when this returns.
     fn write(&self, identity: MemberIdentity, stage: Stage) -> Result<(), MemberIdentityError> {
         let (_, stage) = Stage::ALL[stage as usize];
-        let text = format!("roster-raft-identity 1 {:032x} {} {stage}", identity.group, identity.id);
-        self.replace(NAME, &text).map_err(|cause| self.failed(cause))
+        let text = format!(
+            "roster-raft-identity 1 {:032x} {} {stage}",
+            identity.group, identity.id
+        );
+        self.replace(NAME, &text)
+            .map_err(|cause| self.failed(cause))
     }
 
-    /// Atomically replaces the file `name` by one line of text with a checksum. Creates the directory if necessary.
+    /// Atomically replaces the file `name` by one line of text with a checksum. Creates the
+    /// directory if necessary.
     fn replace(&self, name: &str, text: &str) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
-        durable::replace(&self.dir, name, |file| file.write_all(durable::seal(text).as_bytes()))
+        durable::replace(&self.dir, name, |file| {
+            file.write_all(durable::seal(text).as_bytes())
+        })
     }
 
-    /// Records that the group removed this node, by renaming the identity file. So the node never acts as that member
-    /// again, not even after a restart. Durable when this returns.
+    /// Records that the group removed this node, by renaming the identity file. So the node never
+    /// acts as that member again, not even after a restart. Durable when this returns.
     pub(super) fn retire(&self) -> Result<(), MemberIdentityError> {
         let retired = durable::move_to(&self.path(), &self.dir.join(RETIRED));
         retired.map_err(|cause| self.failed(cause))
@@ -196,29 +234,41 @@ impl IdentityFile {
 
 /// Parses the line of an identity file. `None` if it is damaged.
 fn parse(line: &[u8]) -> Option<(MemberIdentity, Stage)> {
-    let mut parts = durable::unseal(line)?.strip_prefix("roster-raft-identity 1 ")?.split(' ');
+    let mut parts = durable::unseal(line)?
+        .strip_prefix("roster-raft-identity 1 ")?
+        .split(' ');
     let group = parts.next()?;
     let id = parts.next()?;
     let text = parts.next()?;
-    let identity = MemberIdentity { group: u128::from_str_radix(group, 16).ok()?, id: id.parse().ok()? };
+    let identity = MemberIdentity {
+        group: u128::from_str_radix(group, 16).ok()?,
+        id: id.parse().ok()?,
+    };
     let (stage, _) = Stage::ALL.into_iter().find(|(_, name)| *name == text)?;
     Some((identity, stage))
 }
 
 impl MemberIdentity {
-    /// The encoded identity of the member `id` of the same group, for addressing a request to that member.
+    /// The encoded identity of the member `id` of the same group, for addressing a request to that
+    /// member.
     pub(super) fn of_member(self, id: u64) -> proto::Identity {
         Self { id, ..self }.encode()
     }
 
     pub(super) fn encode(self) -> proto::Identity {
-        proto::Identity { group: Some(encode_node(NodeId(self.group))), id: self.id }
+        proto::Identity {
+            group: Some(encode_node(NodeId(self.group))),
+            id: self.id,
+        }
     }
 
     pub(super) fn decode(identity: Option<proto::Identity>) -> Result<Self, MessageError> {
         let identity = identity.ok_or(MessageError::Missing("a member of a group"))?;
         let group = decode_node(identity.group.ok_or(MessageError::Missing("a group"))?);
-        Ok(Self { group: group.0, id: identity.id })
+        Ok(Self {
+            group: group.0,
+            id: identity.id,
+        })
     }
 }
 
@@ -231,15 +281,30 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = IdentityFile::new(&dir.path().join("raft"));
         assert_eq!(file.load().expect("nothing there"), None);
-        let identity = MemberIdentity { group: 7, id: 1_003 };
+        let identity = MemberIdentity {
+            group: 7,
+            id: 1_003,
+        };
         file.store(identity).expect("stored");
-        assert_eq!((file.load().expect("there"), file.is_used().expect("there")), (Some(identity), false));
+        assert_eq!(
+            (file.load().expect("there"), file.is_used().expect("there")),
+            (Some(identity), false)
+        );
         file.mark_used(identity).expect("stored");
-        assert_eq!((file.load().expect("there"), file.is_used().expect("there")), (Some(identity), true));
-        assert_eq!(file.disk_id().expect("drawn"), file.disk_id().expect("kept"));
+        assert_eq!(
+            (file.load().expect("there"), file.is_used().expect("there")),
+            (Some(identity), true)
+        );
+        assert_eq!(
+            file.disk_id().expect("drawn"),
+            file.disk_id().expect("kept")
+        );
         let text = fs::read_to_string(file.path()).expect("a line");
         fs::write(file.path(), text.replace("1003", "1004")).expect("written");
-        assert!(matches!(file.load(), Err(MemberIdentityError::Damaged { .. })));
+        assert!(matches!(
+            file.load(),
+            Err(MemberIdentityError::Damaged { .. })
+        ));
         fs::write(file.path(), text).expect("written");
         assert!(!file.is_retired());
         file.retire().expect("given up");

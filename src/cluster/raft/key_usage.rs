@@ -29,12 +29,14 @@ pub enum KeyCheckError {
     NeedsUpgrade(ClusterVersion),
 }
 
-/// Checks before a start that `keys` can decrypt the Raft data in `dir`, and may encrypt it. Changes nothing. Missing
-/// or damaged data passes, because opening it gives the better error.
+/// Checks before a start that `keys` can decrypt the Raft data in `dir`, and may encrypt it.
+/// Changes nothing. Missing or damaged data passes, because opening it gives the better error.
 pub fn check_keys(dir: &Path, keys: &KeyRing) -> Result<(), KeyCheckError> {
     match (stored_key(&dir.join("store")), version::load(dir)) {
         (Ok(Some(id)), _) => Ok(keys.find(id, dir).map(drop)?),
-        (Ok(None), Ok(version)) if keys.primary().is_some() && version < ClusterVersion::ENCRYPTION => {
+        (Ok(None), Ok(version))
+            if keys.primary().is_some() && version < ClusterVersion::ENCRYPTION =>
+        {
             Err(KeyCheckError::NeedsUpgrade(version))
         }
         _ => Ok(()),
@@ -53,10 +55,19 @@ pub struct KeyUsage {
 impl KeyUsage {
     /// Looks at the Raft directory `dir`, and at the data that was set aside.
     pub(super) fn of(dir: &Path, keys: &KeyRing) -> Self {
-        let set_aside = quarantine::directory(dir).read_dir().into_iter().flatten().flatten();
-        let dirs = [dir.to_owned()].into_iter().chain(set_aside.map(|entry| entry.path().join("raft")));
+        let set_aside = quarantine::directory(dir)
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten();
+        let dirs = [dir.to_owned()]
+            .into_iter()
+            .chain(set_aside.map(|entry| entry.path().join("raft")));
         let primary = keys.primary_id();
         let stores = dirs.flat_map(|dir| stored_copies(&dir.join("store")));
-        Self { primary, old_data: stores.filter(|(_, key)| *key != primary).collect() }
+        Self {
+            primary,
+            old_data: stores.filter(|(_, key)| *key != primary).collect(),
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Starts, watches and stops raft.
 //!
-//! Raft runs on a thread of its own, so that pushes to many subscribers never delay its heartbeats. If the store fails,
-//! only raft stops: the node goes on as a read replica, and ephemeral instances are not affected.
+//! Raft runs on a thread of its own, so that pushes to many subscribers never delay its heartbeats.
+//! If the store fails, only raft stops: the node goes on as a read replica, and ephemeral instances
+//! are not affected.
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Duration};
 
@@ -57,28 +58,37 @@ pub(super) enum StopReason {
 }
 
 impl Group {
-    /// Starts a thread that runs raft until `stop` is cancelled. The future ends with the thread, and panics if the
-    /// thread does.
+    /// Starts a thread that runs raft until `stop` is cancelled. The future ends with the thread,
+    /// and panics if the thread does.
     pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<BoxFuture<'static, ()>> {
         let group = self.clone();
         let (sender, ended) = oneshot::channel();
         thread::Builder::new().name("raft".into()).spawn(move || {
-            let runtime = Builder::new_current_thread().on_thread_park(release_memory).enable_all().build();
+            let runtime = Builder::new_current_thread()
+                .on_thread_park(release_memory)
+                .enable_all()
+                .build();
             let result = runtime.map(|runtime| runtime.block_on(group.run(stop)));
             // The server may be gone.
             let _ = sender.send(result);
         })?;
         Ok(Box::pin(async {
-            ended.await.expect("the thread of raft must not panic").expect("raft needs an async runtime");
+            ended
+                .await
+                .expect("the thread of raft must not panic")
+                .expect("raft needs an async runtime");
         }))
     }
 
-    /// Runs Raft on the current async runtime until `stop` is cancelled, or this node is removed, rolled back or
-    /// diverged. If the store fails, the node goes on as a read replica in memory, so that clients still get current
-    /// data. May be called once.
+    /// Runs Raft on the current async runtime until `stop` is cancelled, or this node is removed,
+    /// rolled back or diverged. If the store fails, the node goes on as a read replica in memory,
+    /// so that clients still get current data. May be called once.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         // Nodes with the same seed would start elections at the same moments.
-        let seed = self.settings.seed.unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
+        let seed = self
+            .settings
+            .seed
+            .unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
         let run = async {
             self.set_recovering(true);
             if let Err(why) = self.run_until(&stop).await {
@@ -94,14 +104,21 @@ impl Group {
         DeterministicRng::<TokioRuntime>::scope(seed, run).await;
     }
 
-    /// Waits until the node has its stored state and members, or it is clear that there are none. Gives up with a warning
-    /// after a minute. A node that is the only voter also waits briefly until it has caught up.
+    /// Waits until the node has its stored state and members, or it is clear that there are none.
+    /// Gives up with a warning after a minute. A node that is the only voter also waits briefly
+    /// until it has caught up.
     pub async fn loaded(&self) {
         let mut part = self.watch_participation();
         let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
         // Only `is_err` is kept: the value itself would lock the part.
-        if tokio::time::timeout(LOAD_TIMEOUT, part.wait_for(is_loaded)).await.is_err() {
-            tracing::warn!("reading the stored persistent instances takes long; the server starts without them");
+        if tokio::time::timeout(LOAD_TIMEOUT, part.wait_for(is_loaded))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "reading the stored persistent instances takes long; the server starts without \
+                 them"
+            );
         }
         if self.is_alone() {
             // This node does not wait for others, so it has caught up in a moment.
@@ -112,19 +129,31 @@ impl Group {
     /// Whether this node is the only voter, or is about to bootstrap a group alone.
     fn is_alone(&self) -> bool {
         match self.running() {
-            Ok(running) if running.shared.current().meta.last_membership.voter_ids().next().is_some() => {
+            Ok(running)
+                if running
+                    .shared
+                    .current()
+                    .meta
+                    .last_membership
+                    .voter_ids()
+                    .next()
+                    .is_some() =>
+            {
                 is_only_voter(&running.shared, running.identity.id)
             }
             _ => *self.initial_members() == [self.address()],
         }
     }
 
-    /// Opens the store and runs Raft, after waiting for an identity if this node has none. Starts Raft anew when the
-    /// identity changes. Returns `Ok` when `stop` is cancelled, or this node is removed, rolled back or diverged. An
-    /// error says how the store or Raft has failed.
+    /// Opens the store and runs Raft, after waiting for an identity if this node has none. Starts
+    /// Raft anew when the identity changes. Returns `Ok` when `stop` is cancelled, or this node is
+    /// removed, rolled back or diverged. An error says how the store or Raft has failed.
     async fn run_until(&self, stop: &CancellationToken) -> Result<(), String> {
         loop {
-            let identity = self.identity_file().load().map_err(|error| error.to_string())?;
+            let identity = self
+                .identity_file()
+                .load()
+                .map_err(|error| error.to_string())?;
             let Some(identity) = identity else {
                 if self.identity_file().is_retired() {
                     self.set_recovering(false);
@@ -132,7 +161,9 @@ impl Group {
                     return Ok(());
                 }
                 // From now on this node tells others that it has no data.
-                self.set_participation(Participation::Waiting("this node does not belong to a group yet".into()));
+                self.set_participation(Participation::Waiting(
+                    "this node does not belong to a group yet".into(),
+                ));
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
                     () = self.identity_changed.notified() => continue,
@@ -150,26 +181,39 @@ impl Group {
             let end = self.run_member(&running, stop).await;
             // Change the part first, so that nobody uses raft while it stops.
             match &end {
-                StopReason::Stopped => self.set_participation(Participation::Waiting("this node is stopping".into())),
-                StopReason::IdentityChanged => {
-                    self.set_participation(Participation::Waiting("this node is becoming another member".into()));
+                StopReason::Stopped => {
+                    self.set_participation(Participation::Waiting("this node is stopping".into()))
                 }
-                StopReason::Broken(why) => self.set_participation(Participation::Broken(why.clone())),
+                StopReason::IdentityChanged => {
+                    self.set_participation(Participation::Waiting(
+                        "this node is becoming another member".into(),
+                    ));
+                }
+                StopReason::Broken(why) => {
+                    self.set_participation(Participation::Broken(why.clone()))
+                }
                 StopReason::Removed => self.set_removed(),
                 StopReason::RolledBack => self.set_rolled_back(&running),
                 StopReason::Diverged => self.set_diverged(),
             }
             let had_data = running.has_data();
-            if tokio::time::timeout(STOP_TIMEOUT, running.shut_down()).await.is_err() {
+            if tokio::time::timeout(STOP_TIMEOUT, running.shut_down())
+                .await
+                .is_err()
+            {
                 tracing::warn!("raft did not stop in time");
                 if let StopReason::Broken(why) = &end {
                     // A read replica must wait, because the state machine may still apply entries.
                     self.set_refusal(Some(why));
-                    stop.run_until_cancelled(running.state_machine_dropped.cancelled()).await;
+                    stop.run_until_cancelled(running.state_machine_dropped.cancelled())
+                        .await;
                 }
             }
             match end {
-                StopReason::Stopped | StopReason::Removed | StopReason::RolledBack | StopReason::Diverged => {
+                StopReason::Stopped
+                | StopReason::Removed
+                | StopReason::RolledBack
+                | StopReason::Diverged => {
                     return Ok(());
                 }
                 StopReason::Broken(why) => return Err(why),
@@ -177,16 +221,20 @@ impl Group {
                 StopReason::IdentityChanged => {
                     // The store has no data, but it names the old identity.
                     drop(running);
-                    self.medium.clear().map_err(|error| format!("cannot empty the store: {error}"))?;
+                    self.medium
+                        .clear()
+                        .map_err(|error| format!("cannot empty the store: {error}"))?;
                 }
             }
         }
     }
 
-    /// Handles a data directory that has lost acknowledged entries: refuses persistent data, marks the directory for
-    /// quarantine, and asks the server to restart, so that the node joins as a new member.
+    /// Handles a data directory that has lost acknowledged entries: refuses persistent data, marks
+    /// the directory for quarantine, and asks the server to restart, so that the node joins as a
+    /// new member.
     fn set_rolled_back(&self, running: &RunningRaft) {
-        const WHY: &str = "this node lacks entries that it has acknowledged, so its data directory was rolled back";
+        const WHY: &str = "this node lacks entries that it has acknowledged, so its data \
+                           directory was rolled back";
         self.set_refusal(Some(WHY));
         match quarantine::mark_rolled_back(&self.bootstrap.dir, &running.other_addresses()) {
             Ok(()) => {
@@ -198,8 +246,8 @@ impl Group {
         }
     }
 
-    /// Takes this node out of Raft because its data differs from that of the quorum, and marks the directory so that a
-    /// restart does not undo that.
+    /// Takes this node out of Raft because its data differs from that of the quorum, and marks the
+    /// directory so that a restart does not undo that.
     fn set_diverged(&self) {
         self.set_problems(vec![GroupProblem::Diverged]);
         if let Err(error) = quarantine::mark_diverged(&self.bootstrap.dir) {
@@ -212,12 +260,14 @@ impl Group {
     fn set_broken(&self, why: String) {
         tracing::error!(
             why,
-            "persistent instances cannot be changed through this node any more; ephemeral instances are not affected"
+            "persistent instances cannot be changed through this node any more; ephemeral \
+             instances are not affected"
         );
         self.set_participation(Participation::Broken(why));
     }
 
-    /// Records, also on disk, that the group has removed this node, so that it never acts as that member again.
+    /// Records, also on disk, that the group has removed this node, so that it never acts as that
+    /// member again.
     pub(super) fn set_removed(&self) {
         tracing::warn!("the group removed this node; it needs a new data directory to join again");
         if let Err(error) = self.identity_file().retire() {
@@ -234,15 +284,22 @@ impl Group {
             // The first error is enough.
             let _ = self.stuck_store.set(error.clone());
         }
-        let store = opened.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?;
+        let store = opened
+            .map_err(|panic| panic.to_string())?
+            .map_err(|error| error.to_string())?;
         self.check_store(identity, &store).await?;
         self.show(&store.shared());
         *self.applied.lock() = Some(store.shared());
         Ok(store)
     }
 
-    /// Starts openraft on an open store as the member `identity`, and makes it available to requests.
-    async fn start(&self, identity: MemberIdentity, store: &Store) -> Result<Arc<RunningRaft>, String> {
+    /// Starts openraft on an open store as the member `identity`, and makes it available to
+    /// requests.
+    async fn start(
+        &self,
+        identity: MemberIdentity,
+        store: &Store,
+    ) -> Result<Arc<RunningRaft>, String> {
         let shared = store.shared();
         let signals = Arc::<RaftSignals>::default();
         let network = Network {
@@ -251,22 +308,40 @@ impl Group {
             identity,
             acknowledged: BTreeMap::new(),
         };
-        let config = Arc::new(config(&self.settings, identity).validate().map_err(|error| error.to_string())?);
+        let config = Arc::new(
+            config(&self.settings, identity)
+                .validate()
+                .map_err(|error| error.to_string())?,
+        );
         let runtime = self.runtime.clone();
         let state_machine_dropped = CancellationToken::new();
-        let listener = RegistryListener { runtime, _dropped: state_machine_dropped.clone().drop_guard() };
+        let listener = RegistryListener {
+            runtime,
+            _dropped: state_machine_dropped.clone().drop_guard(),
+        };
         let machine = store.state_machine(Arc::new(listener));
         let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
         if is_only_voter(&shared, identity.id) {
             // Lead at once instead of waiting for the election timeout.
-            raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
+            raft.trigger()
+                .elect(false)
+                .await
+                .map_err(|error| error.to_string())?;
         }
-        // Before the node counts as loaded: the settings do not name the members that have joined, such as non-voters.
-        let stored = raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
+        // Before the node counts as loaded: the settings do not name the members that have joined,
+        // such as non-voters.
+        let stored = raft
+            .with_raft_state(|state| state.membership_state.effective().membership().clone())
+            .await;
         let stored = stored.map_err(|error| error.to_string())?;
         if stored.nodes().next().is_some() {
-            self.set_cluster_members(&stored.nodes().map(|(id, member)| (*id, member.clone())).collect());
+            self.set_cluster_members(
+                &stored
+                    .nodes()
+                    .map(|(id, member)| (*id, member.clone()))
+                    .collect(),
+            );
         }
         let snapshots = store.snapshots();
         let log = store.log();
@@ -285,23 +360,31 @@ impl Group {
         Ok(running)
     }
 
-    /// Fails if the store was in use but has been emptied, because the node may have forgotten its votes. On first use,
-    /// writes the marks in the store and in the identity file by which that is detected.
+    /// Fails if the store was in use but has been emptied, because the node may have forgotten its
+    /// votes. On first use, writes the marks in the store and in the identity file by which that is
+    /// detected.
     async fn check_store(&self, identity: MemberIdentity, store: &Store) -> Result<(), String> {
         let file = self.identity_file();
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let is_owned = store.value(OWNED).map_err(|error| text(&error))?.is_some();
         if file.is_used().map_err(|error| text(&error))? {
-            return if is_owned { Ok(()) } else { Err(emptied(&self.bootstrap.dir)) };
+            return if is_owned {
+                Ok(())
+            } else {
+                Err(emptied(&self.bootstrap.dir))
+            };
         }
         if !is_owned {
-            store.put_value(OWNED, bytes::Bytes::from_static(b"1")).await.map_err(|error| text(&error))?;
+            store
+                .put_value(OWNED, bytes::Bytes::from_static(b"1"))
+                .await
+                .map_err(|error| text(&error))?;
         }
         file.mark_used(identity).map_err(|error| text(&error))
     }
 
-    /// Passes the whole state that was loaded from disk to the registry, so that queries see it. Uses batches, so that
-    /// the node's lock is never held for long.
+    /// Passes the whole state that was loaded from disk to the registry, so that queries see it.
+    /// Uses batches, so that the node's lock is never held for long.
     fn show(&self, shared: &SharedAppliedState) {
         let state = shared.current().state;
         let mut changes = state.changes().peekable();
@@ -309,13 +392,19 @@ impl Group {
             return;
         }
         while changes.peek().is_some() {
-            feed_node(&self.runtime, Input::Committed(changes.by_ref().take(CHANGES).collect()));
+            feed_node(
+                &self.runtime,
+                Input::Committed(changes.by_ref().take(CHANGES).collect()),
+            );
         }
-        tracing::info!(count = state.count(), "restored persistent instances, settings and configs");
+        tracing::info!(
+            count = state.count(),
+            "restored persistent instances, settings and configs"
+        );
     }
 
-    /// Runs the background tasks of a Raft member, such as joining, catching up, compacting the log and
-    /// cross-checking data. Ends them all when Raft has to stop, and returns the reason.
+    /// Runs the background tasks of a Raft member, such as joining, catching up, compacting the log
+    /// and cross-checking data. Ends them all when Raft has to stop, and returns the reason.
     async fn run_member(&self, running: &Arc<RunningRaft>, stop: &CancellationToken) -> StopReason {
         let join = async {
             self.bootstrap_or_join().await;
@@ -344,8 +433,9 @@ impl Group {
         }
     }
 
-    /// Follows the Raft membership, and connects this node to the current members after each change. Also turns off
-    /// openraft's timers while this node leads alone. Returns when this node is removed or Raft fails.
+    /// Follows the Raft membership, and connects this node to the current members after each
+    /// change. Also turns off openraft's timers while this node leads alone. Returns when this node
+    /// is removed or Raft fails.
     async fn watch_members(&self, running: &RunningRaft) -> StopReason {
         let mut changes = running.raft.metrics();
         let mut known: Option<BTreeMap<u64, RaftMember>> = None;
@@ -357,16 +447,19 @@ impl Group {
             if let Err(fatal) = &metrics.running_state {
                 return failure(fatal);
             }
-            let members: BTreeMap<u64, RaftMember> =
-                metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect();
+            let members: BTreeMap<u64, RaftMember> = metrics
+                .membership_config
+                .nodes()
+                .map(|(id, member)| (*id, member.clone()))
+                .collect();
             let committed = metrics.committed_membership_config.membership();
             let is_member = members.contains_key(&running.identity.id);
             if was_member && !is_member && committed.get_node(&running.identity.id).is_none() {
                 return StopReason::Removed;
             }
             was_member |= is_member;
-            // A leader without followers needs no heartbeats and no elections. They would be half of what an idle node
-            // does.
+            // A leader without followers needs no heartbeats and no elections. They would be half
+            // of what an idle node does.
             let needs_ticks = members.len() != 1 || metrics.state != ServerState::Leader;
             if ticks != needs_ticks {
                 ticks = needs_ticks;
@@ -381,24 +474,40 @@ impl Group {
                 now.running_state.is_err()
                     || now.state != metrics.state
                     || now.membership_config.log_id() != metrics.membership_config.log_id()
-                    || now.committed_membership_config.log_id() != metrics.committed_membership_config.log_id()
+                    || now.committed_membership_config.log_id()
+                        != metrics.committed_membership_config.log_id()
             };
             while !has_changed(&changes.borrow_watched()) {
                 if changes.changed().await.is_err() {
                     // Each call now returns why openraft has stopped.
-                    return failure(&running.raft.is_initialized().await.err().unwrap_or(Fatal::Stopped));
+                    return failure(
+                        &running
+                            .raft
+                            .is_initialized()
+                            .await
+                            .err()
+                            .unwrap_or(Fatal::Stopped),
+                    );
                 }
             }
         }
     }
 
-    /// Makes the Raft members the members for Distro too: connects to new ones, and drops the connections to removed
-    /// ones. Uses this node's current address instead of its stored one, so that it does not dial itself.
+    /// Makes the Raft members the members for Distro too: connects to new ones, and drops the
+    /// connections to removed ones. Uses this node's current address instead of its stored one, so
+    /// that it does not dial itself.
     pub(super) fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
-        let address =
-            |member: &RaftMember| if member.node == self.disk_id { self.address() } else { member.address.clone() };
-        let members: BTreeMap<CompactString, _> =
-            members.values().map(|member| (address(member), member.suffrage)).collect();
+        let address = |member: &RaftMember| {
+            if member.node == self.disk_id {
+                self.address()
+            } else {
+                member.address.clone()
+            }
+        };
+        let members: BTreeMap<CompactString, _> = members
+            .values()
+            .map(|member| (address(member), member.suffrage))
+            .collect();
         for pool in [&self.clients, &*self.control] {
             pool.retain(|address| members.contains_key(address));
         }
@@ -432,18 +541,25 @@ fn is_only_voter(shared: &SharedAppliedState, id: u64) -> bool {
 
 /// The error message for a store that was emptied although this node has been a member.
 fn emptied(dir: &Path) -> String {
-    format!("the store in {} was emptied, so this node has forgotten its votes. {DAMAGE_ADVICE}", dir.display())
+    format!(
+        "the store in {} was emptied, so this node has forgotten its votes. {DAMAGE_ADVICE}",
+        dir.display()
+    )
 }
 
-/// Converts a fatal error of openraft into the reason for stopping. Panics if openraft has panicked: a node goes on
-/// after an error of the disk, but not after a bug.
+/// Converts a fatal error of openraft into the reason for stopping. Panics if openraft has
+/// panicked: a node goes on after an error of the disk, but not after a bug.
 fn failure(fatal: &Fatal<TypeConfig>) -> StopReason {
-    assert!(!matches!(fatal, Fatal::Panicked), "a task of openraft has panicked");
+    assert!(
+        !matches!(fatal, Fatal::Panicked),
+        "a task of openraft has panicked"
+    );
     StopReason::Broken(fatal.to_string())
 }
 
 impl RunningRaft {
-    /// Stops openraft, waits until it applies nothing more, and records the end of the log in the witness file.
+    /// Stops openraft, waits until it applies nothing more, and records the end of the log in the
+    /// witness file.
     async fn shut_down(&self) {
         // It never returns an error.
         let _ = self.raft.shutdown().await;
@@ -454,7 +570,8 @@ impl RunningRaft {
     }
 }
 
-/// Passes an input to the engine that the engine never refuses. A refusal is ignored, but panics in debug builds.
+/// Passes an input to the engine that the engine never refuses. A refusal is ignored, but panics in
+/// debug builds.
 pub(super) fn feed_node(runtime: &Runtime, input: Input) {
     let answer = runtime.handle(input);
     debug_assert!(answer.is_ok(), "the node refused {answer:?}");
@@ -462,8 +579,10 @@ pub(super) fn feed_node(runtime: &Runtime, input: Input) {
 
 /// Translates Roster's Raft settings into the configuration of openraft for this member.
 fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
-    // Writing a snapshot takes a core for a while, so not all members write theirs at the same log entry.
-    let snapshot_entries = settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);
+    // Writing a snapshot takes a core for a while, so not all members write theirs at the same log
+    // entry.
+    let snapshot_entries =
+        settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);
     Config {
         cluster_name: "roster".into(),
         heartbeat_interval: settings.heartbeat.as_millis() as u64,
@@ -474,7 +593,8 @@ fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
         enable_leader_restore: Some(false),
 
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
-        // With a lower threshold a follower could be sent a snapshot although the log still has all that it lacks.
+        // With a lower threshold a follower could be sent a snapshot although the log still has all
+        // that it lacks.
         replication_lag_threshold: snapshot_entries + settings.kept_entries,
         max_in_snapshot_log_to_keep: settings.kept_entries,
         purge_batch_size: 1_024,

@@ -1,10 +1,11 @@
 //! Changes of the members. The leader makes them, one at a time.
 //!
-//! The membership stores which members are non-voters. A member that joins gets a vote only if it is not stored as one, so
-//! neither a restart nor another leader promotes a non-voter.
+//! The membership stores which members are non-voters. A member that joins gets a vote only if it
+//! is not stored as one, so neither a restart nor another leader promotes a non-voter.
 //!
-//! A change has one deadline, which the leader is told. The node that asks waits a little longer than the leader works,
-//! so nobody is told that a change failed while it still goes on. If the outcome is not known, the caller is told so.
+//! A change has one deadline, which the leader is told. The node that asks waits a little longer
+//! than the leader works, so nobody is told that a change failed while it still goes on. If the
+//! outcome is not known, the caller is told so.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,26 +51,32 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Pause before each try to finish a change of voters that was interrupted.
 const JOINT_PAUSE: Duration = Duration::from_secs(1);
-/// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever
-/// used twice.
+/// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry,
+/// so no id is ever used twice.
 const FIRST_JOINED_ID: u64 = 1_000;
 
 impl Group {
-    /// Changes a member, or transfers the leadership, through whichever node leads. Retries while there is no
-    /// leader or the leader changes, until the operation times out. Returns the id of the affected member. After
-    /// `GroupError::Unknown` the change may still be made.
+    /// Changes a member, or transfers the leadership, through whichever node leads. Retries while
+    /// there is no leader or the leader changes, until the operation times out. Returns the id of
+    /// the affected member. After `GroupError::Unknown` the change may still be made.
     pub(super) async fn change(&self, change: Change) -> Result<u64, GroupError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
             let running = self.running().map_err(GroupError::Unavailable)?;
             let (result, last) = match running.leader() {
-                Some((id, _)) if id == running.identity.id => {
-                    (self.change_here(change.clone(), deadline).await, "another member became the leader".to_owned())
-                }
-                Some((_, RaftMember { address, .. })) => {
-                    (self.request_change(&address, change.clone(), deadline).await, format!("{address} does not lead"))
-                }
-                None => (Err(MemberChangeError::NotLeader), "there is no leader that a majority follows".to_owned()),
+                Some((id, _)) if id == running.identity.id => (
+                    self.change_here(change.clone(), deadline).await,
+                    "another member became the leader".to_owned(),
+                ),
+                Some((_, RaftMember { address, .. })) => (
+                    self.request_change(&address, change.clone(), deadline)
+                        .await,
+                    format!("{address} does not lead"),
+                ),
+                None => (
+                    Err(MemberChangeError::NotLeader),
+                    "there is no leader that a majority follows".to_owned(),
+                ),
             };
             match result {
                 Ok(id) => return Ok(id),
@@ -84,81 +91,121 @@ impl Group {
         }
     }
 
-    /// If this node leads and another member is up, tries for up to 2 s to transfer the leadership. A failure is only
-    /// logged. Call it before the node stops, so that the group need not wait for an election.
+    /// If this node leads and another member is up, tries for up to 2 s to transfer the leadership.
+    /// A failure is only logged. Call it before the node stops, so that the group need not wait for
+    /// an election.
     pub async fn hand_over(&self) {
         if self.members_up().is_empty() {
             return;
         }
-        let to_any = Change::Transfer(proto::TransferTo { address: String::new() });
-        match timeout(HAND_OVER_TIMEOUT, self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT)).await {
+        let to_any = Change::Transfer(proto::TransferTo {
+            address: String::new(),
+        });
+        match timeout(
+            HAND_OVER_TIMEOUT,
+            self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT),
+        )
+        .await
+        {
             Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
             Ok(Err(MemberChangeError::NotLeader)) => {}
-            Ok(Err(why)) => tracing::debug!(why = why.to_string(), "leadership was not handed over"),
-            Err(_) => tracing::warn!("no other member took over the leadership in time; there will be an election"),
+            Ok(Err(why)) => {
+                tracing::debug!(why = why.to_string(), "leadership was not handed over")
+            }
+            Err(_) => tracing::warn!(
+                "no other member took over the leadership in time; there will be an election"
+            ),
         }
     }
 
-    /// As the leader: makes a change of the members, one at a time, and returns the id of the affected member. Other
-    /// nodes fail with `NotLeader`. Once begun, the change goes on even if the caller stops waiting. `deadline` only
-    /// limits how long a new voter may catch up, so the call may end later.
-    pub(super) async fn change_here(&self, change: Change, deadline: Instant) -> Result<u64, MemberChangeError> {
+    /// As the leader: makes a change of the members, one at a time, and returns the id of the
+    /// affected member. Other nodes fail with `NotLeader`. Once begun, the change goes on even if
+    /// the caller stops waiting. `deadline` only limits how long a new voter may catch up, so the
+    /// call may end later.
+    pub(super) async fn change_here(
+        &self,
+        change: Change,
+        deadline: Instant,
+    ) -> Result<u64, MemberChangeError> {
         let running = self.running()?;
-        if running.leader().is_none_or(|(id, _)| id != running.identity.id) {
+        if running
+            .leader()
+            .is_none_or(|(id, _)| id != running.identity.id)
+        {
             return Err(MemberChangeError::NotLeader);
         }
         let lock = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await;
-        let lock = lock.map_err(|_| MemberChangeError::refused("the members are being changed already"))?;
-        // A task of its own finishes the change even if the caller stops waiting. A joining node stops waiting as soon
-        // as it gets its identity.
+        let lock =
+            lock.map_err(|_| MemberChangeError::refused("the members are being changed already"))?;
+        // A task of its own finishes the change even if the caller stops waiting. A joining node
+        // stops waiting as soon as it gets its identity.
         let group = self.arc();
         let done = tokio::spawn(async move {
             let _lock = lock;
             match change {
                 Change::Join(join) => group.join(&running, &join.address, deadline).await,
                 Change::Leave(leave) => group.leave(&running, &leave.address).await,
-                Change::SetSuffrage(set) if set.non_voter => group.demote(&running, &set.address).await,
+                Change::SetSuffrage(set) if set.non_voter => {
+                    group.demote(&running, &set.address).await
+                }
                 Change::SetSuffrage(set) => group.promote(&running, &set.address, deadline).await,
                 Change::Transfer(to) => group.transfer(&running, &to.address).await,
             }
         });
-        done.await.map_err(|panic| MemberChangeError::Unknown(panic.to_string()))?
+        done.await
+            .map_err(|panic| MemberChangeError::Unknown(panic.to_string()))?
     }
 
-    /// Finishes changes of voters that were left half done, whenever this node leads. Never returns.
+    /// Finishes changes of voters that were left half done, whenever this node leads. Never
+    /// returns.
     ///
-    /// Openraft writes the second entry of a change only for a caller that still waits at the same leader. Until then
-    /// the configuration is joint: it also needs a quorum of the former voters, and so may not survive the loss of one
-    /// node.
+    /// Openraft writes the second entry of a change only for a caller that still waits at the same
+    /// leader. Until then the configuration is joint: it also needs a quorum of the former voters,
+    /// and so may not survive the loss of one node.
     pub(super) async fn leave_joint_configurations(&self, running: &RunningRaft) {
-        let is_due =
-            |metrics: &RaftMetrics| metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1;
+        let is_due = |metrics: &RaftMetrics| {
+            metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1
+        };
         loop {
-            let _ = running.raft.wait(None).metrics(is_due, "the configuration is joint").await;
+            let _ = running
+                .raft
+                .wait(None)
+                .metrics(is_due, "the configuration is joint")
+                .await;
             sleep(JOINT_PAUSE).await;
             // Whoever has the lock finishes their own change.
             if is_due(&running.metrics())
                 && let Ok(_lock) = self.changing_members.try_lock()
             {
-                match running.commit_members(end_of_joint(&running.members())).await {
-                    Ok(()) => tracing::info!("finished a change of the members that was interrupted"),
-                    Err(error) => tracing::debug!(%error, "an interrupted change of the members is not finished yet"),
+                match running
+                    .commit_members(end_of_joint(&running.members()))
+                    .await
+                {
+                    Ok(()) => {
+                        tracing::info!("finished a change of the members that was interrupted")
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "an interrupted change of the members is not finished yet")
+                    }
                 }
             }
         }
     }
 
-    /// The main addresses of the other members that the failure detector sees as up, and that so could take over as
-    /// leader.
+    /// The main addresses of the other members that the failure detector sees as up, and that so
+    /// could take over as leader.
     fn members_up(&self) -> BTreeSet<CompactString> {
         let cluster = self.runtime.cluster();
-        let up = cluster.peers.iter().filter(|peer| peer.state == MemberState::Up);
+        let up = cluster
+            .peers
+            .iter()
+            .filter(|peer| peer.state == MemberState::Up);
         up.map(|peer| peer.listed_address.clone()).collect()
     }
 
-    /// As the leader: adds the node at `address` as a learner, in place of any former member at that address. It gets
-    /// the suffrage of the former member, or else the one that it asks for. A voter gets its vote when it has the log.
-    /// Returns the id of the new member.
+    /// As the leader: adds the node at `address` as a learner, in place of any former member at
+    /// that address. It gets the suffrage of the former member, or else the one that it asks for. A
+    /// voter gets its vote when it has the log. Returns the id of the new member.
     async fn join(
         &self,
         running: &Arc<RunningRaft>,
@@ -171,33 +218,66 @@ impl Group {
             // With a second member, the stored address could not be corrected without a loss.
             return Err(MemberChangeError::refused(problem));
         }
-        let NodeStatus { disk_id, has_data, newest_version, suffrage, .. } = self.node_at(address).await?;
+        let NodeStatus {
+            disk_id,
+            has_data,
+            newest_version,
+            suffrage,
+            ..
+        } = self.node_at(address).await?;
         BinaryTooOld::check(running.shared.version(), newest_version)
             .map_err(|error| format!("{address} cannot join: {error}"))?;
-        let member = RaftMember { address: address.into(), node: disk_id, suffrage };
+        let member = RaftMember {
+            address: address.into(),
+            node: disk_id,
+            suffrage,
+        };
         let (id, suffrage) = match running.member_at(address) {
             // An earlier attempt added it, but may not have made it a voter.
             Some((id, known)) if known.node == disk_id => (id, known.suffrage),
             _ if has_data => {
-                let why = format!("{address} has data of a group; start it with a new data directory");
+                let why =
+                    format!("{address} has data of a group; start it with a new data directory");
                 return Err(MemberChangeError::Refused(why));
             }
             Some((old, known)) if known.suffrage.is_non_voter() => {
-                tracing::info!(address, old, "replacing the non-voter at this address: its directory was emptied");
-                (running.replace_non_voter(old, member).await?, Suffrage::NonVoter)
+                tracing::info!(
+                    address,
+                    old,
+                    "replacing the non-voter at this address: its directory was emptied"
+                );
+                (
+                    running.replace_non_voter(old, member).await?,
+                    Suffrage::NonVoter,
+                )
             }
             Some((old, _)) => {
                 self.check_quorum_without(running, old).await?;
-                tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
+                tracing::info!(
+                    address,
+                    old,
+                    "removing the old member at this address: its directory was emptied"
+                );
                 running.remove(old).await?;
-                (running.add(RaftMember { suffrage: Suffrage::Voter, ..member }).await?, Suffrage::Voter)
+                (
+                    running
+                        .add(RaftMember {
+                            suffrage: Suffrage::Voter,
+                            ..member
+                        })
+                        .await?,
+                    Suffrage::Voter,
+                )
             }
             None => {
                 if suffrage.is_non_voter() {
                     running.check_version_for_non_voters()?;
                 }
                 if running.members().nodes().count() >= CLUSTER_SIZE {
-                    return Err(format!("a cluster has at most {CLUSTER_SIZE} members; remove one first").into());
+                    return Err(format!(
+                        "a cluster has at most {CLUSTER_SIZE} members; remove one first"
+                    )
+                    .into());
                 }
                 (running.add(member).await?, suffrage)
             }
@@ -206,65 +286,119 @@ impl Group {
             if !running.has_caught_up(id, deadline).await {
                 return Err(self.give_up_joining(running, id, address).await);
             }
-            running.commit_members(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await?;
+            running
+                .commit_members(ChangeMembers::AddVoterIds(BTreeSet::from([id])))
+                .await?;
         }
         tracing::info!(address, id, ?suffrage, "a member joined");
         Ok(id)
     }
 
-    /// Handles a new voter that has not caught up in time. A learner that still answers stays (`Unknown`), and any other
-    /// is removed (`Refused`).
-    async fn give_up_joining(&self, running: &RunningRaft, id: u64, address: &str) -> MemberChangeError {
+    /// Handles a new voter that has not caught up in time. A learner that still answers stays
+    /// (`Unknown`), and any other is removed (`Refused`).
+    async fn give_up_joining(
+        &self,
+        running: &RunningRaft,
+        id: u64,
+        address: &str,
+    ) -> MemberChangeError {
         if self.takes_part(running, id, address).await {
-            // Its link is slow. Removing it would discard all that it has received. It asks again by itself.
+            // Its link is slow. Removing it would discard all that it has received. It asks again
+            // by itself.
             return MemberChangeError::Unknown(format!(
                 "{address} is still receiving the data, and gets its vote when it has all"
             ));
         }
         let why = "the new node did not receive the whole log in time; it is not a member";
-        running.remove(id).await.err().unwrap_or_else(|| MemberChangeError::refused(why))
+        running
+            .remove(id)
+            .await
+            .err()
+            .unwrap_or_else(|| MemberChangeError::refused(why))
     }
 
     /// Whether the node at `address` answers as the member `id`.
     async fn takes_part(&self, running: &RunningRaft, id: u64, address: &str) -> bool {
-        self.node_at(address).await.is_ok_and(|node| node.is_member(running.identity.group, id))
+        self.node_at(address)
+            .await
+            .is_ok_and(|node| node.is_member(running.identity.group, id))
     }
 
     /// As the leader: makes the member at `address` a voter, if it answers and has the log.
-    async fn promote(&self, running: &RunningRaft, address: &str, deadline: Instant) -> Result<u64, MemberChangeError> {
-        let (id, member) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+    async fn promote(
+        &self,
+        running: &RunningRaft,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<u64, MemberChangeError> {
+        let (id, member) = running
+            .member_at(address)
+            .ok_or_else(|| MemberChangeError::no_member(address))?;
         if running.members().voter_ids().any(|voter| voter == id) {
             return Ok(id);
         }
         // A dead member has the whole log too, if nothing was written since.
         if !self.takes_part(running, id, address).await {
-            return Err(format!("{address} does not take part in the group; start it before you promote it").into());
+            return Err(format!(
+                "{address} does not take part in the group; start it before you promote it"
+            )
+            .into());
         }
         if !running.has_caught_up(id, deadline).await {
-            return Err(format!("{address} is still receiving the data; promote it when it has all").into());
+            return Err(format!(
+                "{address} is still receiving the data; promote it when it has all"
+            )
+            .into());
         }
-        running.set_suffrage(id, RaftMember { suffrage: Suffrage::Voter, ..member }).await?;
+        running
+            .set_suffrage(
+                id,
+                RaftMember {
+                    suffrage: Suffrage::Voter,
+                    ..member
+                },
+            )
+            .await?;
         tracing::info!(address, id, "a member was promoted to a voter");
         Ok(id)
     }
 
-    /// As the leader: makes the member at `address` a non-voter, unless that would leave no live quorum. To demote
-    /// itself, the leader hands over and returns `NotLeader`, so that the caller asks its successor.
-    async fn demote(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
-        let (id, member) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+    /// As the leader: makes the member at `address` a non-voter, unless that would leave no live
+    /// quorum. To demote itself, the leader hands over and returns `NotLeader`, so that the caller
+    /// asks its successor.
+    async fn demote(
+        &self,
+        running: &Arc<RunningRaft>,
+        address: &str,
+    ) -> Result<u64, MemberChangeError> {
+        let (id, member) = running
+            .member_at(address)
+            .ok_or_else(|| MemberChangeError::no_member(address))?;
         if member.suffrage.is_non_voter() {
             return Ok(id);
         }
         running.check_version_for_non_voters()?;
         self.prepare_to_end_vote(running, id).await?;
-        running.set_suffrage(id, RaftMember { suffrage: Suffrage::NonVoter, ..member }).await?;
+        running
+            .set_suffrage(
+                id,
+                RaftMember {
+                    suffrage: Suffrage::NonVoter,
+                    ..member
+                },
+            )
+            .await?;
         tracing::info!(address, id, "a member was demoted to a non-voter");
         Ok(id)
     }
 
-    /// Checks that the group works without the vote of the member `id`. If that is this leader, hands over and returns
-    /// `NotLeader`, so that the next leader makes the change.
-    async fn prepare_to_end_vote(&self, running: &Arc<RunningRaft>, id: u64) -> Result<(), MemberChangeError> {
+    /// Checks that the group works without the vote of the member `id`. If that is this leader,
+    /// hands over and returns `NotLeader`, so that the next leader makes the change.
+    async fn prepare_to_end_vote(
+        &self,
+        running: &Arc<RunningRaft>,
+        id: u64,
+    ) -> Result<(), MemberChangeError> {
         self.check_quorum_without(running, id).await?;
         if id == running.identity.id {
             self.transfer(running, "").await?;
@@ -273,28 +407,41 @@ impl Group {
         Ok(())
     }
 
-    /// Refuses to remove a voter unless a quorum is alive both with it and without it. Such a change could never be
-    /// committed, and no later write either.
-    async fn check_quorum_without(&self, running: &RunningRaft, removed: u64) -> Result<(), MemberChangeError> {
+    /// Refuses to remove a voter unless a quorum is alive both with it and without it. Such a
+    /// change could never be committed, and no later write either.
+    async fn check_quorum_without(
+        &self,
+        running: &RunningRaft,
+        removed: u64,
+    ) -> Result<(), MemberChangeError> {
         let own = running.identity;
         let members = running.members();
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         let remaining = &voters - &BTreeSet::from([removed]);
         if remaining.is_empty() {
-            return Err(MemberChangeError::refused("the last voter cannot be removed or demoted"));
+            return Err(MemberChangeError::refused(
+                "the last voter cannot be removed or demoted",
+            ));
         }
         let is_enough = |alive: &BTreeSet<u64>| {
-            [&voters, &remaining].iter().all(|set| set.intersection(alive).count() * 2 > set.len())
+            [&voters, &remaining]
+                .iter()
+                .all(|set| set.intersection(alive).count() * 2 > set.len())
         };
         let others = running.other_addresses();
-        let mut answers: FuturesUnordered<_> = others.iter().map(|address| self.node_at(address)).collect();
+        let mut answers: FuturesUnordered<_> =
+            others.iter().map(|address| self.node_at(address)).collect();
         let mut alive = BTreeSet::from([own.id]);
         while !is_enough(&alive) {
             let Some(answer) = answers.next().await else {
-                let dead: Vec<String> =
-                    voters.difference(&alive).filter_map(|id| members.get_node(id)).map(ToString::to_string).collect();
+                let dead: Vec<String> = voters
+                    .difference(&alive)
+                    .filter_map(|id| members.get_node(id))
+                    .map(ToString::to_string)
+                    .collect();
                 return Err(MemberChangeError::Refused(format!(
-                    "this change would leave no living quorum, because these members do not take part: {}. Start or remove them first",
+                    "this change would leave no living quorum, because these members do not take \
+                     part: {}. Start or remove them first",
                     dead.join(", ")
                 )));
             };
@@ -308,27 +455,43 @@ impl Group {
         Ok(())
     }
 
-    /// As the leader: removes the member at `address`, unless that would leave no live quorum. To remove itself, the
-    /// leader hands over and returns `NotLeader`, so that the caller asks its successor.
-    async fn leave(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
-        let (id, _) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+    /// As the leader: removes the member at `address`, unless that would leave no live quorum. To
+    /// remove itself, the leader hands over and returns `NotLeader`, so that the caller asks its
+    /// successor.
+    async fn leave(
+        &self,
+        running: &Arc<RunningRaft>,
+        address: &str,
+    ) -> Result<u64, MemberChangeError> {
+        let (id, _) = running
+            .member_at(address)
+            .ok_or_else(|| MemberChangeError::no_member(address))?;
         self.prepare_to_end_vote(running, id).await?;
         running.remove(id).await?;
         tracing::info!(address, id, "a member left");
         Ok(id)
     }
 
-    /// As the leader: transfers the leadership to the member at `address`, or to the most up-to-date voter if that is
-    /// empty. Waits for the result, and returns the id of the new leader. A transfer to this node itself does nothing.
-    async fn transfer(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
+    /// As the leader: transfers the leadership to the member at `address`, or to the most
+    /// up-to-date voter if that is empty. Waits for the result, and returns the id of the new
+    /// leader. A transfer to this node itself does nothing.
+    async fn transfer(
+        &self,
+        running: &Arc<RunningRaft>,
+        address: &str,
+    ) -> Result<u64, MemberChangeError> {
         let to = if address.is_empty() {
-            running
-                .most_up_to_date(&self.members_up())
-                .ok_or_else(|| MemberChangeError::Refused("there is no other member that could lead".into()))?
+            running.most_up_to_date(&self.members_up()).ok_or_else(|| {
+                MemberChangeError::Refused("there is no other member that could lead".into())
+            })?
         } else {
-            let (id, member) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+            let (id, member) = running
+                .member_at(address)
+                .ok_or_else(|| MemberChangeError::no_member(address))?;
             if member.suffrage.is_non_voter() {
-                return Err(format!("{address} is a non-voter and cannot lead; promote it first").into());
+                return Err(
+                    format!("{address} is a non-voter and cannot lead; promote it first").into(),
+                );
             }
             id
         };
@@ -340,26 +503,42 @@ impl Group {
         if !address.is_empty() {
             // Openraft steps down even if that member is dead.
             let answered = self.node_at(address).await;
-            answered.map_err(|why| MemberChangeError::Refused(format!("{address} cannot lead: {why}")))?;
+            answered.map_err(|why| {
+                MemberChangeError::Refused(format!("{address} cannot lead: {why}"))
+            })?;
         }
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so this may take
-        // several attempts.
+        // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so
+        // this may take several attempts.
         while running.leader().is_some_and(|(id, _)| id == own) && Instant::now() < deadline {
-            running.raft.trigger().transfer_leader(to).await.map_err(MemberChangeError::refused)?;
-            let moved = |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != own);
+            running
+                .raft
+                .trigger()
+                .transfer_leader(to)
+                .await
+                .map_err(MemberChangeError::refused)?;
+            let moved =
+                |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != own);
             // The condition of the loop looks at the result.
-            let _ = running.raft.wait(Some(TRANSFER_ATTEMPT)).metrics(moved, "another member leads").await;
+            let _ = running
+                .raft
+                .wait(Some(TRANSFER_ATTEMPT))
+                .metrics(moved, "another member leads")
+                .await;
         }
         match running.leader() {
             Some((id, _)) if id == to || (address.is_empty() && id != own) => Ok(id),
-            Some((id, _)) if id == own => {
-                Err(MemberChangeError::Refused("no other member took over the leadership".into()))
-            }
+            Some((id, _)) if id == own => Err(MemberChangeError::Refused(
+                "no other member took over the leadership".into(),
+            )),
             // Another member was elected, or is about to be.
             leader => {
                 let leads = leader.map_or("nobody".into(), |(_, leader)| leader.address);
-                let asked = if address.is_empty() { "another member" } else { address };
+                let asked = if address.is_empty() {
+                    "another member"
+                } else {
+                    address
+                };
                 Err(MemberChangeError::Unknown(format!(
                     "{asked} was asked to lead and did not take over in time; {leads} leads now"
                 )))
@@ -369,24 +548,36 @@ impl Group {
 }
 
 impl RunningRaft {
-    /// The id and the record of the voter or learner with this main address, in the newest membership.
+    /// The id and the record of the voter or learner with this main address, in the newest
+    /// membership.
     fn member_at(&self, address: &str) -> Option<(u64, RaftMember)> {
         let metrics = self.metrics();
-        let found = metrics.membership_config.nodes().find(|(_, member)| member.address == address);
+        let found = metrics
+            .membership_config
+            .nodes()
+            .find(|(_, member)| member.address == address);
         found.map(|(id, member)| (*id, member.clone()))
     }
 
-    /// As the leader: chooses a successor, the other voter that has received most of the log. Voters whose addresses
-    /// are in `up` come first. `None` if this node does not lead, or is the only voter.
+    /// As the leader: chooses a successor, the other voter that has received most of the log.
+    /// Voters whose addresses are in `up` come first. `None` if this node does not lead, or is the
+    /// only voter.
     fn most_up_to_date(&self, up: &BTreeSet<CompactString>) -> Option<u64> {
         let metrics = self.metrics();
         let replicated = metrics.replication?;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let others = replicated.into_iter().filter(|(id, _)| *id != self.identity.id && voters.contains(id));
+        let others = replicated
+            .into_iter()
+            .filter(|(id, _)| *id != self.identity.id && voters.contains(id));
         let is_up = |id: &u64| {
-            metrics.membership_config.membership().get_node(id).is_some_and(|member| up.contains(&member.address))
+            metrics
+                .membership_config
+                .membership()
+                .get_node(id)
+                .is_some_and(|member| up.contains(&member.address))
         };
-        let best = others.max_by_key(|(id, matched)| (is_up(id), matched.as_ref().map(|matched| matched.index)));
+        let best = others
+            .max_by_key(|(id, matched)| (is_up(id), matched.as_ref().map(|matched| matched.index)));
         best.map(|(id, _)| id)
     }
 
@@ -395,92 +586,147 @@ impl RunningRaft {
         let (version, needed) = (self.shared.version(), ClusterVersion::NON_VOTERS);
         if version < needed {
             return Err(MemberChangeError::Refused(format!(
-                "non-voters need cluster version {needed}, and the cluster has {version}. Upgrade all nodes, and remove max_cluster_version"
+                "non-voters need cluster version {needed}, and the cluster has {version}. Upgrade \
+                 all nodes, and remove max_cluster_version"
             )));
         }
         Ok(())
     }
 
-    /// As the leader: commits a blank entry, whose index makes the id of a new member unique. Returns that id.
+    /// As the leader: commits a blank entry, whose index makes the id of a new member unique.
+    /// Returns that id.
     async fn new_member_id(&self) -> Result<u64, MemberChangeError> {
         let blank = timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await;
-        let blank = blank.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
+        let blank = blank
+            .map_err(|_| MemberChangeError::no_quorum())?
+            .map_err(MemberChangeError::of_write)?;
         Ok(FIRST_JOINED_ID + blank.log_id.index)
     }
 
-    /// As the leader: adds a learner, without waiting for it to catch up, and returns its new member id.
+    /// As the leader: adds a learner, without waiting for it to catch up, and returns its new
+    /// member id.
     async fn add(&self, member: RaftMember) -> Result<u64, MemberChangeError> {
         let id = self.new_member_id().await?;
         let added = timeout(COMMIT_TIMEOUT, self.raft.add_learner(id, member, false)).await;
-        added.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
+        added
+            .map_err(|_| MemberChangeError::no_quorum())?
+            .map_err(MemberChangeError::of_write)?;
         Ok(id)
     }
 
-    /// As the leader: replaces the non-voter `old` with a new non-voter, and returns its member id. It takes one log entry.
-    /// If the leader died between two, the next one would not know that the address was that of a non-voter.
-    async fn replace_non_voter(&self, old: u64, member: RaftMember) -> Result<u64, MemberChangeError> {
+    /// As the leader: replaces the non-voter `old` with a new non-voter, and returns its member id.
+    /// It takes one log entry. If the leader died between two, the next one would not know that the
+    /// address was that of a non-voter.
+    async fn replace_non_voter(
+        &self,
+        old: u64,
+        member: RaftMember,
+    ) -> Result<u64, MemberChangeError> {
         let id = self.new_member_id().await?;
         let remove = ChangeMembers::RemoveNodes(BTreeSet::from([old]));
-        let add =
-            ChangeMembers::AddNodes(BTreeMap::from([(id, RaftMember { suffrage: Suffrage::NonVoter, ..member })]));
-        self.commit_members(ChangeMembers::Batch(vec![remove, add])).await?;
+        let add = ChangeMembers::AddNodes(BTreeMap::from([(
+            id,
+            RaftMember {
+                suffrage: Suffrage::NonVoter,
+                ..member
+            },
+        )]));
+        self.commit_members(ChangeMembers::Batch(vec![remove, add]))
+            .await?;
         Ok(id)
     }
 
-    /// As the leader: stores the new suffrage of the member `id`, and gives or takes its vote in the same change.
+    /// As the leader: stores the new suffrage of the member `id`, and gives or takes its vote in
+    /// the same change.
     async fn set_suffrage(&self, id: u64, member: RaftMember) -> Result<(), MemberChangeError> {
         let vote = match member.suffrage {
             Suffrage::Voter => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
             Suffrage::NonVoter => ChangeMembers::RemoveVoters(BTreeSet::from([id])),
         };
         let store = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
-        self.commit_members(ChangeMembers::Batch(vec![store, vote])).await
+        self.commit_members(ChangeMembers::Batch(vec![store, vote]))
+            .await
     }
 
-    /// Waits until the learner `id` has all entries that are in the log now, because a dead or empty voter could cost
-    /// the group its quorum. Gives up shortly before `deadline`. Also true if this node no longer leads.
+    /// Waits until the learner `id` has all entries that are in the log now, because a dead or
+    /// empty voter could cost the group its quorum. Gives up shortly before `deadline`. Also true
+    /// if this node no longer leads.
     async fn has_caught_up(&self, id: u64, deadline: Instant) -> bool {
         let last = self.metrics().last_log_index;
         let has_all = |metrics: &RaftMetrics| {
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref().map(|at| at.index));
+            let matched = metrics
+                .replication
+                .as_ref()
+                .and_then(|all| all.get(&id)?.as_ref().map(|at| at.index));
             // Without this entry, this node does not lead any more, and the next change fails.
             metrics.replication.is_none() || matched >= last
         };
         let time_limit = (deadline - COMMIT_TIMEOUT).saturating_duration_since(Instant::now());
-        self.raft.wait(Some(time_limit)).metrics(has_all, "the new voter has the whole log").await.is_ok()
+        self.raft
+            .wait(Some(time_limit))
+            .metrics(has_all, "the new voter has the whole log")
+            .await
+            .is_ok()
     }
 
     /// Removes a voter or a learner from the group, and waits until that is committed.
     async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
         let node = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
-        self.commit_members(if self.metrics().membership_config.voter_ids().any(|voter| voter == id) {
-            ChangeMembers::Batch(vec![ChangeMembers::RemoveVoters(BTreeSet::from([id])), node])
-        } else {
-            node
-        })
+        self.commit_members(
+            if self
+                .metrics()
+                .membership_config
+                .voter_ids()
+                .any(|voter| voter == id)
+            {
+                ChangeMembers::Batch(vec![
+                    ChangeMembers::RemoveVoters(BTreeSet::from([id])),
+                    node,
+                ])
+            } else {
+                node
+            },
+        )
         .await
     }
 
-    /// Proposes a change of the members and waits until it is committed. A member that only loses its vote stays as a
-    /// learner. The error is `Unknown` if the change may still take effect.
-    async fn commit_members(&self, change: ChangeMembers<u64, RaftMember>) -> Result<(), MemberChangeError> {
+    /// Proposes a change of the members and waits until it is committed. A member that only loses
+    /// its vote stays as a learner. The error is `Unknown` if the change may still take effect.
+    async fn commit_members(
+        &self,
+        change: ChangeMembers<u64, RaftMember>,
+    ) -> Result<(), MemberChangeError> {
         let before = *self.metrics().membership_config.log_id();
         let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, true)).await;
         let error = match committed.map_err(|_| MemberChangeError::no_quorum())? {
             Ok(_) => return Ok(()),
             Err(error) => MemberChangeError::of_write(error),
         };
-        // A change of voters takes two log entries. If the first was written, the next leader may finish the change.
+        // A change of voters takes two log entries. If the first was written, the next leader may
+        // finish the change.
         let has_begun = *self.metrics().membership_config.log_id() != before;
-        Err(if has_begun { MemberChangeError::Unknown(error.to_string()) } else { error })
+        Err(if has_begun {
+            MemberChangeError::Unknown(error.to_string())
+        } else {
+            error
+        })
     }
 }
 
-/// The change that ends a joint configuration. Of the voters that are only in its former half, those that were demoted
-/// stay, and the others are removed.
+/// The change that ends a joint configuration. Of the voters that are only in its former half,
+/// those that were demoted stay, and the others are removed.
 fn end_of_joint(members: &RaftMembership) -> ChangeMembers<u64, RaftMember> {
-    let voters = members.get_joint_config().last().cloned().unwrap_or_default();
-    let is_removed = |id: &u64| !voters.contains(id) && members.get_node(id).is_some_and(|one| one.suffrage.is_voter());
+    let voters = members
+        .get_joint_config()
+        .last()
+        .cloned()
+        .unwrap_or_default();
+    let is_removed = |id: &u64| {
+        !voters.contains(id)
+            && members
+                .get_node(id)
+                .is_some_and(|one| one.suffrage.is_voter())
+    };
     let removed = ChangeMembers::RemoveNodes(members.voter_ids().filter(is_removed).collect());
     ChangeMembers::Batch(vec![ChangeMembers::ReplaceAllVoters(voters), removed])
 }
@@ -504,15 +750,20 @@ impl MemberChangeError {
         Self::Refused(error.to_string())
     }
 
-    /// Classifies why openraft did not commit a log entry for a change of the members: the caller should ask the leader
-    /// again (`NotLeader`), nothing changed (`Refused`), or the change may still be made (`Unknown`).
+    /// Classifies why openraft did not commit a log entry for a change of the members: the caller
+    /// should ask the leader again (`NotLeader`), nothing changed (`Refused`), or the change may
+    /// still be made (`Unknown`).
     fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
         match error {
-            RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id: None, .. })) => {
-                Self::Refused("no leader is known that a majority follows; start more members".into())
-            }
+            RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader {
+                leader_id: None,
+                ..
+            })) => Self::Refused(
+                "no leader is known that a majority follows; start more members".into(),
+            ),
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
-            // A new leader must first commit an entry of its own. The caller asks again in a moment.
+            // A new leader must first commit an entry of its own. The caller asks again in a
+            // moment.
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::UncommittedLeaderLog(_),
             )) => Self::NotLeader,
@@ -523,8 +774,8 @@ impl MemberChangeError {
         }
     }
 
-    /// The error for a change that no quorum confirmed in time. It is `Unknown`, because the change may still be
-    /// committed.
+    /// The error for a change that no quorum confirmed in time. It is `Unknown`, because the change
+    /// may still be committed.
     fn no_quorum() -> Self {
         Self::Unknown("no majority of the voters confirmed the change in time".into())
     }

@@ -17,8 +17,12 @@ pub fn publish_metrics(status: &Status) {
     let member = status.member.clone().unwrap_or_default();
     let flag = |on: bool| f64::from(u8::from(on));
     for kind in GroupProblem::KINDS {
-        gauge!(names::RAFT_PROBLEM, "kind" => *kind)
-            .set(flag(status.problems.iter().any(|problem| problem.kind() == *kind)));
+        gauge!(names::RAFT_PROBLEM, "kind" => *kind).set(flag(
+            status
+                .problems
+                .iter()
+                .any(|problem| problem.kind() == *kind),
+        ));
     }
     let is_led = member.is_led();
     gauge!(names::RAFT_LEADER).set(flag(member.role == "leader" && is_led));
@@ -40,7 +44,11 @@ pub fn publish_metrics(status: &Status) {
         Suffrage::Voter => "no",
     };
     for votes in ["yes", "no", "non-voter"] {
-        let count = member.members.iter().filter(|one| label(one) == votes).count();
+        let count = member
+            .members
+            .iter()
+            .filter(|one| label(one) == votes)
+            .count();
         gauge!(names::RAFT_MEMBERS, "votes" => votes).set(count as f64);
     }
     gauge!(names::RAFT_PAIRS).set(member.pairs as f64);

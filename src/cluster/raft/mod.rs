@@ -1,15 +1,20 @@
-//! The raft group: one replicated log for persistent instances and for everything that operators set.
+//! The raft group: one replicated log for persistent instances and for everything that operators
+//! set.
 //!
-//! Owns the log, the vote, the applied state on disk and the list of members. This is the only module that uses
-//! openraft and sled. Messages between members and records on disk are defined in `proto/raft.proto`.
+//! Owns the log, the vote, the applied state on disk and the list of members. This is the only
+//! module that uses openraft and sled. Messages between members and records on disk are defined in
+//! `proto/raft.proto`.
 //!
 //! Promises:
 //! - An acknowledged change survives a power cut of all nodes.
-//! - If the store fails, this node stops voting and follows the leader in memory (`read_replica.rs`).
-//! - A node that cannot vouch for its data refuses to answer from it (`cross_check.rs`, `recovery.rs`).
+//! - If the store fails, this node stops voting and follows the leader in memory
+//!   (`read_replica.rs`).
+//! - A node that cannot vouch for its data refuses to answer from it (`cross_check.rs`,
+//!   `recovery.rs`).
 //!
-//! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and `state_machine.rs`
-//! applies it. `bootstrap.rs` shows how a node becomes a member, and `version.rs` how releases work together.
+//! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and
+//! `state_machine.rs` applies it. `bootstrap.rs` shows how a node becomes a member, and
+//! `version.rs` how releases work together.
 
 mod applied;
 mod backup;

@@ -1,11 +1,11 @@
 //! The client side of the group's gRPC service: openraft's requests to other members.
 //!
-//! Openraft's timeouts are ignored, because they do not depend on the size of a request. A request fails when its
-//! connection carries no bytes any more (`peer/mod.rs`). Entries and snapshots have their own connections, so
-//! heartbeats and votes do not wait behind them.
+//! Openraft's timeouts are ignored, because they do not depend on the size of a request. A request
+//! fails when its connection carries no bytes any more (`peer/mod.rs`). Entries and snapshots have
+//! their own connections, so heartbeats and votes do not wait behind them.
 //!
-//! A new member does not know yet that it is one. It refuses the first request, and then gets its identity from the
-//! node that called it.
+//! A new member does not know yet that it is one. It refuses the first request, and then gets its
+//! identity from the node that called it.
 
 use std::{
     collections::BTreeMap,
@@ -20,8 +20,8 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -56,8 +56,8 @@ pub(super) type MemberClient = RaftClient<Channel>;
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces that are read from the disk ahead of the network.
 const PIECES: usize = 4;
-/// The timeout of a large request is this, and a millisecond for each byte. It only ends the wait for a member whose
-/// disk hangs.
+/// The timeout of a large request is this, and a millisecond for each byte. It only ends the wait
+/// for a member whose disk hangs.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The highest index that a member has acknowledged, with the vote of this node at that time.
@@ -79,7 +79,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         MemberConnection {
             control: self.control.clone(),
             signals: self.signals.clone(),
-            target: MemberIdentity { id: target, ..self.identity },
+            target: MemberIdentity {
+                id: target,
+                ..self.identity
+            },
             member: member.clone(),
             acknowledged: self.acknowledged.entry(target).or_default().clone(),
             bulk: None,
@@ -88,7 +91,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// Openraft's connection to one member. Openraft uses separate ones for heartbeats, entries and snapshots.
+/// Openraft's connection to one member. Openraft uses separate ones for heartbeats, entries and
+/// snapshots.
 pub(super) struct MemberConnection {
     control: Arc<ClientPool>,
     signals: Arc<RaftSignals>,
@@ -102,37 +106,57 @@ pub(super) struct MemberConnection {
 }
 
 impl MemberConnection {
-    /// The encoded identity of the member that this connection leads to. Each request carries it, so that another node
-    /// at the same address refuses the request.
+    /// The encoded identity of the member that this connection leads to. Each request carries it,
+    /// so that another node at the same address refuses the request.
     fn target(&self) -> Option<proto::Identity> {
         Some(self.target.encode())
     }
 
-    /// Sends entries or a snapshot on a separate connection, so that heartbeats do not wait behind them. The timeout
-    /// grows with the size `bytes`. The connection is reused, unless the request fails.
-    async fn send_bulk<T, F>(&mut self, bytes: u64, request: impl FnOnce(MemberClient) -> F) -> Result<T, Status>
+    /// Sends entries or a snapshot on a separate connection, so that heartbeats do not wait behind
+    /// them. The timeout grows with the size `bytes`. The connection is reused, unless the request
+    /// fails.
+    async fn send_bulk<T, F>(
+        &mut self,
+        bytes: u64,
+        request: impl FnOnce(MemberClient) -> F,
+    ) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let client = self.bulk.take().map_or_else(|| self.control.connect(&self.member.address), Ok)?;
-        let answer = timeout(TRANSFER_TIMEOUT + Duration::from_millis(bytes), request(client.clone())).await;
+        let client = self
+            .bulk
+            .take()
+            .map_or_else(|| self.control.connect(&self.member.address), Ok)?;
+        let answer = timeout(
+            TRANSFER_TIMEOUT + Duration::from_millis(bytes),
+            request(client.clone()),
+        )
+        .await;
         let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
         self.bulk = Some(client);
         Ok(answer.into_inner())
     }
 
-    /// Converts a gRPC result for openraft. Each error becomes `Unreachable`, so that openraft pauses before it
-    /// retries. If the other node does not know yet that it is this member, it is sent its identity.
+    /// Converts a gRPC result for openraft. Each error becomes `Unreachable`, so that openraft
+    /// pauses before it retries. If the other node does not know yet that it is this member, it is
+    /// sent its identity.
     async fn finish<T>(&mut self, answer: Result<T, Status>) -> Result<T, RPCError<TypeConfig>> {
-        if answer.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition) {
+        if answer
+            .as_ref()
+            .is_err_and(|status| status.code() == Code::FailedPrecondition)
+        {
             Box::pin(self.assign_identity()).await;
         }
         answer.map_err(unreachable)
     }
 
-    /// Sends a new member its group id and member id, without which it refuses Raft requests. A failure is only logged.
+    /// Sends a new member its group id and member id, without which it refuses Raft requests. A
+    /// failure is only logged.
     async fn assign_identity(&mut self) {
-        let request = proto::AssignRequest { identity: self.target(), node: Some(encode_node(self.member.node)) };
+        let request = proto::AssignRequest {
+            identity: self.target(),
+            node: Some(encode_node(self.member.node)),
+        };
         let assign = |mut client: MemberClient| async move { client.assign(request).await };
         match self.control.hedged(&self.member.address, assign).await {
             Ok(proto::AssignAnswer { refused }) => {
@@ -141,12 +165,14 @@ impl MemberConnection {
                 }
                 self.refused = refused;
             }
-            Err(status) => tracing::debug!(member = %self.member.address, %status, "a node got no identity"),
+            Err(status) => {
+                tracing::debug!(member = %self.member.address, %status, "a node got no identity")
+            }
         }
     }
 
-    /// Records the highest index that the member has acknowledged under this `vote`. Later append requests carry it, so
-    /// that the member notices if its disk was rolled back.
+    /// Records the highest index that the member has acknowledged under this `vote`. Later append
+    /// requests carry it, so that the member notices if its disk was rolled back.
     fn acknowledge(&self, vote: Vote, last: Option<LogId>) {
         let mut known = self.acknowledged.lock();
         let new = last.map(|last| (vote, last.index));
@@ -161,7 +187,8 @@ fn unreachable(status: impl std::error::Error + 'static) -> RPCError<TypeConfig>
     RPCError::Unreachable(Unreachable::new(&AnyError::new(&status)))
 }
 
-/// Reports an answer that cannot be decoded as `Unreachable`, so that openraft retries after a pause.
+/// Reports an answer that cannot be decoded as `Unreachable`, so that openraft retries after a
+/// pause.
 fn illegible(illegal: &MessageError) -> RPCError<TypeConfig> {
     unreachable(io::Error::other(illegal.to_string()))
 }
@@ -169,8 +196,9 @@ fn illegible(illegal: &MessageError) -> RPCError<TypeConfig> {
 impl RaftNetworkV2<TypeConfig> for MemberConnection {
     type SnapshotData = SnapshotData;
 
-    /// Sends log entries or a heartbeat to the member, and records what it has acknowledged. Fails without sending if
-    /// the entries are about to be purged, so that openraft sends a snapshot instead.
+    /// Sends log entries or a heartbeat to the member, and records what it has acknowledged. Fails
+    /// without sending if the entries are about to be purged, so that openraft sends a snapshot
+    /// instead.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -182,26 +210,37 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             previous: rpc.prev_log_id.as_ref().map(encode_log_id),
             entries: rpc.entries.iter().map(encode_entry).collect(),
             committed: rpc.leader_commit.as_ref().map(encode_log_id),
-            acknowledged: self.acknowledged.lock().and_then(|(vote, index)| (vote == rpc.vote).then_some(index)),
+            acknowledged: self
+                .acknowledged
+                .lock()
+                .and_then(|(vote, index)| (vote == rpc.vote).then_some(index)),
         };
         let answer = match rpc.entries.first() {
             None if self.bulk.is_none() => {
                 let message = &message;
-                let append = |mut client: MemberClient| async move { client.append(message.clone()).await };
+                let append =
+                    |mut client: MemberClient| async move { client.append(message.clone()).await };
                 Box::pin(self.control.hedged(&self.member.address, append)).await
             }
-            // Openraft purges nothing that a follower still reads. After an error it sends a snapshot instead.
+            // Openraft purges nothing that a follower still reads. After an error it sends a
+            // snapshot instead.
             Some(first) if first.log_id.index < self.signals.first_kept.load(Relaxed) => {
                 Err(Status::aborted("the member is too far behind"))
             }
             _ => {
-                self.send_bulk(message.encoded_len() as u64, |mut client| async move { client.append(message).await })
-                    .await
+                self.send_bulk(message.encoded_len() as u64, |mut client| async move {
+                    client.append(message).await
+                })
+                .await
             }
         };
-        let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        let result =
-            decode_append(self.finish(answer).await?, rpc.prev_log_id, last).map_err(|illegal| illegible(&illegal))?;
+        let last = rpc
+            .entries
+            .last()
+            .map(|entry| entry.log_id)
+            .or(rpc.prev_log_id);
+        let result = decode_append(self.finish(answer).await?, rpc.prev_log_id, last)
+            .map_err(|illegal| illegible(&illegal))?;
         if let Ok(last) = result {
             self.acknowledge(rpc.vote, last);
         }
@@ -252,12 +291,14 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         let transfer = |mut client: MemberClient| async move { client.transfer(message).await };
         let answer = self.control.hedged(&self.member.address, transfer).await;
         let answer = self.finish(answer).await?;
-        decode_transfer(answer, rpc.from_leader(), rpc.last_log_id()).map_err(|illegal| illegible(&illegal))
+        decode_transfer(answer, rpc.from_leader(), rpc.last_log_id())
+            .map_err(|illegal| illegible(&illegal))
     }
 }
 
 impl MemberConnection {
-    /// Asks the member for its vote. With `pre`, only asks whether it would vote, which does not change its term.
+    /// Asks the member for its vote. With `pre`, only asks whether it would vote, which does not
+    /// change its term.
     async fn request_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
@@ -274,11 +315,15 @@ impl MemberConnection {
         let answer = self.control.hedged(&self.member.address, vote).await;
         let answer = self.finish(answer).await?;
         let vote = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
-        Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id: answer.last.map(decode_log_id) })
+        Ok(VoteResponse {
+            vote,
+            vote_granted: answer.granted,
+            last_log_id: answer.last.map(decode_log_id),
+        })
     }
 
-    /// Streams a snapshot to the member. If the member finds it damaged and the local file is damaged too, stops Raft
-    /// on this node.
+    /// Streams a snapshot to the member. If the member finds it damaged and the local file is
+    /// damaged too, stops Raft on this node.
     async fn send_snapshot(
         &mut self,
         vote: Vote,
@@ -291,14 +336,22 @@ impl MemberConnection {
         };
         let file = snapshot.snapshot;
         let pieces = pieces(head, file.clone());
-        let answer = self.send_bulk(file.size(), |mut client| async move { client.snapshot(pieces).await }).await;
-        if answer.as_ref().is_err_and(|status| status.code() == Code::DataLoss)
+        let answer = self
+            .send_bulk(file.size(), |mut client| async move {
+                client.snapshot(pieces).await
+            })
+            .await;
+        if answer
+            .as_ref()
+            .is_err_and(|status| status.code() == Code::DataLoss)
             && matches!(off_thread(move || file.is_intact()).await, Ok(false))
         {
-            self.signals
-                .stop(StopReason::Broken(format!("the newest snapshot of this node is damaged. {DAMAGE_ADVICE}")));
+            self.signals.stop(StopReason::Broken(format!(
+                "the newest snapshot of this node is damaged. {DAMAGE_ADVICE}"
+            )));
         }
-        let theirs = decode_vote(self.finish(answer).await?.vote).map_err(|illegal| illegible(&illegal))?;
+        let theirs =
+            decode_vote(self.finish(answer).await?.vote).map_err(|illegal| illegible(&illegal))?;
         if theirs == vote {
             self.acknowledge(vote, snapshot.meta.last_log_id);
         }
@@ -306,8 +359,9 @@ impl MemberConnection {
     }
 }
 
-/// Streams a snapshot for another member: first `head`, and then the file in pieces, which a background task reads. If
-/// the file cannot be read, the stream ends early, and the receiver finds the snapshot incomplete.
+/// Streams a snapshot for another member: first `head`, and then the file in pieces, which a
+/// background task reads. If the file cannot be read, the stream ends early, and the receiver finds
+/// the snapshot incomplete.
 fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto::SnapshotPiece> {
     let (sender, receiver) = mpsc::channel(PIECES);
     let send = async move {
@@ -316,7 +370,9 @@ fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto
         let mut offset = 0;
         while sent.is_ok() && offset < file.size() {
             let file = file.clone();
-            let bytes = off_thread(move || file.read_at(offset, PIECE_BYTES)).await.flatten()?;
+            let bytes = off_thread(move || file.read_at(offset, PIECE_BYTES))
+                .await
+                .flatten()?;
             offset += bytes.len() as u64;
             sent = sender.send(piece(Piece::Bytes(bytes))).await;
         }
@@ -330,27 +386,31 @@ fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto
     ReceiverStream::new(receiver)
 }
 
-/// Decodes a member's answer to an append request with the entries after `previous`, up to `last`. The inner result is
-/// the last entry that the member has accepted, or its refusal: a conflict in the log, or a higher vote.
+/// Decodes a member's answer to an append request with the entries after `previous`, up to `last`.
+/// The inner result is the last entry that the member has accepted, or its refusal: a conflict in
+/// the log, or a higher vote.
 fn decode_append(
     answer: proto::AppendAnswer,
     previous: Option<LogId>,
     last: Option<LogId>,
 ) -> Result<AppendResult<TypeConfig>, MessageError> {
     use append_answer::Result as Answer;
-    Ok(match answer.result.ok_or(MessageError::Missing("an answer"))? {
-        Answer::Taken(_) => Ok(last),
-        Answer::Partly(up_to) => Ok(up_to.id.map(decode_log_id).clamp(previous, last)),
-        Answer::Conflict(_) => {
-            let log_id = previous.ok_or(MessageError::Range("a conflict before the first entry"))?;
-            Err(AppendError::Conflict { log_id, hint: None })
-        }
-        Answer::Higher(vote) => Err(AppendError::HigherVote(decode_vote(Some(vote))?)),
-    })
+    Ok(
+        match answer.result.ok_or(MessageError::Missing("an answer"))? {
+            Answer::Taken(_) => Ok(last),
+            Answer::Partly(up_to) => Ok(up_to.id.map(decode_log_id).clamp(previous, last)),
+            Answer::Conflict(_) => {
+                let log_id =
+                    previous.ok_or(MessageError::Range("a conflict before the first entry"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+            Answer::Higher(vote) => Err(AppendError::HigherVote(decode_vote(Some(vote))?)),
+        },
+    )
 }
 
-/// Decodes a member's answer to a transfer of the leadership. The inner error says that the member has another vote
-/// than `from`, or lacks log entries up to `last`.
+/// Decodes a member's answer to a transfer of the leadership. The inner error says that the member
+/// has another vote than `from`, or lacks log entries up to `last`.
 fn decode_transfer(
     answer: proto::TransferAnswer,
     from: &Vote,
@@ -359,11 +419,13 @@ fn decode_transfer(
     use transfer_answer::Refusal;
     Ok(match answer.refusal {
         None => Ok(()),
-        Some(Refusal::Vote(actual)) => {
-            Err(TransferLeaderError::VoteChanged { expected: *from, actual: decode_vote(Some(actual))? })
-        }
-        Some(Refusal::Last(actual)) => {
-            Err(TransferLeaderError::LogNotFlushed { expected: last.copied(), actual: actual.id.map(decode_log_id) })
-        }
+        Some(Refusal::Vote(actual)) => Err(TransferLeaderError::VoteChanged {
+            expected: *from,
+            actual: decode_vote(Some(actual))?,
+        }),
+        Some(Refusal::Last(actual)) => Err(TransferLeaderError::LogNotFlushed {
+            expected: last.copied(),
+            actual: actual.id.map(decode_log_id),
+        }),
     })
 }

@@ -1,7 +1,7 @@
 //! `roster cluster restore` and `roster cluster recover`: both change the store of a stopped node.
 //!
-//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse members of the new
-//! one, so there are never two halves of one group.
+//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse
+//! members of the new one, so there are never two halves of one group.
 
 use std::{
     path::{Path, PathBuf},
@@ -30,8 +30,8 @@ use crate::raft::{
     version::{VersionFileError, check_version, note_version},
 };
 
-const RECOVERED: &str =
-    "this node is the only member of a new group now: start it, and let the others join with new data directories";
+const RECOVERED: &str = "this node is the only member of a new group now: start it, and let the \
+                         others join with new data directories";
 
 /// Why the command changed nothing.
 #[derive(Debug, Error)]
@@ -58,7 +58,9 @@ pub enum OfflineError {
     #[error("{0} has data of a group; a backup is restored to an empty directory")]
     NotEmpty(PathBuf),
     /// There is nothing to recover.
-    #[error("{0} has no data of a group: this node was never a member, so there is nothing to recover")]
+    #[error(
+        "{0} has no data of a group: this node was never a member, so there is nothing to recover"
+    )]
     Empty(PathBuf),
     /// The system gives no random numbers.
     #[error("cannot draw the id of a group: {0}")]
@@ -68,12 +70,12 @@ pub enum OfflineError {
     Membership(String),
 }
 
-/// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of
-/// restored things: persistent instances, services, namespaces, switches and so on. `keys` decrypt the backup, and
-/// their primary key encrypts the data directory.
+/// Fills an empty data directory from a backup. Its node becomes the only member of a new group.
+/// Returns the number of restored things: persistent instances, services, namespaces, switches and
+/// so on. `keys` decrypt the backup, and their primary key encrypts the data directory.
 ///
-/// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the
-/// data directory until `restore` is run again.
+/// Works in a directory beside the final one and renames it at the end. If it is interrupted, no
+/// node starts on the data directory until `restore` is run again.
 pub fn restore<'a>(
     backup: &'a Path,
     data: &'a Path,
@@ -94,10 +96,15 @@ pub fn restore<'a>(
     })
 }
 
-/// Creates the Raft data of a new group with `state` in a temporary directory beside `dir`. The node at `address` is
-/// its only member. Removes what an earlier attempt left there. Returns that directory, which the caller must move to
-/// `dir`.
-async fn fill_beside(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result<PathBuf, OfflineError> {
+/// Creates the Raft data of a new group with `state` in a temporary directory beside `dir`. The
+/// node at `address` is its only member. Removes what an earlier attempt left there. Returns that
+/// directory, which the caller must move to `dir`.
+async fn fill_beside(
+    dir: &Path,
+    state: State,
+    address: &str,
+    keys: &KeyRing,
+) -> Result<PathBuf, OfflineError> {
     let beside = durable::beside(dir);
     if beside.exists() {
         std::fs::remove_dir_all(&beside)?;
@@ -112,18 +119,34 @@ async fn fill_beside(dir: &Path, state: State, address: &str, keys: &KeyRing) ->
     filled.map(|()| beside)
 }
 
-/// Writes the Raft data of a new group into `dir`: a snapshot of `state`, a vote, the cluster version, and a new
-/// identity. The node at `address` is the only member. The store is closed when this returns.
+/// Writes the Raft data of a new group into `dir`: a snapshot of `state`, a vote, the cluster
+/// version, and a new identity. The node at `address` is the only member. The store is closed when
+/// this returns.
 async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result<(), OfflineError> {
-    let identity = MemberIdentity { group: random_bits()?, id: 1 };
+    let identity = MemberIdentity {
+        group: random_bits()?,
+        id: 1,
+    };
     let store = Store::open(&dir.join("store"), keys)?;
-    let last = LogId::new(LeaderId { term: 1, node_id: identity.id }, 1);
+    let last = LogId::new(
+        LeaderId {
+            term: 1,
+            node_id: identity.id,
+        },
+        1,
+    );
     let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
-    let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership: StoredMembership::new(Some(last), members),
+    };
     note_version(dir, state.version())?;
     let (meta, snapshot) = store.snapshots().write(state, meta).await?;
     // A stopped node has no registry that needs the changes.
-    store.state_machine(Arc::new(drop)).install_snapshot(&meta, snapshot).await?;
+    store
+        .state_machine(Arc::new(drop))
+        .install_snapshot(&meta, snapshot)
+        .await?;
     let mut log = store.log();
     log.purge(last).await?;
     log.save_vote(&Vote::new(1, identity.id)).await?;
@@ -131,8 +154,8 @@ async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result
     Ok(())
 }
 
-/// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the
-/// result.
+/// Makes a stopped node the only member of a new group, with all data that the node has. A dry run
+/// only describes the result.
 ///
 /// If files are damaged, it saves what it can read, says what is lost, and keeps the damaged files.
 ///
@@ -162,11 +185,19 @@ pub fn recover<'a>(
         let file = IdentityFile::new(&dir);
         let mut log = store.log();
         let end = log.get_log_state().await?.last_log_id;
-        let Some(end) = end else { return Err(OfflineError::Empty(dir)) };
+        let Some(end) = end else {
+            return Err(OfflineError::Empty(dir));
+        };
         let applied = store.shared().current();
-        let members: Vec<String> = applied.meta.last_membership.nodes().map(|(_, one)| one.to_string()).collect();
+        let members: Vec<String> = applied
+            .meta
+            .last_membership
+            .nodes()
+            .map(|(_, one)| one.to_string())
+            .collect();
         let summary = format!(
-            "member {} of the group of {}: its log ends with entry {} of term {}; it has applied entry {} and has {} things",
+            "member {} of the group of {}: its log ends with entry {} of term {}; it has applied \
+             entry {} and has {} things",
             identity.id,
             members.join(", "),
             end.index,
@@ -176,92 +207,134 @@ pub fn recover<'a>(
         );
         if dry_run {
             return Ok(format!(
-                "{summary}\nrecover would make this node the only member of a new group. Changes that only other nodes have would be \
-             lost, and those nodes would have to be emptied before they join. Nothing was changed"
+                "{summary}\nrecover would make this node the only member of a new group. Changes \
+                 that only other nodes have would be lost, and those nodes would have to be \
+                 emptied before they join. Nothing was changed"
             ));
         }
         let vote = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-        let leader = LeaderId { term: vote.max(end.leader_id.term) + 1, node_id: identity.id };
+        let leader = LeaderId {
+            term: vote.max(end.leader_id.term) + 1,
+            node_id: identity.id,
+        };
         let members = alone(identity.id, address, file.disk_id()?)?;
-        // From here on the log has the new members but the old group id. The node must not start like that: it would go
-        // on alone in the old group, beside the other members.
+        // From here on the log has the new members but the old group id. The node must not start
+        // like that: it would go on alone in the old group, beside the other members.
         file.begin_recovery(identity)?;
         log.save_vote(&Vote::new(leader.term, identity.id)).await?;
-        let entry = Entry { log_id: LogId::new(leader, end.index + 1), payload: EntryPayload::Membership(members) };
+        let entry = Entry {
+            log_id: LogId::new(leader, end.index + 1),
+            payload: EntryPayload::Membership(members),
+        };
         let (flushed, durable) = TypeConfig::oneshot();
         log.append([entry], IOFlushed::signal(flushed)).await?;
         durable.await.map_err(std::io::Error::other)??;
         log.update_witness().await?;
         quarantine::clear_marks(&dir)?;
-        file.store(MemberIdentity { group: random_bits()?, ..identity })?;
+        file.store(MemberIdentity {
+            group: random_bits()?,
+            ..identity
+        })?;
         Ok(format!("{summary}\n{RECOVERED}"))
     })
 }
 
-/// Opens the Raft store of a stopped node, and returns it with the node's identity. Fails if the data is damaged or
-/// from a newer release, and with `Empty` if the node was never a member.
+/// Opens the Raft store of a stopped node, and returns it with the node's identity. Fails if the
+/// data is damaged or from a newer release, and with `Empty` if the node was never a member.
 fn open_member(dir: &Path, keys: &KeyRing) -> Result<(MemberIdentity, Store), OfflineError> {
     check_version(dir, ClusterVersion::NEWEST)?;
     let file = IdentityFile::new(dir);
     let store = dir.join("store");
     let Some(identity) = file.load()? else {
         return Err(if store.exists() {
-            MemberIdentityError::Damaged { path: dir.to_owned() }.into()
+            MemberIdentityError::Damaged {
+                path: dir.to_owned(),
+            }
+            .into()
         } else {
             OfflineError::Empty(dir.to_owned())
         });
     };
     file.disk_id()?;
-    Ok((identity, OnDisk { dir: store, keys: keys.clone() }.open_as_it_is()?))
+    Ok((
+        identity,
+        OnDisk {
+            dir: store,
+            keys: keys.clone(),
+        }
+        .open_as_it_is()?,
+    ))
 }
 
-/// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only this node. The
-/// damaged files are moved to the quarantine directory. Returns a report of what is saved and lost. A dry run only
-/// reports.
-async fn recover_damaged(dir: &Path, address: &str, keys: &KeyRing, dry_run: bool) -> Result<String, OfflineError> {
+/// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only
+/// this node. The damaged files are moved to the quarantine directory. Returns a report of what is
+/// saved and lost. A dry run only reports.
+async fn recover_damaged(
+    dir: &Path,
+    address: &str,
+    keys: &KeyRing,
+    dry_run: bool,
+) -> Result<String, OfflineError> {
     let saved = salvage(&dir.join("store"), keys).map_err(OfflineError::Salvage)?;
-    let gaps: Vec<String> =
-        saved
-            .lost
-            .iter()
-            .map(|gap| {
-                if gap.end - gap.start == 1 {
-                    gap.start.to_string()
-                } else {
-                    format!("{} to {}", gap.start, gap.end - 1)
-                }
-            })
-            .collect();
+    let gaps: Vec<String> = saved
+        .lost
+        .iter()
+        .map(|gap| {
+            if gap.end - gap.start == 1 {
+                gap.start.to_string()
+            } else {
+                format!("{} to {}", gap.start, gap.end - 1)
+            }
+        })
+        .collect();
     let mut lines = vec![
         format!("{} is damaged. This can be read:", dir.display()),
         BackupContents::of(&saved.applied.state).to_string(),
     ];
     if !gaps.is_empty() {
         lines.push(format!(
-            "lost: the changes in the log entries {}. Values may be missing or old, and deleted ones may be back",
+            "lost: the changes in the log entries {}. Values may be missing or old, and deleted \
+             ones may be back",
             gaps.join(", ")
         ));
     }
     if !saved.is_end_known {
-        lines.push("the newest changes may be lost: the file that records the end of the log is damaged".into());
+        lines.push(
+            "the newest changes may be lost: the file that records the end of the log is damaged"
+                .into(),
+        );
     } else if gaps.is_empty() {
         lines.push("no change is lost".into());
     }
     if dry_run {
-        lines.push("recover would make this node the only member of a new group. Another member or a backup may have more. Nothing was changed".into());
+        lines.push(
+            "recover would make this node the only member of a new group. Another member or a \
+             backup may have more. Nothing was changed"
+                .into(),
+        );
     } else {
         let beside = fill_beside(dir, saved.applied.state, address, keys).await?;
         let kept = quarantine::set_aside(dir)?;
         quarantine::clear_marks(dir)?;
         durable::move_to(&beside, dir)?;
-        lines.push(format!("the damaged files are in {}\n{RECOVERED}", kept.display()));
+        lines.push(format!(
+            "the damaged files are in {}\n{RECOVERED}",
+            kept.display()
+        ));
     }
     Ok(lines.join("\n"))
 }
 
 /// A membership whose only member, and only voter, is this node.
-fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, RaftMember>, OfflineError> {
+fn alone(
+    id: u64,
+    address: &str,
+    node: NodeId,
+) -> Result<Membership<u64, RaftMember>, OfflineError> {
     let member = RaftMember::voter(CompactString::from(address), node);
-    Membership::new(vec![[id].into()], std::collections::BTreeMap::from([(id, member)]))
-        .map_err(|error| OfflineError::Membership(error.to_string()))
+    Membership::new(
+        vec![[id].into()],
+        std::collections::BTreeMap::from([(id, member)]),
+    )
+    .map_err(|error| OfflineError::Membership(error.to_string()))
 }

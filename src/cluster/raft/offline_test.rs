@@ -23,10 +23,14 @@ use crate::{encryption::KeyRing, raft::store::encode_snapshot};
 
 const ADDRESS: &str = "127.0.0.1:8848";
 
-/// Polls a command until it has waited `waits` times, then drops it. Returns its result if it finished before.
+/// Polls a command until it has waited `waits` times, then drops it. Returns its result if it
+/// finished before.
 fn interrupted<T>(command: impl Future<Output = T>, waits: usize) -> Option<T> {
     // A runtime of its own: when it is dropped, nothing continues in the background.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(async {
         let (mut command, mut waited) = (pin!(command), 0);
         poll_fn(|context| match command.as_mut().poll(context) {
@@ -42,13 +46,20 @@ fn interrupted<T>(command: impl Future<Output = T>, waits: usize) -> Option<T> {
 }
 
 fn finished<T>(command: impl Future<Output = Result<T, OfflineError>>) -> T {
-    interrupted(command, usize::MAX).expect("is not interrupted").expect("succeeds")
+    interrupted(command, usize::MAX)
+        .expect("is not interrupted")
+        .expect("succeeds")
 }
 
 /// A backup of a state.
 fn backup(dir: &Path, state: &State) -> PathBuf {
     let path = dir.join("backup");
-    encode_snapshot(&mut File::create(&path).expect("a file"), state, &SnapshotMeta::default()).expect("is written");
+    encode_snapshot(
+        &mut File::create(&path).expect("a file"),
+        state,
+        &SnapshotMeta::default(),
+    )
+    .expect("is written");
     path
 }
 
@@ -56,7 +67,16 @@ fn backup(dir: &Path, state: &State) -> PathBuf {
 fn kept(data: &Path) -> (Option<u64>, usize) {
     let store = Store::open(&data.join("raft/store"), &KeyRing::default()).expect("is whole");
     let state = finished(async { Ok(store.log().get_log_state().await?) });
-    (state.last_log_id.map(|last| last.index), store.shared().current().meta.last_membership.voter_ids().count())
+    (
+        state.last_log_id.map(|last| last.index),
+        store
+            .shared()
+            .current()
+            .meta
+            .last_membership
+            .voter_ids()
+            .count(),
+    )
 }
 
 #[test]
@@ -72,12 +92,20 @@ fn a_restore_can_be_repeated_after_an_interruption() {
         }
         assert!(!data.join("raft").exists(), "after {waits} waits");
         let refused = file.check_finished().expect_err("no node starts here");
-        assert!(matches!(refused, MemberIdentityError::Restoring { .. }), "{refused}");
-        // Work on a copy, because threads of the interrupted store may still write to the directory.
+        assert!(
+            matches!(refused, MemberIdentityError::Restoring { .. }),
+            "{refused}"
+        );
+        // Work on a copy, because threads of the interrupted store may still write to the
+        // directory.
         let left = data;
         let data = left.with_extension("copy");
         // `cp` reports files that are removed while it copies. They do not matter.
-        let _ = Command::new("cp").arg("-r").args([&left, &data]).output().expect("cp runs");
+        let _ = Command::new("cp")
+            .arg("-r")
+            .args([&left, &data])
+            .output()
+            .expect("cp runs");
         let file = IdentityFile::new(&data.join("raft"));
         file.check_finished().expect_err("what was left is there");
         finished(restore(&backup, &data, ADDRESS, &KeyRing::default()));
@@ -92,11 +120,21 @@ fn a_restore_that_fails_leaves_the_directory_empty() {
     let dir = tempfile::tempdir().expect("a directory");
     let (broken, data) = (dir.path().join("backup"), dir.path().join("data"));
     fs::write(&broken, "no backup").expect("is written");
-    interrupted(restore(&broken, &data, ADDRESS, &KeyRing::default()), usize::MAX)
-        .expect("ends")
-        .expect_err("is refused");
-    IdentityFile::new(&data.join("raft")).check_finished().expect("a node may start");
-    finished(restore(&backup(dir.path(), &State::default()), &data, ADDRESS, &KeyRing::default()));
+    interrupted(
+        restore(&broken, &data, ADDRESS, &KeyRing::default()),
+        usize::MAX,
+    )
+    .expect("ends")
+    .expect_err("is refused");
+    IdentityFile::new(&data.join("raft"))
+        .check_finished()
+        .expect("a node may start");
+    finished(restore(
+        &backup(dir.path(), &State::default()),
+        &data,
+        ADDRESS,
+        &KeyRing::default(),
+    ));
 }
 
 #[test]
@@ -113,7 +151,10 @@ fn an_interrupted_recovery_blocks_the_start_until_it_is_repeated() {
             break;
         }
         let refused = file.check_finished().expect_err("no node starts here");
-        assert!(matches!(refused, MemberIdentityError::Recovering { .. }), "after {waits} waits: {refused}");
+        assert!(
+            matches!(refused, MemberIdentityError::Recovering { .. }),
+            "after {waits} waits: {refused}"
+        );
         finished(recover(&data, ADDRESS, &KeyRing::default(), false));
         file.check_finished().expect("a node may start");
         let new = file.load().expect("reads").expect("an identity");
@@ -126,12 +167,27 @@ fn a_backup_with_a_newer_cluster_version_is_refused() {
     let (dir, mut state) = (tempfile::tempdir().expect("a directory"), State::default());
     let newer = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
     for (number, version) in [(1, newer), (2, ClusterVersion::FIRST)] {
-        state.apply(&ProposalId { origin: 1, number, oldest: 0 }, Proposal::RaiseVersion(version));
+        state.apply(
+            &ProposalId {
+                origin: 1,
+                number,
+                oldest: 0,
+            },
+            Proposal::RaiseVersion(version),
+        );
     }
     assert_eq!(state.version(), newer, "it only grows");
     let data = dir.path().join("data");
-    let refused = interrupted(restore(&backup(dir.path(), &state), &data, ADDRESS, &KeyRing::default()), usize::MAX)
-        .expect("ends");
+    let refused = interrupted(
+        restore(
+            &backup(dir.path(), &state),
+            &data,
+            ADDRESS,
+            &KeyRing::default(),
+        ),
+        usize::MAX,
+    )
+    .expect("ends");
     assert!(refused.is_err_and(|error| error.to_string().contains("Use a newer release")));
     assert!(!data.join("raft").exists());
 }

@@ -1,7 +1,8 @@
 //! Sends the proposals of this node to the leader, in batches.
 //!
-//! A proposal that arrives while a request is under way waits for the next one (group commit). Under load the outbox
-//! then lingers, so that the callers that were just answered can join. Promises:
+//! A proposal that arrives while a request is under way waits for the next one (group commit).
+//! Under load the outbox then lingers, so that the callers that were just answered can join.
+//! Promises:
 //!
 //! - A proposal that is withdrawn before it is sent is never applied.
 //! - A proposal waits no longer than its deadline.
@@ -32,7 +33,8 @@ use crate::raft::{
 
 /// Requests to the leader under way at the same time.
 const REQUESTS: usize = 4;
-/// While a request is under way, another one needs so many proposals. Each costs all members a sync, whatever its size.
+/// While a request is under way, another one needs so many proposals. Each costs all members a
+/// sync, whatever its size.
 const GROUP: usize = 64;
 /// With fewer concurrent proposals the outbox never lingers.
 const LINGER_FROM: usize = 8;
@@ -42,10 +44,11 @@ const LONGEST_LINGER: Duration = Duration::from_millis(5);
 const BATCH: usize = 256;
 /// A request gets no further proposal once it has this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
-/// The maximum number of proposals that wait for a request. Beyond that callers get [`Attempt::Busy`].
+/// The maximum number of proposals that wait for a request. Beyond that callers get
+/// [`Attempt::Busy`].
 const WAITING: usize = 8_192;
-/// A leader with more uncommitted bytes takes no proposals. Otherwise callers could fill its disk faster than a slow
-/// link drains it.
+/// A leader with more uncommitted bytes takes no proposals. Otherwise callers could fill its disk
+/// faster than a slow link drains it.
 pub const UNCOMMITTED_BYTES: u64 = 8 << 20;
 
 /// The proposals that wait, and how many requests are under way.
@@ -75,25 +78,29 @@ struct QueuedProposal {
 }
 
 impl OutboxState {
-    /// Called when a request with `count` proposals was answered. Under load, delays the next request briefly, so that
-    /// the callers just answered can join it. Returns the end of that delay, if there is one.
+    /// Called when a request with `count` proposals was answered. Under load, delays the next
+    /// request briefly, so that the callers just answered can join it. Returns the end of that
+    /// delay, if there is one.
     fn start_linger(&mut self, now: Instant, count: usize, took: Duration) -> Option<Instant> {
         let proposals = GROUP.min(count + self.waiting.len());
         let until = now + took.min(LONGEST_LINGER);
         (proposals >= LINGER_FROM).then(|| self.linger.insert(Linger { proposals, until }).until)
     }
 
-    /// Takes the proposals for the next request to the leader, and counts that request as under way. Discards proposals
-    /// whose caller is gone. None if nothing waits, or the request should wait for more proposals or for earlier
-    /// requests.
+    /// Takes the proposals for the next request to the leader, and counts that request as under
+    /// way. Discards proposals whose caller is gone. None if nothing waits, or the request should
+    /// wait for more proposals or for earlier requests.
     fn take_batch(&mut self, now: Instant) -> Option<Vec<QueuedProposal>> {
-        self.linger.take_if(|linger| now >= linger.until || self.waiting.len() >= linger.proposals);
+        self.linger
+            .take_if(|linger| now >= linger.until || self.waiting.len() >= linger.proposals);
         let is_idle = self.under_way == 0 && self.linger.is_none();
         let mut batch = Vec::new();
         let mut bytes = 0;
         let may_send = is_idle || self.under_way < REQUESTS && self.waiting.len() >= GROUP;
         while may_send && batch.len() < BATCH && bytes < BATCH_BYTES {
-            let Some(proposal) = self.waiting.pop_front() else { break };
+            let Some(proposal) = self.waiting.pop_front() else {
+                break;
+            };
             // Skip it if its caller is gone.
             if !proposal.result.is_closed() {
                 bytes += proposal.command.len();
@@ -115,8 +122,9 @@ impl Drop for InFlightGuard {
 }
 
 impl Group {
-    /// Queues a command for the next batch to the leader, and waits for the result, without retrying. Returns `Busy` if
-    /// the queue is full. At the deadline it returns `Refused` if the command was never sent, and otherwise `Unknown`.
+    /// Queues a command for the next batch to the leader, and waits for the result, without
+    /// retrying. Returns `Busy` if the queue is full. At the deadline it returns `Refused` if the
+    /// command was never sent, and otherwise `Unknown`.
     pub(super) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
         let (result, answer) = oneshot::channel();
         let number = {
@@ -126,16 +134,23 @@ impl Group {
             }
             outbox.last_number += 1;
             let number = outbox.last_number;
-            outbox.waiting.push_back(QueuedProposal { number, command: command.clone(), deadline, result });
+            outbox.waiting.push_back(QueuedProposal {
+                number,
+                command: command.clone(),
+                deadline,
+                result,
+            });
             number
         };
         self.send_batch();
         match timeout_at(deadline, answer).await {
             Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) => Attempt::Unknown("raft stopped on this node while the change was being sent".into()),
-            Err(_) if self.withdraw(number) => {
-                Attempt::Refused("earlier changes took so long that this one was not sent in time".into())
+            Ok(Err(_)) => {
+                Attempt::Unknown("raft stopped on this node while the change was being sent".into())
             }
+            Err(_) if self.withdraw(number) => Attempt::Refused(
+                "earlier changes took so long that this one was not sent in time".into(),
+            ),
             Err(_) => Attempt::Unknown("the leader did not answer in time".into()),
         }
     }
@@ -147,8 +162,9 @@ impl Group {
         index.ok().and_then(|index| waiting.remove(index)).is_some()
     }
 
-    /// Takes the next batch of waiting proposals, and spawns a task that sends it to the leader. Does nothing if no
-    /// proposal waits, or if the batch should wait for more proposals or for earlier requests.
+    /// Takes the next batch of waiting proposals, and spawns a task that sends it to the leader.
+    /// Does nothing if no proposal waits, or if the batch should wait for more proposals or for
+    /// earlier requests.
     fn send_batch(&self) {
         let batch = self.outbox.0.lock().take_batch(Instant::now());
         if let Some(batch) = batch {
@@ -157,14 +173,25 @@ impl Group {
         }
     }
 
-    /// Sends one batch to the leader and starts the next batch. Then waits until this node has applied the committed
-    /// proposals, and answers their callers.
+    /// Sends one batch to the leader and starts the next batch. Then waits until this node has
+    /// applied the committed proposals, and answers their callers.
     async fn send(self: Arc<Self>, batch: Vec<QueuedProposal>, under_way: InFlightGuard) {
-        let deadline = batch.iter().map(|proposal| proposal.deadline).max().expect("a batch is not empty");
-        let commands = batch.iter().map(|proposal| proposal.command.clone()).collect();
+        let deadline = batch
+            .iter()
+            .map(|proposal| proposal.deadline)
+            .max()
+            .expect("a batch is not empty");
+        let commands = batch
+            .iter()
+            .map(|proposal| proposal.command.clone())
+            .collect();
         let sent = Instant::now();
         let result = self.propose_to_leader(commands, deadline).await;
-        let linger = self.outbox.0.lock().start_linger(Instant::now(), batch.len(), sent.elapsed());
+        let linger = self
+            .outbox
+            .0
+            .lock()
+            .start_linger(Instant::now(), batch.len(), sent.elapsed());
         if let Some(until) = linger {
             let group = self.clone();
             tokio::spawn(async move {
@@ -176,7 +203,8 @@ impl Group {
         self.send_batch();
         let attempts = match result {
             Ok(attempts) => {
-                // Wait here once for the whole batch. Otherwise each applied entry would wake every caller.
+                // Wait here once for the whole batch. Otherwise each applied entry would wake every
+                // caller.
                 self.wait_applied(&attempts, deadline).await;
                 attempts
             }
@@ -188,40 +216,56 @@ impl Group {
         }
     }
 
-    /// Waits until this node has applied all committed proposals of a batch, but not past `deadline`. Returns at once
-    /// if Raft does not run.
+    /// Waits until this node has applied all committed proposals of a batch, but not past
+    /// `deadline`. Returns at once if Raft does not run.
     async fn wait_applied(&self, attempts: &[Attempt], deadline: Instant) {
-        let index = |attempt: &Attempt| if let Attempt::Committed(_, index) = attempt { Some(*index) } else { None };
-        let Some(last) = attempts.iter().filter_map(index).max() else { return };
+        let index = |attempt: &Attempt| {
+            if let Attempt::Committed(_, index) = attempt {
+                Some(*index)
+            } else {
+                None
+            }
+        };
+        let Some(last) = attempts.iter().filter_map(index).max() else {
+            return;
+        };
         if let Ok(running) = self.running() {
             // After a timeout each caller checks for itself.
             let _ = timeout_at(deadline, running.shared.wait_applied(last)).await;
         }
     }
 
-    /// Proposes commands at the current leader, which may be this node. Returns one result for each command, or one
-    /// error that holds for all of them.
-    async fn propose_to_leader(&self, commands: Vec<Bytes>, deadline: Instant) -> Result<Vec<Attempt>, Attempt> {
+    /// Proposes commands at the current leader, which may be this node. Returns one result for each
+    /// command, or one error that holds for all of them.
+    async fn propose_to_leader(
+        &self,
+        commands: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Result<Vec<Attempt>, Attempt> {
         let running = self.running().map_err(Attempt::Refused)?;
-        let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
+        let Some((id, leader)) = running.leader() else {
+            return Err(Attempt::NotLeader(None));
+        };
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let proposed = async {
             if id == running.identity.id {
                 self.propose_as_leader(&running, commands, time_limit).await
             } else {
-                self.forward_to_leader(&running, id, &leader, commands, time_limit).await
+                self.forward_to_leader(&running, id, &leader, commands, time_limit)
+                    .await
             }
         };
         tokio::select! {
             biased;
             attempts = proposed => attempts,
-            // The old leader may be dead. The caller asks the new one, which knows whether the proposals were applied.
+            // The old leader may be dead. The caller asks the new one, which knows whether the
+            // proposals were applied.
             () = running.another_leads(id) => Err(Attempt::Unknown("another member became the leader".into())),
         }
     }
 
-    /// Sends commands to the leader on another node. An error tells whether they were certainly not proposed, or
-    /// whether that is unknown.
+    /// Sends commands to the leader on another node. An error tells whether they were certainly not
+    /// proposed, or whether that is unknown.
     async fn forward_to_leader(
         &self,
         running: &RunningRaft,
@@ -230,12 +274,17 @@ impl Group {
         commands: Vec<Bytes>,
         time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
-        let mut client =
-            self.clients.get(&leader.address).map_err(|status| Attempt::Refused(status.message().to_owned()))?;
+        let mut client = self
+            .clients
+            .get(&leader.address)
+            .map_err(|status| Attempt::Refused(status.message().to_owned()))?;
         let count = commands.len();
         let target = Some(running.identity.of_member(id));
-        let mut request =
-            Request::new(proto::ProposeRequest { target, commands, timeout: time_limit.as_millis() as u64 });
+        let mut request = Request::new(proto::ProposeRequest {
+            target,
+            commands,
+            timeout: time_limit.as_millis() as u64,
+        });
         request.set_timeout(time_limit);
         let status = match timeout(time_limit, client.propose(request)).await {
             Err(_) => return Err(Attempt::Unknown("the leader did not answer in time".into())),
@@ -249,17 +298,22 @@ impl Group {
                 Err(Attempt::NotLeader(None))
             }
             // The node refused the request before it read the proposals.
-            Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => Err(Attempt::NotLeader(None)),
+            Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
+                Err(Attempt::NotLeader(None))
+            }
             _ => {
                 self.clients.retain(|address| address != leader.address);
-                Err(Attempt::Unknown(format!("the request to the leader failed: {}", status.message())))
+                Err(Attempt::Unknown(format!(
+                    "the request to the leader failed: {}",
+                    status.message()
+                )))
             }
         }
     }
 
-    /// As the leader: proposes the commands that another node has forwarded, and returns one result for each, in the
-    /// same order. Refuses the commands that this release cannot decode, because such a log entry would stop Raft on
-    /// this node.
+    /// As the leader: proposes the commands that another node has forwarded, and returns one result
+    /// for each, in the same order. Refuses the commands that this release cannot decode, because
+    /// such a log entry would stop Raft on this node.
     pub(super) async fn propose_for_another(
         &self,
         running: &RunningRaft,
@@ -280,13 +334,17 @@ impl Group {
         let count = accepted.len();
         let attempts = self.propose_as_leader(running, accepted, time_limit).await;
         let mut attempts = attempts.unwrap_or_else(|all| vec![all; count]).into_iter();
-        let of_accepted = |refused: Option<Attempt>| refused.or_else(|| attempts.next()).expect("one for each command");
+        let of_accepted = |refused: Option<Attempt>| {
+            refused
+                .or_else(|| attempts.next())
+                .expect("one for each command")
+        };
         refused.into_iter().map(of_accepted).collect()
     }
 
-    /// Appends commands to the log, and waits up to `time_limit` until they are committed. Returns one result for each:
-    /// `NotLeader` if this node does not lead, and `Unknown` if the time ran out. Fails with `Busy`, proposing nothing,
-    /// if too many proposals or bytes are uncommitted.
+    /// Appends commands to the log, and waits up to `time_limit` until they are committed. Returns
+    /// one result for each: `NotLeader` if this node does not lead, and `Unknown` if the time ran
+    /// out. Fails with `Busy`, proposing nothing, if too many proposals or bytes are uncommitted.
     async fn propose_as_leader(
         &self,
         running: &RunningRaft,
@@ -300,18 +358,28 @@ impl Group {
         if running.log.bytes_after(running.log.meta().committed) > UNCOMMITTED_BYTES {
             return Err(Attempt::Busy);
         }
-        let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else { return Err(Attempt::Busy) };
+        let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else {
+            return Err(Attempt::Busy);
+        };
         #[cfg(feature = "failpoints")]
         if roster_engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let commands = commands.into_iter().map(RaftCommand);
-            let _ = running.raft.client_write_many(commands, Default::default()).await;
-            return Ok(vec![Attempt::Committed(roster_model::Outcome::Done, 0); count]);
+            let _ = running
+                .raft
+                .client_write_many(commands, Default::default())
+                .await;
+            return Ok(vec![
+                Attempt::Committed(roster_model::Outcome::Done, 0);
+                count
+            ]);
         }
         // The results so far also count after a timeout.
         let mut attempts = Vec::with_capacity(count);
         let writing = async {
-            let mut written =
-                running.raft.client_write_many(commands.into_iter().map(RaftCommand), Default::default()).await?;
+            let mut written = running
+                .raft
+                .client_write_many(commands.into_iter().map(RaftCommand), Default::default())
+                .await?;
             while let Some(one) = written.try_next().await? {
                 attempts.push(match one {
                     Ok(written) => match written.response {
@@ -339,19 +407,27 @@ impl Group {
 pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
     let encode = |attempt| match attempt {
         Attempt::Committed(outcome, index) => {
-            ProposeResult::Committed(proto::propose_result::Committed { outcome: encode(&outcome), index })
+            ProposeResult::Committed(proto::propose_result::Committed {
+                outcome: encode(&outcome),
+                index,
+            })
         }
         Attempt::NotLeader(leader) => ProposeResult::NotLeader(proto::NotLeader { leader }),
         Attempt::Unknown(why) => ProposeResult::Unknown(why),
         Attempt::Refused(why) => ProposeResult::Refused(why),
         Attempt::Busy => ProposeResult::Busy(proto::Busy {}),
     };
-    let results = attempts.into_iter().map(|attempt| proto::ProposeResult { result: Some(encode(attempt)) });
-    proto::ProposeAnswer { results: results.collect() }
+    let results = attempts.into_iter().map(|attempt| proto::ProposeResult {
+        result: Some(encode(attempt)),
+    });
+    proto::ProposeAnswer {
+        results: results.collect(),
+    }
 }
 
-/// Decodes the leader's results for a batch of `count` proposals. An unreadable result becomes `Unknown`, because the
-/// proposal may be committed. A wrong number of results makes the whole batch `Unknown`.
+/// Decodes the leader's results for a batch of `count` proposals. An unreadable result becomes
+/// `Unknown`, because the proposal may be committed. A wrong number of results makes the whole
+/// batch `Unknown`.
 fn decode_answer(answer: proto::ProposeAnswer, count: usize) -> Result<Vec<Attempt>, Attempt> {
     let unreadable = || Attempt::Unknown("the leader's answer cannot be decoded".into());
     if answer.results.len() != count {
@@ -379,24 +455,48 @@ mod tests {
 
     fn proposal(number: u64, length: usize) -> (QueuedProposal, oneshot::Receiver<Attempt>) {
         let (result, answer) = oneshot::channel();
-        (QueuedProposal { number, command: vec![0; length].into(), deadline: Instant::now(), result }, answer)
+        (
+            QueuedProposal {
+                number,
+                command: vec![0; length].into(),
+                deadline: Instant::now(),
+                result,
+            },
+            answer,
+        )
     }
 
     #[tokio::test]
     async fn batches_stay_within_their_bounds() {
         let mut inner = OutboxState::default();
-        let (proposals, mut callers): (Vec<_>, Vec<_>) = (0..600).map(|number| proposal(number, 10)).unzip();
+        let (proposals, mut callers): (Vec<_>, Vec<_>) =
+            (0..600).map(|number| proposal(number, 10)).unzip();
         inner.waiting.extend(proposals);
         let (long, _caller) = proposal(600, BATCH_BYTES);
         inner.waiting.push_front(long);
         // The caller of this one is gone.
         drop(callers.remove(3));
-        let first_and_count = |batch: Option<Vec<QueuedProposal>>| batch.map(|batch| (batch[0].number, batch.len()));
-        let taken: Vec<_> = (0..REQUESTS + 1).map(|_| first_and_count(inner.take_batch(Instant::now()))).collect();
-        assert_eq!(taken, [Some((600, 1)), Some((0, BATCH)), Some((257, BATCH)), Some((513, 87)), None]);
+        let first_and_count =
+            |batch: Option<Vec<QueuedProposal>>| batch.map(|batch| (batch[0].number, batch.len()));
+        let taken: Vec<_> = (0..REQUESTS + 1)
+            .map(|_| first_and_count(inner.take_batch(Instant::now())))
+            .collect();
+        assert_eq!(
+            taken,
+            [
+                Some((600, 1)),
+                Some((0, BATCH)),
+                Some((257, BATCH)),
+                Some((513, 87)),
+                None
+            ]
+        );
         assert_eq!(inner.under_way, REQUESTS);
         inner.waiting.push_back(proposal(601, 1).0);
-        assert!(inner.take_batch(Instant::now()).is_none(), "enough requests are under way");
+        assert!(
+            inner.take_batch(Instant::now()).is_none(),
+            "enough requests are under way"
+        );
     }
 
     #[test]
@@ -412,10 +512,15 @@ mod tests {
         ] {
             let mut outbox = OutboxState::default();
             outbox.start_linger(start, answered, millis(took));
-            let (proposals, _callers): (Vec<_>, Vec<_>) = (0..arrived).map(|number| proposal(number, 1)).unzip();
+            let (proposals, _callers): (Vec<_>, Vec<_>) =
+                (0..arrived).map(|number| proposal(number, 1)).unzip();
             outbox.waiting.extend(proposals);
             let batch = outbox.take_batch(start + millis(waited));
-            assert_eq!(batch.is_some(), is_sent, "{arrived} of {answered} after {waited} ms");
+            assert_eq!(
+                batch.is_some(),
+                is_sent,
+                "{arrived} of {answered} after {waited} ms"
+            );
         }
     }
 
@@ -428,7 +533,13 @@ mod tests {
             Attempt::Refused("why".into()),
             Attempt::Busy,
         ];
-        assert_eq!(decode_answer(encode_answer(attempts.clone()), 5), Ok(attempts.clone()));
-        assert!(matches!(decode_answer(encode_answer(attempts), 6), Err(Attempt::Unknown(_))));
+        assert_eq!(
+            decode_answer(encode_answer(attempts.clone()), 5),
+            Ok(attempts.clone())
+        );
+        assert!(matches!(
+            decode_answer(encode_answer(attempts), 6),
+            Err(Attempt::Unknown(_))
+        ));
     }
 }

@@ -1,5 +1,5 @@
-//! What can be wrong with a member, and what its operator can do. The log, refusals, metrics and `roster doctor` all
-//! use this.
+//! What can be wrong with a member, and what its operator can do. The log, refusals, metrics and
+//! `roster doctor` all use this.
 
 use std::{fmt, path::PathBuf};
 
@@ -7,17 +7,18 @@ use compact_str::CompactString;
 use roster_model::{Language, phrase};
 use strum::{IntoStaticStr, VariantNames};
 
-/// A problem that a node has found by itself. Causes come before their consequences. Lists have the main addresses of
-/// nodes.
+/// A problem that a node has found by itself. Causes come before their consequences. Lists have the
+/// main addresses of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "snake_case")]
 pub enum GroupProblem {
     /// The data of this node differs from that of the majority. It has left Raft.
     Diverged,
-    /// The data of these members differs from that of this node, and no majority decides who is right.
+    /// The data of these members differs from that of this node, and no majority decides who is
+    /// right.
     StatesDiffer(Vec<CompactString>),
-    /// These configured nodes belong to another group, and the group of this node has no majority of the configured
-    /// nodes.
+    /// These configured nodes belong to another group, and the group of this node has no majority
+    /// of the configured nodes.
     SeparateCluster(Vec<CompactString>),
     /// These configured nodes belong to another group, but the group of this node has the majority.
     ForeignNodes(Vec<CompactString>),
@@ -49,7 +50,10 @@ impl GroupProblem {
 
     /// Whether the node must not answer from its persistent data.
     pub fn stops_serving(&self) -> bool {
-        matches!(self, Self::Diverged | Self::StatesDiffer(_) | Self::SeparateCluster(_))
+        matches!(
+            self,
+            Self::Diverged | Self::StatesDiffer(_) | Self::SeparateCluster(_)
+        )
     }
 
     /// Tells an operator in `language` what is wrong, without the advice.
@@ -95,8 +99,12 @@ impl GroupProblem {
         match self {
             Self::Diverged => phrase!(language, "only-node-may-some"),
             Self::StatesDiffer(_) => phrase!(language, "start-all-members-majority"),
-            Self::ForeignNodes(_) | Self::SeparateCluster(_) => phrase!(language, "choose-cluster-whose-data"),
-            Self::AddressChanged { stored, current } => phrase!(language, "if-other-nodes-can", stored, current),
+            Self::ForeignNodes(_) | Self::SeparateCluster(_) => {
+                phrase!(language, "choose-cluster-whose-data")
+            }
+            Self::AddressChanged { stored, current } => {
+                phrase!(language, "if-other-nodes-can", stored, current)
+            }
             Self::LostDisks(_) => phrase!(language, "start-all-members-their"),
             Self::DiskNearlyFull(_) => phrase!(language, "free-some-space-outside"),
             Self::NoQuorum(_) => phrase!(language, "start-them-or-repair"),
@@ -107,6 +115,11 @@ impl GroupProblem {
 
 impl fmt::Display for GroupProblem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}. {}", self.description(Language::English), self.advice(Language::English))
+        write!(
+            out,
+            "{}. {}",
+            self.description(Language::English),
+            self.advice(Language::English)
+        )
     }
 }

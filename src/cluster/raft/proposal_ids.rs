@@ -1,6 +1,7 @@
 //! Gives each proposal of this node an id, and remembers which of them still have a caller.
 //!
-//! An id contains the lowest number that still has a caller. The state machine forgets the outcomes below it. Promises:
+//! An id contains the lowest number that still has a caller. The state machine forgets the outcomes
+//! below it. Promises:
 //! - No id is given twice, not even after a restart or with a wrong clock.
 //! - The outcome of a proposal is remembered as long as its caller may repeat it.
 
@@ -31,7 +32,10 @@ pub(super) struct PendingId<'a> {
 
 impl ProposalIds {
     pub(super) fn new(run_id: u128) -> Self {
-        Self { run_id, pending: Mutex::default() }
+        Self {
+            run_id,
+            pending: Mutex::default(),
+        }
     }
 
     /// Allocates the id of a new proposal. It counts as pending until the result is dropped.
@@ -41,7 +45,14 @@ impl ProposalIds {
         pending.next += 1;
         pending.numbers.insert(number);
         let oldest = pending.numbers.first().copied().unwrap_or(number);
-        PendingId { id: ProposalId { origin: self.run_id, number, oldest }, ids: self }
+        PendingId {
+            id: ProposalId {
+                origin: self.run_id,
+                number,
+                oldest,
+            },
+            ids: self,
+        }
     }
 }
 
@@ -65,6 +76,13 @@ mod tests {
         drop(first);
         assert_eq!(ids.next().id.oldest, 2);
         drop(third);
-        assert_eq!(ids.next().id, ProposalId { origin: 7, number: 4, oldest: 4 });
+        assert_eq!(
+            ids.next().id,
+            ProposalId {
+                origin: 7,
+                number: 4,
+                oldest: 4
+            }
+        );
     }
 }

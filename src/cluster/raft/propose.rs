@@ -1,12 +1,12 @@
-//! The write path: this node validates a change, the leader commits it, and the caller is answered when this node has
-//! applied it.
+//! The write path: this node validates a change, the leader commits it, and the caller is answered
+//! when this node has applied it.
 //!
 //! The node repeats the proposal until the deadline, through elections and lost answers. Promises:
 //!
-//! - A proposal is applied at most once. Its id is part of the log entry, and the state machine remembers which ids it
-//!   applied.
-//! - If the caller is told that nothing changed, then nothing did and nothing will. Otherwise the caller is told that
-//!   the outcome is unknown.
+//! - A proposal is applied at most once. Its id is part of the log entry, and the state machine
+//!   remembers which ids it applied.
+//! - If the caller is told that nothing changed, then nothing did and nothing will. Otherwise the
+//!   caller is told that the outcome is unknown.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -44,20 +44,22 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// Timeout of one request to the leader. A live leader answers much faster.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s, within the default
-/// `http_timeout`.
+/// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s,
+/// within the default `http_timeout`.
 const BYTES_PER_MILLISECOND: u64 = 50;
 /// Why a node refuses a request while it lacks committed changes.
 const BEHIND: &str = "this node has not caught up yet";
 /// Why the outcome of a committed proposal can be unknown.
-const LATE: &str = "the change was committed so late that the group no longer knows whether it was already made before";
+const LATE: &str = "the change was committed so late that the group no longer knows whether it \
+                    was already made before";
 
 /// The result of sending a proposal, or another request, to the leader once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
     /// The log entry with this index was committed, and the leader applied it.
     Committed(Outcome, u64),
-    /// The node that was asked does not lead. It may know the id of the leader. Nothing was proposed.
+    /// The node that was asked does not lead. It may know the id of the leader. Nothing was
+    /// proposed.
     NotLeader(Option<u64>),
     /// The proposal may have been written to a log.
     Unknown(String),
@@ -77,10 +79,13 @@ pub(super) struct ReadIndex {
 }
 
 impl ReadIndex {
-    /// Fails if the local state differs from that of the leader. To be called when `index` is applied.
+    /// Fails if the local state differs from that of the leader. To be called when `index` is
+    /// applied.
     pub(super) fn check(&self) -> Result<(), Attempt> {
         if self.shared.contradicts(self.leader) {
-            return Err(Attempt::Refused("the data of this node differs from that of the leader".into()));
+            return Err(Attempt::Refused(
+                "the data of this node differs from that of the leader".into(),
+            ));
         }
         Ok(())
     }
@@ -119,7 +124,12 @@ impl Consensus for Group {
     }
 
     fn state(&self) -> Result<State, GroupError> {
-        Ok(self.running().map_err(GroupError::Unavailable)?.shared.current().state)
+        Ok(self
+            .running()
+            .map_err(GroupError::Unavailable)?
+            .shared
+            .current()
+            .state)
     }
 
     async fn change_members(&self, change: MemberChange) -> Result<u64, GroupError> {
@@ -127,31 +137,54 @@ impl Consensus for Group {
             MemberChange::Join(address) => Change::Join(proto::Join { address }),
             MemberChange::Remove(address) => Change::Leave(proto::Leave { address }),
             MemberChange::SetSuffrage(address, suffrage) => {
-                Change::SetSuffrage(proto::SetSuffrage { address, non_voter: suffrage.is_non_voter() })
+                Change::SetSuffrage(proto::SetSuffrage {
+                    address,
+                    non_voter: suffrage.is_non_voter(),
+                })
             }
-            MemberChange::Transfer(address) => {
-                Change::Transfer(proto::TransferTo { address: address.unwrap_or_default() })
-            }
+            MemberChange::Transfer(address) => Change::Transfer(proto::TransferTo {
+                address: address.unwrap_or_default(),
+            }),
         })
         .await
     }
 
     async fn snapshot(&self) -> Result<(), GroupError> {
         let running = self.running().map_err(GroupError::Unavailable)?;
-        running.raft.trigger().snapshot().await.map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
+        running
+            .raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
     }
 
     async fn backup(&self) -> Result<Backup, GroupError> {
         // Only one at a time, because each takes a thread and keeps an old state in memory.
-        let lock = self.backing_up.clone().try_lock_owned().map_err(|_| GroupError::Busy)?;
+        let lock = self
+            .backing_up
+            .clone()
+            .try_lock_owned()
+            .map_err(|_| GroupError::Busy)?;
         let confirmed = self.confirm_current().await;
-        let applied =
-            self.applied().map(|shared| shared.current()).filter(|applied| applied.meta.last_log_id.is_some());
-        let applied =
-            applied.ok_or_else(|| GroupError::Unavailable(self.running().err().unwrap_or_else(|| BEHIND.into())))?;
-        let doubt = self.problems.lock().iter().find(|problem| problem.stops_serving()).map(ToString::to_string);
+        let applied = self
+            .applied()
+            .map(|shared| shared.current())
+            .filter(|applied| applied.meta.last_log_id.is_some());
+        let applied = applied.ok_or_else(|| {
+            GroupError::Unavailable(self.running().err().unwrap_or_else(|| BEHIND.into()))
+        })?;
+        let doubt = self
+            .problems
+            .lock()
+            .iter()
+            .find(|problem| problem.stops_serving())
+            .map(ToString::to_string);
         let warning = doubt.or(confirmed.err().map(|why| why.to_string()));
-        Ok(Backup { chunks: stream_state(applied, self.bootstrap.keys.clone(), lock), warning })
+        Ok(Backup {
+            chunks: stream_state(applied, self.bootstrap.keys.clone(), lock),
+            warning,
+        })
     }
 
     fn key_usage(&self) -> KeyUsage {
@@ -159,17 +192,23 @@ impl Consensus for Group {
     }
 
     fn has_leader(&self) -> bool {
-        self.running().map_or_else(|_| self.replica_source.lock().is_some(), |running| running.is_led())
+        self.running().map_or_else(
+            |_| self.replica_source.lock().is_some(),
+            |running| running.is_led(),
+        )
     }
 
     async fn catch_up(&self) -> Result<(), GroupError> {
-        self.confirm_current().await.map_err(|failed| self.unavailable(&failed.to_string()))
+        self.confirm_current()
+            .await
+            .map_err(|failed| self.unavailable(&failed.to_string()))
     }
 }
 
 impl Group {
-    /// Waits until this node has applied all that was committed before the call. Retries until `write_deadline`, and
-    /// then fails. Also fails if the local state differs from that of the leader.
+    /// Waits until this node has applied all that was committed before the call. Retries until
+    /// `write_deadline`, and then fails. Also fails if the local state differs from that of the
+    /// leader.
     async fn confirm_current(&self) -> Result<(), Attempt> {
         let deadline = Instant::now() + self.settings.write_deadline;
         let mut pause = FIRST_PAUSE;
@@ -177,10 +216,12 @@ impl Group {
             let group = self.arc();
             let request = async move { Box::pin(group.read_index()).await };
             let failed = match timeout_at(deadline, self.reads.share(request)).await {
-                Ok(Some(Ok(read))) => match timeout_at(deadline, read.shared.wait_applied(read.index)).await {
-                    Ok(()) => return read.check(),
-                    Err(_) => Attempt::Refused(BEHIND.into()),
-                },
+                Ok(Some(Ok(read))) => {
+                    match timeout_at(deadline, read.shared.wait_applied(read.index)).await {
+                        Ok(()) => return read.check(),
+                        Err(_) => Attempt::Refused(BEHIND.into()),
+                    }
+                }
                 Ok(Some(Err(failed))) => failed,
                 Ok(None) | Err(_) => Attempt::NotLeader(None),
             };
@@ -192,23 +233,33 @@ impl Group {
         }
     }
 
-    /// Builds `GroupError::Unavailable` with the reason `why`. If there is no leader and this node's address differs
-    /// from the one that the group has stored, says that too, because nobody would guess that cause.
+    /// Builds `GroupError::Unavailable` with the reason `why`. If there is no leader and this
+    /// node's address differs from the one that the group has stored, says that too, because nobody
+    /// would guess that cause.
     fn unavailable(&self, why: &str) -> GroupError {
-        let cause =
-            self.running().ok().filter(|running| !running.is_led()).and_then(|running| self.changed_address(&running));
-        GroupError::Unavailable(cause.map_or_else(|| why.to_owned(), |cause| format!("{why}: {cause}")))
+        let cause = self
+            .running()
+            .ok()
+            .filter(|running| !running.is_led())
+            .and_then(|running| self.changed_address(&running));
+        GroupError::Unavailable(
+            cause.map_or_else(|| why.to_owned(), |cause| format!("{why}: {cause}")),
+        )
     }
 
-    /// Waits until this node has caught up after its start, has the engine validate the proposal, and commits it. A
-    /// proposal that would change nothing gets no log entry.
+    /// Waits until this node has caught up after its start, has the engine validate the proposal,
+    /// and commits it. A proposal that would change nothing gets no log entry.
     async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let deadline = Instant::now() + self.settings.write_deadline;
         if timeout_at(deadline, self.recovery.decided()).await.is_err() {
             let why = self.running().err();
-            return Err(GroupError::Unavailable(why.unwrap_or_else(|| BEHIND.into())));
+            return Err(GroupError::Unavailable(
+                why.unwrap_or_else(|| BEHIND.into()),
+            ));
         }
-        let Reply::Validated(Some(proposal)) = self.runtime.handle(Input::Validate(Box::new(proposal)))? else {
+        let Reply::Validated(Some(proposal)) =
+            self.runtime.handle(Input::Validate(Box::new(proposal)))?
+        else {
             // There is nothing to change.
             return Ok(Reply::Done);
         };
@@ -217,31 +268,55 @@ impl Group {
         Ok(Reply::of(self.commit(&proposal, deadline).await?)?)
     }
 
-    /// Before a service is created: removes the settings of an earlier service of the same name. The leader would
-    /// remove them soon, but a new service must not inherit them.
-    async fn forget_old_service(&self, proposal: &Proposal, deadline: Instant) -> Result<(), GroupError> {
-        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change() else { return Ok(()) };
-        let Ok(running) = self.running() else { return Ok(()) };
+    /// Before a service is created: removes the settings of an earlier service of the same name.
+    /// The leader would remove them soon, but a new service must not inherit them.
+    async fn forget_old_service(
+        &self,
+        proposal: &Proposal,
+        deadline: Instant,
+    ) -> Result<(), GroupError> {
+        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change()
+        else {
+            return Ok(());
+        };
+        let Ok(running) = self.running() else {
+            return Ok(());
+        };
         let key = CommittedKey::Service(service.clone());
-        let Some(was) = running.shared.current().state.fingerprint(&key) else { return Ok(()) };
+        let Some(was) = running.shared.current().state.fingerprint(&key) else {
+            return Ok(());
+        };
         let forget = Proposal::Forget(vec![ExpiredValue { key, was }]);
         self.commit(&forget, deadline).await.map(drop)
     }
 
-    /// Sends a proposal to the leader until it is committed, always with the same id so that it is applied at most
-    /// once. Then waits until this node has applied it. Gives up at `deadline`, or later for a large proposal: with
-    /// `Unavailable` if nothing was changed, and otherwise with `Unknown`.
-    pub(super) async fn commit(&self, proposal: &Proposal, deadline: Instant) -> Result<Outcome, GroupError> {
+    /// Sends a proposal to the leader until it is committed, always with the same id so that it is
+    /// applied at most once. Then waits until this node has applied it. Gives up at `deadline`, or
+    /// later for a large proposal: with `Unavailable` if nothing was changed, and otherwise with
+    /// `Unknown`.
+    pub(super) async fn commit(
+        &self,
+        proposal: &Proposal,
+        deadline: Instant,
+    ) -> Result<Outcome, GroupError> {
         let pending = self.ids.next();
         let command = encode_command(&pending.id, proposal);
-        // A retry would send the same bytes again, and add them to the log again. So a large proposal gets the time for
-        // them.
+        // A retry would send the same bytes again, and add them to the log again. So a large
+        // proposal gets the time for them.
         let transfer = Duration::from_millis(command.len() as u64 / BYTES_PER_MILLISECOND);
         let mut pause = FIRST_PAUSE;
         let mut maybe_proposed = None;
         loop {
-            let last = match self.attempt(&command, deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer).await {
-                Attempt::Committed(Outcome::Late, _) => return Err(GroupError::Unknown(LATE.into())),
+            let last = match self
+                .attempt(
+                    &command,
+                    deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer,
+                )
+                .await
+            {
+                Attempt::Committed(Outcome::Late, _) => {
+                    return Err(GroupError::Unknown(LATE.into()));
+                }
                 Attempt::Committed(outcome, index) => {
                     self.wait_until_applied(index, deadline + transfer).await?;
                     return Ok(outcome);
@@ -263,33 +338,58 @@ impl Group {
         }
     }
 
-    /// Waits until this node has applied the log entry `index`, so that the caller can read its own write here. Fails
-    /// with `Unknown` at `deadline`, or if Raft does not run, although the entry is committed.
+    /// Waits until this node has applied the log entry `index`, so that the caller can read its own
+    /// write here. Fails with `Unknown` at `deadline`, or if Raft does not run, although the entry
+    /// is committed.
     async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), GroupError> {
         let running = self.running().map_err(GroupError::Unknown)?;
         timeout_at(deadline, running.shared.wait_applied(index))
             .await
-            .map_err(|_| GroupError::Unknown("the change is committed, but this node has not applied it yet".into()))
+            .map_err(|_| {
+                GroupError::Unknown(
+                    "the change is committed, but this node has not applied it yet".into(),
+                )
+            })
     }
 
-    /// Asks the leader for the index of the last committed log entry. A node that has applied it shows every change
-    /// that was acknowledged before this call.
+    /// Asks the leader for the index of the last committed log entry. A node that has applied it
+    /// shows every change that was acknowledged before this call.
     pub(super) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
         let running = match self.running() {
             Ok(running) => running,
             Err(why) => {
-                let (source, shared) =
-                    self.replica_source.lock().clone().zip(self.applied()).ok_or(Attempt::Refused(why))?;
-                return self.request_read_index(shared, source.identity, &source.address).await;
+                let (source, shared) = self
+                    .replica_source
+                    .lock()
+                    .clone()
+                    .zip(self.applied())
+                    .ok_or(Attempt::Refused(why))?;
+                return self
+                    .request_read_index(shared, source.identity, &source.address)
+                    .await;
             }
         };
-        let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
+        let Some((id, leader)) = running.leader() else {
+            return Err(Attempt::NotLeader(None));
+        };
         let shared = running.shared.clone();
         let asked = async {
             if id == running.identity.id {
-                Ok(ReadIndex { index: running.read_index().await?, leader: shared.checkpoint(), shared })
+                Ok(ReadIndex {
+                    index: running.read_index().await?,
+                    leader: shared.checkpoint(),
+                    shared,
+                })
             } else {
-                self.request_read_index(shared, MemberIdentity { id, ..running.identity }, &leader.address).await
+                self.request_read_index(
+                    shared,
+                    MemberIdentity {
+                        id,
+                        ..running.identity
+                    },
+                    &leader.address,
+                )
+                .await
             }
         };
         tokio::select! {
@@ -299,8 +399,8 @@ impl Group {
         }
     }
 
-    /// Asks the leader on another node for its commit index, and for a checkpoint with which to compare the local
-    /// state.
+    /// Asks the leader on another node for its commit index, and for a checkpoint with which to
+    /// compare the local state.
     async fn request_read_index(
         &self,
         shared: Arc<SharedAppliedState>,
@@ -309,16 +409,22 @@ impl Group {
     ) -> Result<ReadIndex, Attempt> {
         use read_index_answer::Result as Answer;
         let refused = |why: &str| Attempt::Refused(why.to_owned());
-        let request = proto::ReadIndexRequest { target: Some(leader.encode()) };
-        let answer = self.clients.hedged(address, |mut client| async move { client.read_index(request).await });
+        let request = proto::ReadIndexRequest {
+            target: Some(leader.encode()),
+        };
+        let answer = self.clients.hedged(address, |mut client| async move {
+            client.read_index(request).await
+        });
         let answer = timeout(self.settings.write_deadline, answer)
             .await
             .map_err(|_| refused("the leader did not answer in time"))?;
         let answer = answer.map_err(|status| refused(status.message()))?;
         match answer.result {
-            Some(Answer::Index(index)) => {
-                Ok(ReadIndex { shared, index, leader: answer.applied.map(Checkpoint::decode).unwrap_or_default() })
-            }
+            Some(Answer::Index(index)) => Ok(ReadIndex {
+                shared,
+                index,
+                leader: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
+            }),
             Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
             Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),
             None => Err(refused("the leader's answer cannot be decoded")),
@@ -327,10 +433,15 @@ impl Group {
 }
 
 impl RunningRaft {
-    /// As the leader: the index of the last committed log entry, after a quorum has confirmed that this node still
-    /// leads.
+    /// As the leader: the index of the last committed log entry, after a quorum has confirmed that
+    /// this node still leads.
     pub(super) async fn read_index(&self) -> Result<u64, Attempt> {
-        match timeout(ATTEMPT_TIMEOUT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
+        match timeout(
+            ATTEMPT_TIMEOUT,
+            self.raft.get_read_log_id(ReadPolicy::ReadIndex),
+        )
+        .await
+        {
             Ok(Ok((read, _))) => Ok(read.index()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
                 Err(Attempt::NotLeader(to.leader_id))

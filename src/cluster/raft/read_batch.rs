@@ -5,8 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-/// Makes one request at a time. A caller never gets the result of a request that began before its call, because that
-/// result may lack a write that the caller has seen acknowledged.
+/// Makes one request at a time. A caller never gets the result of a request that began before its
+/// call, because that result may lack a write that the caller has seen acknowledged.
 pub(super) struct ReadBatcher<T> {
     /// The result of the request that waits for its turn.
     next: Mutex<Option<watch::Receiver<Option<T>>>>,
@@ -15,12 +15,19 @@ pub(super) struct ReadBatcher<T> {
 
 impl<T: Clone + Send + Sync + 'static> ReadBatcher<T> {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { next: Mutex::new(None), turn: Semaphore::new(1) })
+        Arc::new(Self {
+            next: Mutex::new(None),
+            turn: Semaphore::new(1),
+        })
     }
 
-    /// Joins the request that waits for its turn, or else queues `request`, and returns the result. So `request` may
-    /// never run, but the result is always from a request that began after this call. None if the async runtime stops.
-    pub(super) async fn share(self: &Arc<Self>, request: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    /// Joins the request that waits for its turn, or else queues `request`, and returns the result.
+    /// So `request` may never run, but the result is always from a request that began after this
+    /// call. None if the async runtime stops.
+    pub(super) async fn share(
+        self: &Arc<Self>,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
         let start = || {
             let batcher = self.clone();
             let (sender, receiver) = watch::channel(None);
@@ -58,6 +65,9 @@ mod tests {
                 })
                 .await
         };
-        assert_eq!(join_all([0, 10, 20, 90, 150].map(read)).await, [0, 10, 10, 10, 150].map(Some));
+        assert_eq!(
+            join_all([0, 10, 20, 90, 150].map(read)).await,
+            [0, 10, 10, 10, 150].map(Some)
+        );
     }
 }

@@ -1,6 +1,6 @@
-//! A member whose store has failed goes on as a read replica: it fetches committed entries from the leader, and applies
-//! them in memory. So its clients get current data and pushes. It does not vote and acknowledges nothing, so it needs
-//! no disk.
+//! A member whose store has failed goes on as a read replica: it fetches committed entries from the
+//! leader, and applies them in memory. So its clients get current data and pushes. It does not vote
+//! and acknowledges nothing, so it needs no disk.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -37,18 +37,27 @@ pub(super) struct ReplicaSource {
 }
 
 impl Group {
-    /// After the store has failed: keeps applying the leader's committed entries in memory, without voting, so that
-    /// clients still get current data. If the leader's release is incompatible, refuses persistent data with `why`, the
-    /// error of the store. Returns when the group removes this node.
+    /// After the store has failed: keeps applying the leader's committed entries in memory, without
+    /// voting, so that clients still get current data. If the leader's release is incompatible,
+    /// refuses persistent data with `why`, the error of the store. Returns when the group removes
+    /// this node.
     pub(super) async fn run_read_replica(&self, why: &str) {
-        let group = self.identity_file().load().ok().flatten().map(|identity| identity.group);
+        let group = self
+            .identity_file()
+            .load()
+            .ok()
+            .flatten()
+            .map(|identity| identity.group);
         loop {
             if let Some(source) = self.find_source(group).await {
                 *self.replica_source.lock() = Some(source.clone());
-                let Err(status) = self.replicate_from(&source).await else { return self.set_removed() };
+                let Err(status) = self.replicate_from(&source).await else {
+                    return self.set_removed();
+                };
                 *self.replica_source.lock() = None;
                 tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
-                // The leader has another release. It goes on with changes that this node cannot get.
+                // The leader has another release. It goes on with changes that this node cannot
+                // get.
                 if matches!(status.code(), Code::Unimplemented | Code::DataLoss) {
                     self.set_refusal(Some(why));
                 }
@@ -57,33 +66,54 @@ impl Group {
         }
     }
 
-    /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is lost, trusts any node
-    /// that accepts this one as a member. None if no leader is found, or its cluster version is too new. Without a
-    /// leader, records a problem if at least half of the nodes belong to another group.
+    /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is
+    /// lost, trusts any node that accepts this one as a member. None if no leader is found, or its
+    /// cluster version is too new. Without a leader, records a problem if at least half of the
+    /// nodes belong to another group.
     async fn find_source(&self, group: Option<u128>) -> Option<ReplicaSource> {
         let members = self.runtime.members();
-        let voters = members.iter().filter(|member| member.peer.suffrage.is_voter());
-        let mut addresses: BTreeSet<_> =
-            voters.map(|member| &member.peer.listed_address).chain(&self.bootstrap.seeds).collect();
+        let voters = members
+            .iter()
+            .filter(|member| member.peer.suffrage.is_voter());
+        let mut addresses: BTreeSet<_> = voters
+            .map(|member| &member.peer.listed_address)
+            .chain(&self.bootstrap.seeds)
+            .collect();
         addresses.remove(&self.address());
         let configured = addresses.len() + 1;
         let mut foreign = BTreeSet::new();
-        let mut answers: FuturesUnordered<_> =
-            addresses.into_iter().map(|address| self.ask_leader_of(address)).collect();
+        let mut answers: FuturesUnordered<_> = addresses
+            .into_iter()
+            .map(|address| self.ask_leader_of(address))
+            .collect();
         while let Some(answer) = answers.next().await {
-            let Some((asked, other)) = answer else { continue };
-            if other.has_data && group.zip(other.group()).is_some_and(|(own, theirs)| own != theirs) {
+            let Some((asked, other)) = answer else {
+                continue;
+            };
+            if other.has_data
+                && group
+                    .zip(other.group())
+                    .is_some_and(|(own, theirs)| own != theirs)
+            {
                 foreign.insert(CompactString::from(asked));
             }
-            let is_linked = members.iter().any(|member| member.peer.listed_address == asked && member.linked);
-            let Some(identity) = other.identity.filter(|theirs| group.map_or(is_linked, |own| own == theirs.group))
+            let is_linked = members
+                .iter()
+                .any(|member| member.peer.listed_address == asked && member.linked);
+            let Some(identity) = other
+                .identity
+                .filter(|theirs| group.map_or(is_linked, |own| own == theirs.group))
             else {
                 continue;
             };
-            // The cause of the failure may be an entry of a newer release. Then the server stops this node.
+            // The cause of the failure may be an entry of a newer release. Then the server stops
+            // this node.
             self.check_binary(other.version).ok()?;
             if other.leader == other.address && !other.is_leaderless {
-                return Some(ReplicaSource { identity, address: other.address });
+                return Some(ReplicaSource {
+                    identity,
+                    address: other.address,
+                });
             }
         }
         if foreign.len() * 2 >= configured {
@@ -92,8 +122,9 @@ impl Group {
         None
     }
 
-    /// Asks the node at `address` for its leader, which need not be a seed. Returns `address` with the status of that
-    /// leader, or with the node's own status if it has no leader. None if a request fails.
+    /// Asks the node at `address` for its leader, which need not be a seed. Returns `address` with
+    /// the status of that leader, or with the node's own status if it has no leader. None if a
+    /// request fails.
     async fn ask_leader_of<'a>(&self, address: &'a str) -> Option<(&'a str, NodeStatus)> {
         let other = self.ask(address, None).await.ok()?;
         let leader = if other.is_leaderless || other.leader.is_empty() {
@@ -104,11 +135,13 @@ impl Group {
         Some((address, leader))
     }
 
-    /// Keeps fetching committed entries from the leader, and applies them in memory. Returns `Ok` when this node is no
-    /// longer a member, and an error when a fetch fails.
+    /// Keeps fetching committed entries from the leader, and applies them in memory. Returns `Ok`
+    /// when this node is no longer a member, and an error when a fetch fails.
     async fn replicate_from(&self, source: &ReplicaSource) -> Result<(), Status> {
         let mut client = self.clients.connect(&source.address)?;
-        let shared = self.applied().unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
+        let shared = self
+            .applied()
+            .unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
         let mut known_members = None;
         loop {
             let request = proto::FetchRequest {
@@ -120,18 +153,36 @@ impl Group {
                 self.download(&mut client, source, shared.clone()).await?;
                 *self.applied.lock() = Some(shared.clone());
             } else {
-                let decode = |entry| DecodedEntry::decode(decode_entry(entry).map_err(unreadable)?).map_err(unreadable);
-                let entries = answer.entries.into_iter().map(decode).collect::<Result<_, _>>()?;
-                shared.apply(entries, |changes| self.runtime.committed_without_blocking(changes)).await;
+                let decode = |entry| {
+                    DecodedEntry::decode(decode_entry(entry).map_err(unreadable)?)
+                        .map_err(unreadable)
+                };
+                let entries = answer
+                    .entries
+                    .into_iter()
+                    .map(decode)
+                    .collect::<Result<_, _>>()?;
+                shared
+                    .apply(entries, |changes| {
+                        self.runtime.committed_without_blocking(changes)
+                    })
+                    .await;
             }
             let applied = shared.current();
             let members = &applied.meta.last_membership;
             if known_members != *members.log_id() {
                 known_members = *members.log_id();
-                self.set_cluster_members(&members.nodes().map(|(id, member)| (*id, member.clone())).collect());
+                self.set_cluster_members(
+                    &members
+                        .nodes()
+                        .map(|(id, member)| (*id, member.clone()))
+                        .collect(),
+                );
             }
             if applied.index() >= answer.applied {
-                if members.nodes().all(|(_, member)| member.node != self.disk_id && member.address != self.address()) {
+                if members.nodes().all(|(_, member)| {
+                    member.node != self.disk_id && member.address != self.address()
+                }) {
                     return Ok(());
                 }
                 self.set_problems(Vec::new());
@@ -139,50 +190,78 @@ impl Group {
         }
     }
 
-    /// Downloads the leader's whole applied state, replaces the state in `shared` by it, and passes the differences to
-    /// the registry. For a read replica that cannot catch up from the log. Nothing is written to disk.
+    /// Downloads the leader's whole applied state, replaces the state in `shared` by it, and passes
+    /// the differences to the registry. For a read replica that cannot catch up from the log.
+    /// Nothing is written to disk.
     async fn download(
         &self,
         client: &mut MemberClient,
         source: &ReplicaSource,
         shared: Arc<SharedAppliedState>,
     ) -> Result<(), Status> {
-        let mut pieces =
-            client.download(proto::DownloadRequest { target: Some(source.identity.encode()) }).await?.into_inner();
+        let mut pieces = client
+            .download(proto::DownloadRequest {
+                target: Some(source.identity.encode()),
+            })
+            .await?
+            .into_inner();
         let mut file = Vec::new();
-        while let Some(Piece::Bytes(bytes)) = pieces.message().await?.and_then(|piece| piece.piece) {
+        while let Some(Piece::Bytes(bytes)) = pieces.message().await?.and_then(|piece| piece.piece)
+        {
             file.extend_from_slice(&bytes);
         }
         let runtime = self.runtime.clone();
         off_thread(move || {
             let (state, meta) =
-                decode_snapshot("the state of the leader", &*file, file.len() as u64).map_err(unreadable)?;
-            shared.replace(AppliedState { state, meta }, |changes| runtime.committed(changes));
+                decode_snapshot("the state of the leader", &*file, file.len() as u64)
+                    .map_err(unreadable)?;
+            shared.replace(AppliedState { state, meta }, |changes| {
+                runtime.committed(changes)
+            });
             Ok(())
         })
         .await?
     }
 }
 
-/// The status `DataLoss` for data of the leader that this node cannot decode. It makes a read replica refuse persistent
-/// data.
+/// The status `DataLoss` for data of the leader that this node cannot decode. It makes a read
+/// replica refuse persistent data.
 fn unreadable(error: impl std::fmt::Display) -> Status {
     Status::data_loss(error.to_string())
 }
 
 impl RunningRaft {
-    /// As the leader: the next batch of applied entries after a read replica's checkpoint. Waits up to [`LONG_POLL`] if
-    /// there are none. Sets `needs_download` instead if the replica is empty or has diverged, or the entries are
-    /// purged.
-    pub(super) async fn entries_after(&self, replica: Checkpoint) -> Result<proto::FetchAnswer, Status> {
+    /// As the leader: the next batch of applied entries after a read replica's checkpoint. Waits up
+    /// to [`LONG_POLL`] if there are none. Sets `needs_download` instead if the replica is empty or
+    /// has diverged, or the entries are purged.
+    pub(super) async fn entries_after(
+        &self,
+        replica: Checkpoint,
+    ) -> Result<proto::FetchAnswer, Status> {
         let next = replica.last.map_or(0, |last| last.index + 1);
         // Without a new entry, the answer is empty.
         let _ = timeout(LONG_POLL, self.shared.wait_applied(next)).await;
         let applied = self.shared.current().index();
-        let entries = self.log.clone().limited_get_log_entries(next, applied + 1).await?;
-        let is_purged = next <= applied && entries.first().is_none_or(|first| first.log_id.index != next);
-        let needs_download = replica.last.is_none() || is_purged || self.shared.contradicts(replica);
-        let entries = if needs_download { Vec::new() } else { entries.iter().map(encode_entry).collect() };
-        Ok(proto::FetchAnswer { entries, applied, needs_download })
+        let entries = self
+            .log
+            .clone()
+            .limited_get_log_entries(next, applied + 1)
+            .await?;
+        let is_purged = next <= applied
+            && entries
+                .first()
+                .is_none_or(|first| first.log_id.index != next);
+        let needs_download =
+            replica.last.is_none() || is_purged || self.shared.contradicts(replica);
+        let entries = if needs_download {
+            Vec::new()
+        } else {
+            entries.iter().map(encode_entry).collect()
+        };
+        Ok(proto::FetchAnswer {
+            entries,
+            applied,
+            needs_download,
+        })
     }
 }

@@ -1,9 +1,9 @@
-//! Catching up after a start. Until it is done, this node refuses answers that may be wrong because changes are missing
-//! here.
+//! Catching up after a start. Until it is done, this node refuses answers that may be wrong because
+//! changes are missing here.
 //!
-//! Promises that a node which finds a leader never says that something does not exist before it has applied all that
-//! was committed when it asked. A node that finds no leader for a while answers with what it has: the quorum may be
-//! lost for good.
+//! Promises that a node which finds a leader never says that something does not exist before it has
+//! applied all that was committed when it asked. A node that finds no leader for a while answers
+//! with what it has: the quorum may be lost for good.
 
 use std::{
     sync::{
@@ -29,7 +29,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Availability {
     is_catching_up: bool,
-    /// Whether it waits to become a member, and finds no leader. It serves ephemeral instances meanwhile.
+    /// Whether it waits to become a member, and finds no leader. It serves ephemeral instances
+    /// meanwhile.
     is_stalled: bool,
     /// Why the data cannot be trusted, however long a caller waits.
     refusal: Option<Arc<str>>,
@@ -54,21 +55,23 @@ impl Default for Recovery {
 }
 
 impl Recovery {
-    /// Whether this node answers from its persistent data: it is not catching up, and has no reason to refuse.
+    /// Whether this node answers from its persistent data: it is not catching up, and has no reason
+    /// to refuse.
     pub(super) fn is_finished(&self) -> bool {
         *self.availability.borrow() == Availability::default()
     }
 
-    /// Waits until this node answers from its persistent data: it has caught up or has given up finding a leader, and
-    /// it has no reason to refuse that data.
+    /// Waits until this node answers from its persistent data: it has caught up or has given up
+    /// finding a leader, and it has no reason to refuse that data.
     pub(super) async fn finished(&self) {
         self.wait_for(|now| *now == Availability::default()).await;
     }
 
-    /// Waits until this node is no longer catching up, or has a reason to refuse its persistent data. Unlike
-    /// [`Self::finished`], it does not wait for the end of a refusal.
+    /// Waits until this node is no longer catching up, or has a reason to refuse its persistent
+    /// data. Unlike [`Self::finished`], it does not wait for the end of a refusal.
     pub(super) async fn decided(&self) {
-        self.wait_for(|now| !now.is_catching_up || now.refusal.is_some()).await;
+        self.wait_for(|now| !now.is_catching_up || now.refusal.is_some())
+            .await;
     }
 
     async fn wait_for(&self, condition: fn(&Availability) -> bool) {
@@ -76,20 +79,22 @@ impl Recovery {
         let _ = self.availability.subscribe().wait_for(condition).await;
     }
 
-    /// Records that another node has data of a Raft group. From then on, until this node has joined, it keeps
-    /// waiting for a leader instead of serving its own data.
+    /// Records that another node has data of a Raft group. From then on, until this node has
+    /// joined, it keeps waiting for a leader instead of serving its own data.
     pub(super) fn found_group(&self) {
         self.group_found.store(true, Relaxed);
     }
 
-    /// Restarts the timeout after which a starting node gives up finding a leader, and serves the data that it has.
+    /// Restarts the timeout after which a starting node gives up finding a leader, and serves the
+    /// data that it has.
     fn found_leader(&self) {
         *self.leader_found.lock() = Instant::now();
     }
 }
 
 impl Group {
-    /// Sets whether this node is catching up with the leader, and so refuses answers that may be stale.
+    /// Sets whether this node is catching up with the leader, and so refuses answers that may be
+    /// stale.
     pub(super) fn set_recovering(&self, recovering: bool) {
         self.change_availability(|now| {
             now.is_catching_up = recovering;
@@ -102,21 +107,26 @@ impl Group {
         self.change_availability(|now| now.refusal = why.map(Into::into));
     }
 
-    /// Returns when this node has no reason to refuse its persistent data. It may still be catching up.
+    /// Returns when this node has no reason to refuse its persistent data. It may still be catching
+    /// up.
     pub async fn trusts_data(&self) {
         self.recovery.wait_for(|now| now.refusal.is_none()).await;
     }
 
-    /// Returns the next time that this node stops serving persistent data. Its clients should then move to other nodes.
+    /// Returns the next time that this node stops serving persistent data. Its clients should then
+    /// move to other nodes.
     pub async fn stopped_serving(&self) {
         self.recovery.finished().await;
         self.recovery.wait_for(|now| now.refusal.is_some()).await;
     }
 
-    /// Replaces the problems that the status of this node reports. If one of them makes the data untrustworthy, logs it
-    /// and refuses persistent data. Otherwise ends any earlier refusal.
+    /// Replaces the problems that the status of this node reports. If one of them makes the data
+    /// untrustworthy, logs it and refuses persistent data. Otherwise ends any earlier refusal.
     pub(super) fn set_problems(&self, problems: Vec<GroupProblem>) {
-        let reason = problems.iter().find(|problem| problem.stops_serving()).cloned();
+        let reason = problems
+            .iter()
+            .find(|problem| problem.stops_serving())
+            .cloned();
         let before = std::mem::replace(&mut *self.problems.lock(), problems);
         if let Some(problem) = reason.as_ref().filter(|problem| !before.contains(problem)) {
             tracing::error!("this node does not serve persistent data: {problem}");
@@ -124,26 +134,31 @@ impl Group {
         self.set_refusal(reason.map(|problem| problem.to_string()).as_deref());
     }
 
-    /// Changes whether this node serves persistent data. If that makes a difference, informs the engine and wakes the
-    /// waiting tasks.
+    /// Changes whether this node serves persistent data. If that makes a difference, informs the
+    /// engine and wakes the waiting tasks.
     fn change_availability(&self, change: impl FnOnce(&mut Availability)) {
         self.recovery.availability.send_if_modified(|now| {
             let before = now.clone();
             change(now);
             if *now != before {
-                let stalled = now.is_stalled.then(|| "it is not a member yet, and finds no leader".into());
+                let stalled = now
+                    .is_stalled
+                    .then(|| "it is not a member yet, and finds no leader".into());
                 feed_node(
                     &self.runtime,
-                    now.refusal.clone().or(stalled).map_or(Input::Recovering(now.is_catching_up), Input::Unavailable),
+                    now.refusal
+                        .clone()
+                        .or(stalled)
+                        .map_or(Input::Recovering(now.is_catching_up), Input::Unavailable),
                 );
             }
             *now != before
         });
     }
 
-    /// Decides when a starting node serves persistent data: once it has applied up to the leader's commit index. If it
-    /// finds no leader within the `recovery` timeout, it serves its stored data until one appears, unless it is still
-    /// joining. Never returns, even after catching up.
+    /// Decides when a starting node serves persistent data: once it has applied up to the leader's
+    /// commit index. If it finds no leader within the `recovery` timeout, it serves its stored data
+    /// until one appears, unless it is still joining. Never returns, even after catching up.
     pub(super) async fn recover(&self) {
         let mut committed = None;
         let mut led_at = Instant::now();
@@ -164,7 +179,8 @@ impl Group {
                     if read.check().is_ok() {
                         return;
                     }
-                    // `cross_check.rs` decides who is wrong. It may be the leader, so the next one is asked again.
+                    // `cross_check.rs` decides who is wrong. It may be the leader, so the next one
+                    // is asked again.
                     committed = None;
                 }
                 std::future::pending::<()>().await;
@@ -179,12 +195,20 @@ impl Group {
             }
             let has_leader = self.recovery.leader_found.lock().elapsed() < self.settings.recovery;
             if !has_leader && self.recovery.availability.borrow().is_catching_up {
-                tracing::warn!("no leader found: persistent instances are shown as they were when this node stopped");
-                if let Some(problem) = self.running().ok().and_then(|running| self.changed_address(&running)) {
+                tracing::warn!(
+                    "no leader found: persistent instances are shown as they were when this node \
+                     stopped"
+                );
+                if let Some(problem) = self
+                    .running()
+                    .ok()
+                    .and_then(|running| self.changed_address(&running))
+                {
                     tracing::warn!("{problem}");
                 }
             }
-            let is_stalled = has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
+            let is_stalled =
+                has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
             self.change_availability(|now| {
                 now.is_catching_up = has_leader;
                 now.is_stalled = is_stalled;
@@ -192,17 +216,22 @@ impl Group {
         }
     }
 
-    /// Whether a group exists that this node has not joined yet. With or without a leader, it must not answer for that
-    /// group.
+    /// Whether a group exists that this node has not joined yet. With or without a leader, it must
+    /// not answer for that group.
     fn is_joining(&self) -> bool {
-        let has_group = self.recovery.group_found.load(Relaxed) || quarantine::is_rejoining(&self.bootstrap.dir);
+        let has_group = self.recovery.group_found.load(Relaxed)
+            || quarantine::is_rejoining(&self.bootstrap.dir);
         has_group && !self.running().is_ok_and(|running| running.has_joined())
     }
 
-    /// Whether a leader sends log entries or a snapshot to this node, which does not know the members yet.
+    /// Whether a leader sends log entries or a snapshot to this node, which does not know the
+    /// members yet.
     fn is_receiving_first_data(&self) -> bool {
         self.running().is_ok_and(|running| {
-            let is_led = running.followed.lock().is_some_and(|at| at.elapsed() < self.settings.recovery);
+            let is_led = running
+                .followed
+                .lock()
+                .is_some_and(|at| at.elapsed() < self.settings.recovery);
             is_led && running.metrics().membership_config.nodes().next().is_none()
         })
     }

@@ -1,12 +1,15 @@
-//! The server side of the group's gRPC service: requests of members, and of nodes that want to join.
+//! The server side of the group's gRPC service: requests of members, and of nodes that want to
+//! join.
 //!
-//! Promises that raft gets only requests for exactly this member of this group. A node whose directory was emptied is
-//! another member, and must not answer for the old one.
+//! Promises that raft gets only requests for exactly this member of this group. A node whose
+//! directory was emptied is another member, and must not answer for the old one.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{TryStreamExt, stream::BoxStream};
-use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+};
 use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::grpc::raft_server::{Raft, RaftServer};
 use roster_wire::{
@@ -26,7 +29,9 @@ use crate::{
         backup::stream_state,
         blocking::off_thread,
         checkpoint::Checkpoint,
-        codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
+        codec::{
+            decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote,
+        },
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
         membership::MemberChangeError,
@@ -37,7 +42,8 @@ use crate::{
     },
 };
 
-/// Builds the Raft gRPC service for the cluster port, with the size limit of messages between nodes.
+/// Builds the Raft gRPC service for the cluster port, with the size limit of messages between
+/// nodes.
 pub(super) fn server(group: Arc<Group>) -> RaftServer<RaftService> {
     RaftServer::new(RaftService(group))
         .max_decoding_message_size(MESSAGE_BYTES)
@@ -47,8 +53,9 @@ pub(super) fn server(group: Arc<Group>) -> RaftServer<RaftService> {
 pub(super) struct RaftService(Arc<Group>);
 
 impl RaftService {
-    /// The running Raft for a request addressed to `target`. Fails with `FailedPrecondition` if Raft does not run or
-    /// this node is not that member of that group, and with `Unavailable` if Raft is stopping.
+    /// The running Raft for a request addressed to `target`. Fails with `FailedPrecondition` if
+    /// Raft does not run or this node is not that member of that group, and with `Unavailable` if
+    /// Raft is stopping.
     fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
         let target = MemberIdentity::decode(target).map_err(invalid_message)?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
@@ -56,7 +63,9 @@ impl RaftService {
             return Err(stopping());
         }
         if running.identity != target {
-            return Err(Status::failed_precondition("this node is another member, or belongs to another group"));
+            return Err(Status::failed_precondition(
+                "this node is another member, or belongs to another group",
+            ));
         }
         Ok(running)
     }
@@ -73,12 +82,19 @@ fn internal(error: impl std::fmt::Display) -> Status {
 
 #[tonic::async_trait]
 impl Raft for RaftService {
-    /// Describes this node's identity, members and applied state, for nodes that bootstrap, join or cross-check their
-    /// data.
-    async fn status(&self, request: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
+    /// Describes this node's identity, members and applied state, for nodes that bootstrap, join or
+    /// cross-check their data.
+    async fn status(
+        &self,
+        request: Request<proto::StatusRequest>,
+    ) -> Result<Response<proto::StatusAnswer>, Status> {
         let group = &self.0;
         let mut answer = proto::StatusAnswer {
-            initial_members: group.initial_members().iter().map(ToString::to_string).collect(),
+            initial_members: group
+                .initial_members()
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             node: Some(encode_node(group.disk_id)),
             newest_version: group.settings.newest_version.0,
             allowed_version: group.settings.allowed_version().0,
@@ -88,7 +104,9 @@ impl Raft for RaftService {
         match group.participation() {
             Participation::Starting => return Err(Status::unavailable(STARTING)),
             // A node that is stopping, or is about to read its data again.
-            Participation::Waiting(_) => answer.has_data = group.identity_file().is_used().unwrap_or(true),
+            Participation::Waiting(_) => {
+                answer.has_data = group.identity_file().is_used().unwrap_or(true)
+            }
             // There are files in the directory, whatever their state.
             Participation::Broken(_) | Participation::Removed => answer.has_data = true,
             Participation::Running(running) => {
@@ -101,27 +119,48 @@ impl Raft for RaftService {
                     .applied
                     .is_some_and(|theirs| running.shared.contradicts(Checkpoint::decode(theirs)));
                 answer.version = running.shared.version().0;
-                answer.leader = running.leader().map_or_else(String::new, |(_, leader)| leader.address.into());
+                answer.leader = running
+                    .leader()
+                    .map_or_else(String::new, |(_, leader)| leader.address.into());
                 let committed = running.metrics().committed_membership_config;
                 answer.members_at = committed.log_id().map_or(0, |at| at.index);
-                (answer.members, answer.addresses) =
-                    committed.nodes().map(|(id, member)| (*id, member.to_string())).unzip();
+                (answer.members, answer.addresses) = committed
+                    .nodes()
+                    .map(|(id, member)| (*id, member.to_string()))
+                    .unzip();
             }
         }
         Ok(Response::new(answer))
     }
 
     /// Accepts the member identity that the group gives this new node, or answers why it cannot.
-    async fn assign(&self, request: Request<proto::AssignRequest>) -> Result<Response<proto::AssignAnswer>, Status> {
+    async fn assign(
+        &self,
+        request: Request<proto::AssignRequest>,
+    ) -> Result<Response<proto::AssignAnswer>, Status> {
         let request = request.into_inner();
         let identity = MemberIdentity::decode(request.identity).map_err(invalid_message)?;
-        let node: NodeId = decode_node(request.node.ok_or(MessageError::Missing("a node")).map_err(invalid_message)?);
-        let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
+        let node: NodeId = decode_node(
+            request
+                .node
+                .ok_or(MessageError::Missing("a node"))
+                .map_err(invalid_message)?,
+        );
+        let refused = self
+            .0
+            .accept_identity(node, identity)
+            .await
+            .err()
+            .unwrap_or_default();
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
 
-    /// Handles the leader's `AppendEntries`, unless the request reveals that this node was rolled back or has diverged.
-    async fn append(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendAnswer>, Status> {
+    /// Handles the leader's `AppendEntries`, unless the request reveals that this node was rolled
+    /// back or has diverged.
+    async fn append(
+        &self,
+        request: Request<proto::AppendRequest>,
+    ) -> Result<Response<proto::AppendAnswer>, Status> {
         use append_answer::Result as Answer;
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
@@ -136,7 +175,12 @@ impl Raft for RaftService {
                 .map_err(invalid_message)?,
             leader_commit: request.committed.map(decode_log_id),
         };
-        let entries = rpc.entries.iter().map(|entry| entry.log_id).chain(rpc.prev_log_id).chain(rpc.leader_commit);
+        let entries = rpc
+            .entries
+            .iter()
+            .map(|entry| entry.log_id)
+            .chain(rpc.prev_log_id)
+            .chain(rpc.leader_commit);
         if !running.check_leader(rpc.vote, entries, request.acknowledged) {
             return Err(stopping());
         }
@@ -150,18 +194,29 @@ impl Raft for RaftService {
             Err(AppendError::Conflict { .. }) => Answer::Conflict(proto::Conflict {}),
             Err(AppendError::HigherVote(vote)) => Answer::Higher(encode_vote(&vote)),
         };
-        Ok(Response::new(proto::AppendAnswer { result: Some(result) }))
+        Ok(Response::new(proto::AppendAnswer {
+            result: Some(result),
+        }))
     }
 
-    /// Handles a candidate's request for this node's vote. A pre-vote only asks whether this node would grant it.
-    async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteAnswer>, Status> {
+    /// Handles a candidate's request for this node's vote. A pre-vote only asks whether this node
+    /// would grant it.
+    async fn vote(
+        &self,
+        request: Request<proto::VoteRequest>,
+    ) -> Result<Response<proto::VoteAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let vote = decode_vote(request.vote).map_err(invalid_message)?;
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
-        // A transfer may end the lease of any leader. That is safe, because no read relies on a lease.
+        // A transfer may end the lease of any leader. That is safe, because no read relies on a
+        // lease.
         rpc.leadership_transfer_from = request.transfer.then(|| running.metrics().vote);
-        let answer = if request.pre { running.raft.pre_vote(rpc).await } else { running.raft.vote(rpc).await };
+        let answer = if request.pre {
+            running.raft.pre_vote(rpc).await
+        } else {
+            running.raft.vote(rpc).await
+        };
         let answer = answer.map_err(internal)?;
         Ok(Response::new(proto::VoteAnswer {
             vote: Some(encode_vote(&answer.vote)),
@@ -177,7 +232,9 @@ impl Raft for RaftService {
     ) -> Result<Response<proto::SnapshotAnswer>, Status> {
         let mut pieces = request.into_inner();
         let Some(Piece::Head(head)) = pieces.message().await?.and_then(|piece| piece.piece) else {
-            return Err(invalid_message(MessageError::Missing("the head of a snapshot")));
+            return Err(invalid_message(MessageError::Missing(
+                "the head of a snapshot",
+            )));
         };
         let running = self.raft_of(head.target)?;
         let vote = decode_vote(head.vote).map_err(invalid_message)?;
@@ -186,20 +243,34 @@ impl Raft for RaftService {
             return Err(stopping());
         }
         let snapshots = running.snapshots.clone();
-        let mut receiving = off_thread(move || snapshots.receive()).await.map_err(internal)?.map_err(internal)?;
+        let mut receiving = off_thread(move || snapshots.receive())
+            .await
+            .map_err(internal)?
+            .map_err(internal)?;
         while let Some(piece) = pieces.message().await? {
             let Some(Piece::Bytes(bytes)) = piece.piece else {
-                return Err(invalid_message(MessageError::Missing("the bytes of a snapshot")));
+                return Err(invalid_message(MessageError::Missing(
+                    "the bytes of a snapshot",
+                )));
             };
             let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
             receiving = written.map_err(internal)?.map_err(internal)?;
         }
-        // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to this node.
+        // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to
+        // this node.
+        let snapshot = off_thread(move || receiving.finish().ok().filter(SnapshotData::is_intact))
+            .await
+            .map_err(internal)?;
         let snapshot =
-            off_thread(move || receiving.finish().ok().filter(SnapshotData::is_intact)).await.map_err(internal)?;
-        let snapshot = snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))?;
-        let answer = running.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?;
-        Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
+            snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))?;
+        let answer = running
+            .raft
+            .install_full_snapshot(vote, Snapshot { meta, snapshot })
+            .await
+            .map_err(internal)?;
+        Ok(Response::new(proto::SnapshotAnswer {
+            vote: Some(encode_vote(&answer.vote)),
+        }))
     }
 
     /// Handles the leader's request to hand the leadership over.
@@ -212,22 +283,37 @@ impl Raft for RaftService {
         let running = self.raft_of(request.target)?;
         let from = decode_vote(request.from).map_err(invalid_message)?;
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
-        let refusal = match running.raft.handle_transfer_leader(rpc).await.map_err(internal)? {
+        let refusal = match running
+            .raft
+            .handle_transfer_leader(rpc)
+            .await
+            .map_err(internal)?
+        {
             Ok(()) => None,
-            Err(TransferLeaderError::VoteChanged { actual, .. }) => Some(Refusal::Vote(encode_vote(&actual))),
+            Err(TransferLeaderError::VoteChanged { actual, .. }) => {
+                Some(Refusal::Vote(encode_vote(&actual)))
+            }
             Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
-                Some(Refusal::Last(proto::LogIdOrNone { id: actual.as_ref().map(encode_log_id) }))
+                Some(Refusal::Last(proto::LogIdOrNone {
+                    id: actual.as_ref().map(encode_log_id),
+                }))
             }
         };
         Ok(Response::new(proto::TransferAnswer { refusal }))
     }
 
     /// As the leader: commits a batch of proposals for another member.
-    async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeAnswer>, Status> {
+    async fn propose(
+        &self,
+        request: Request<proto::ProposeRequest>,
+    ) -> Result<Response<proto::ProposeAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let time_limit = Duration::from_millis(request.timeout);
-        let attempts = self.0.propose_for_another(&running, request.commands, time_limit).await;
+        let attempts = self
+            .0
+            .propose_for_another(&running, request.commands, time_limit)
+            .await;
         Ok(Response::new(encode_answer(attempts)))
     }
 
@@ -245,17 +331,26 @@ impl Raft for RaftService {
             Err(Attempt::NotLeader(leader)) => Answer::NotLeader(proto::NotLeader { leader }),
             Err(other) => Answer::Failed(other.to_string()),
         };
-        Ok(Response::new(proto::ReadIndexAnswer { result: Some(result), applied }))
+        Ok(Response::new(proto::ReadIndexAnswer {
+            result: Some(result),
+            applied,
+        }))
     }
 
     /// As the leader: gives a read replica the next committed entries.
-    async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchAnswer>, Status> {
+    async fn fetch(
+        &self,
+        request: Request<proto::FetchRequest>,
+    ) -> Result<Response<proto::FetchAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         if !running.raft.is_leader() || !running.is_led() {
             return Err(Status::unavailable("this node does not lead"));
         }
-        running.entries_after(request.applied.map(Checkpoint::decode).unwrap_or_default()).await.map(Response::new)
+        running
+            .entries_after(request.applied.map(Checkpoint::decode).unwrap_or_default())
+            .await
+            .map(Response::new)
     }
 
     type DownloadStream = BoxStream<'static, Result<proto::SnapshotPiece, Status>>;
@@ -265,16 +360,28 @@ impl Raft for RaftService {
         &self,
         request: Request<proto::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
-        let chunks = stream_state(self.raft_of(request.into_inner().target)?.shared.current(), KeyRing::default(), ());
-        let pieces = chunks.map_ok(|bytes| proto::SnapshotPiece { piece: Some(Piece::Bytes(bytes)) });
+        let chunks = stream_state(
+            self.raft_of(request.into_inner().target)?.shared.current(),
+            KeyRing::default(),
+            (),
+        );
+        let pieces = chunks.map_ok(|bytes| proto::SnapshotPiece {
+            piece: Some(Piece::Bytes(bytes)),
+        });
         Ok(Response::new(Box::pin(pieces.map_err(internal))))
     }
 
-    /// As the leader: changes a member, or transfers the leadership, at the request of another node.
-    async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {
+    /// As the leader: changes a member, or transfers the leadership, at the request of another
+    /// node.
+    async fn change(
+        &self,
+        request: Request<proto::ChangeRequest>,
+    ) -> Result<Response<proto::ChangeAnswer>, Status> {
         use proto::change_answer::Result as Answer;
         let proto::ChangeRequest { change, timeout } = request.into_inner();
-        let change = change.ok_or(MessageError::Missing("a change")).map_err(invalid_message)?;
+        let change = change
+            .ok_or(MessageError::Missing("a change"))
+            .map_err(invalid_message)?;
         let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(timeout));
         let result = match self.0.change_here(change, deadline).await {
             Ok(id) => Answer::Done(id),
@@ -282,6 +389,8 @@ impl Raft for RaftService {
             Err(MemberChangeError::Refused(why)) => Answer::Refused(why),
             Err(MemberChangeError::Unknown(why)) => Answer::Unknown(why),
         };
-        Ok(Response::new(proto::ChangeAnswer { result: Some(result) }))
+        Ok(Response::new(proto::ChangeAnswer {
+            result: Some(result),
+        }))
     }
 }

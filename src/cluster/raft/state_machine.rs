@@ -2,9 +2,10 @@
 //!
 //! Promises:
 //! - A caller is answered only after this node shows the change.
-//! - An entry is applied only after it is durable in the log of this node. So a power cut never takes back what was
-//!   shown.
-//! - An entry that cannot be decoded stops raft on this node. Otherwise the states of the nodes would differ.
+//! - An entry is applied only after it is durable in the log of this node. So a power cut never
+//!   takes back what was shown.
+//! - An entry that cannot be decoded stops raft on this node. Otherwise the states of the nodes
+//!   would differ.
 //!
 //! The applied state is written to disk later, see [`AppliedStore`].
 
@@ -31,11 +32,12 @@ const BATCH: usize = 512;
 /// Gets all changes that are applied, in their order. The server gives them to the registry.
 #[tonic::async_trait]
 pub trait ChangeListener: Send + Sync {
-    /// Passes committed changes to the registry, and returns when readers see them. It may block its thread.
+    /// Passes committed changes to the registry, and returns when readers see them. It may block
+    /// its thread.
     fn show(&self, changes: Vec<CommittedChange>);
 
-    /// Like [`show`](Self::show), for the thread of Raft, which must not block because it sends heartbeats. The default
-    /// just calls `show`.
+    /// Like [`show`](Self::show), for the thread of Raft, which must not block because it sends
+    /// heartbeats. The default just calls `show`.
     async fn show_without_blocking(&self, changes: Vec<CommittedChange>) {
         self.show(changes);
     }
@@ -57,10 +59,12 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Waits until committed entries are durable on this node, applies them, and answers their proposers. The changed
-    /// state is written to disk later.
+    /// Waits until committed entries are durable on this node, applies them, and answers their
+    /// proposers. The changed state is written to disk later.
     async fn apply_batch(&self, entries: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
-        let Some((last, _)) = entries.last() else { return Ok(()) };
+        let Some((last, _)) = entries.last() else {
+            return Ok(());
+        };
         self.log.durable(last.log_id.index).await?;
         let mut decoded = Vec::with_capacity(entries.len());
         let mut responders = Vec::with_capacity(entries.len());
@@ -68,20 +72,25 @@ impl StateMachine {
             decoded.push(DecodedEntry::decode(entry)?);
             responders.push(responder);
         }
-        let (pairs, meta, answers) =
-            self.shared.apply(decoded, |changes| self.listener.show_without_blocking(changes)).await;
+        let (pairs, meta, answers) = self
+            .shared
+            .apply(decoded, |changes| {
+                self.listener.show_without_blocking(changes)
+            })
+            .await;
         for (responder, answer) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
                 responder.send(answer);
             }
         }
-        // The callers need not wait for this: after a crash the entries are applied again from the log.
+        // The callers need not wait for this: after a crash the entries are applied again from the
+        // log.
         Ok(self.applied.add(pairs, meta)?)
     }
 }
 
-/// Waits for the next committed entry, and returns it with those that are ready behind it, up to `BATCH`, so that they
-/// are applied together. The result is empty at the end of the stream.
+/// Waits for the next committed entry, and returns it with those that are ready behind it, up to
+/// `BATCH`, so that they are applied together. The result is empty at the end of the stream.
 async fn next_batch<S>(entries: &mut S) -> Result<Vec<EntryResponder<TypeConfig>>, io::Error>
 where
     S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
@@ -127,20 +136,35 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let state = self.shared.current();
         let applied = self.applied.clone();
-        SnapshotBuilder { state, applied, snapshots: self.snapshots.clone() }
+        SnapshotBuilder {
+            state,
+            applied,
+            snapshots: self.snapshots.clone(),
+        }
     }
 
-    /// Replaces the applied state by a snapshot of the leader: stores the snapshot durably, drops the stored changes
-    /// that it covers, and passes the differences to the registry. Fails if the snapshot is damaged or does not match
-    /// `meta`.
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
-        // Openraft may have truncated log entries that conflict with this snapshot. Make that durable before a restart
-        // can find the snapshot.
+    /// Replaces the applied state by a snapshot of the leader: stores the snapshot durably, drops
+    /// the stored changes that it covers, and passes the differences to the registry. Fails if the
+    /// snapshot is damaged or does not match `meta`.
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> Result<(), io::Error> {
+        // Openraft may have truncated log entries that conflict with this snapshot. Make that
+        // durable before a restart can find the snapshot.
         self.applied.settle().await?;
-        let (state, read) = off_thread(move || snapshot.load("the snapshot of the leader")).await??;
+        let (state, read) =
+            off_thread(move || snapshot.load("the snapshot of the leader")).await??;
         if read != *meta || self.snapshots.write(state.clone(), read.clone()).await?.0 != *meta {
-            let what = format!("its last entry or its members differ from what the leader announced: {read}");
-            return Err(StoreError::Snapshot { from: "the snapshot of the leader".into(), what }.into());
+            let what = format!(
+                "its last entry or its members differ from what the leader announced: {read}"
+            );
+            return Err(StoreError::Snapshot {
+                from: "the snapshot of the leader".into(),
+                what,
+            }
+            .into());
         }
         let applied = self.applied.clone();
         let new = AppliedState { state, meta: read };
@@ -155,8 +179,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(replaced.await??)
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
-        Ok(self.snapshots.newest().map(|(meta, snapshot)| SnapshotOf::<TypeConfig, _> { meta, snapshot }))
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotData>>, io::Error> {
+        Ok(self
+            .snapshots
+            .newest()
+            .map(|(meta, snapshot)| SnapshotOf::<TypeConfig, _> { meta, snapshot }))
     }
 }
 

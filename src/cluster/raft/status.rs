@@ -39,7 +39,8 @@ pub struct MemberStatus {
     pub term: u64,
     /// Main address of the leader that this node knows. It may be dead.
     pub leader: Option<String>,
-    /// Only on the leader: milliseconds since a quorum last confirmed it. 0 if it is the only member.
+    /// Only on the leader: milliseconds since a quorum last confirmed it. 0 if it is the only
+    /// member.
     pub quorum_ago: Option<Millis>,
     /// Milliseconds since this node last accepted a message from a leader. None if it never did.
     pub leader_ago: Option<Millis>,
@@ -59,7 +60,8 @@ pub struct MemberStatus {
     pub pairs: usize,
     /// The cluster version that this node has applied.
     pub version: ClusterVersion,
-    /// The newest cluster version that this node understands, and the newest that its operator also allows.
+    /// The newest cluster version that this node understands, and the newest that its operator also
+    /// allows.
     pub possible_versions: (ClusterVersion, ClusterVersion),
     /// All members, sorted by id.
     pub members: Vec<KnownMember>,
@@ -82,22 +84,27 @@ pub struct KnownMember {
     pub matched: Option<u64>,
 }
 
-/// A leader without contact to a quorum, and a follower without contact to the leader, count as leaderless after this
-/// time. Heartbeats are at least ten times as frequent.
+/// A leader without contact to a quorum, and a follower without contact to the leader, count as
+/// leaderless after this time. Heartbeats are at least ten times as frequent.
 const FOLLOWED_MILLIS: Millis = 3_000;
 
 impl MemberStatus {
-    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or, as the leader, from
-    /// a quorum. [`leader`](Self::leader) alone may name a dead node.
+    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or,
+    /// as the leader, from a quorum. [`leader`](Self::leader) alone may name a dead node.
     pub fn is_led(&self) -> bool {
-        let ago = if self.role == "leader" { self.quorum_ago } else { self.leader_ago };
+        let ago = if self.role == "leader" {
+            self.quorum_ago
+        } else {
+            self.leader_ago
+        };
         self.leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
     }
 }
 
 impl Group {
-    /// Collects how this node takes part in the Raft group, and its current problems, for operators and metrics. Asks
-    /// no other node, but checks the free disk space and whether data is in quarantine.
+    /// Collects how this node takes part in the Raft group, and its current problems, for operators
+    /// and metrics. Asks no other node, but checks the free disk space and whether data is in
+    /// quarantine.
     pub(crate) fn status(&self) -> Status {
         let mut problems = self.problems.lock().clone();
         let (part, why, member) = match self.participation() {
@@ -106,7 +113,11 @@ impl Group {
                 if !running.other_addresses().is_empty() || self.bootstrap.seeds.len() > 1 {
                     problems.extend(self.changed_address(&running));
                 }
-                ("member", String::new(), Some(running.status(&self.settings)))
+                (
+                    "member",
+                    String::new(),
+                    Some(running.status(&self.settings)),
+                )
             }
             Participation::Starting => ("waiting", STARTING.into(), None),
             Participation::Waiting(why) => ("waiting", why, None),
@@ -115,7 +126,12 @@ impl Group {
         };
         if member.as_ref().is_none_or(MemberStatus::is_led) {
             // The last check of the other nodes is outdated.
-            problems.retain(|problem| !matches!(problem, GroupProblem::NoQuorum(_) | GroupProblem::LostDisks(_)));
+            problems.retain(|problem| {
+                !matches!(
+                    problem,
+                    GroupProblem::NoQuorum(_) | GroupProblem::LostDisks(_)
+                )
+            });
         }
         if let Some(disk) = roster_platform::files::disk_space(&self.bootstrap.dir)
             && let Some(problem) = nearly_full(disk.free, disk.total)
@@ -126,36 +142,55 @@ impl Group {
         if quarantined.exists() {
             problems.push(GroupProblem::Quarantine(quarantined));
         }
-        let backup_age = match self.applied().and_then(|shared| shared.current().state.get(&CommittedKey::LastBackup)) {
-            Some(CommittedValue::LastBackup(at)) => Some(self.runtime.clock().now().wall.saturating_sub(at)),
+        let backup_age = match self
+            .applied()
+            .and_then(|shared| shared.current().state.get(&CommittedKey::LastBackup))
+        {
+            Some(CommittedValue::LastBackup(at)) => {
+                Some(self.runtime.clock().now().wall.saturating_sub(at))
+            }
             _ => None,
         };
-        Status { part, why, member, problems, backup_age }
+        Status {
+            part,
+            why,
+            member,
+            problems,
+            backup_age,
+        }
     }
 
-    /// Returns `AddressChanged` if the group has stored another main address for this node than the one that it
-    /// advertises now. The other members may then be unable to reach it.
+    /// Returns `AddressChanged` if the group has stored another main address for this node than the
+    /// one that it advertises now. The other members may then be unable to reach it.
     pub(super) fn changed_address(&self, running: &RunningRaft) -> Option<GroupProblem> {
-        let stored = running.members().get_node(&running.identity.id)?.address.clone();
+        let stored = running
+            .members()
+            .get_node(&running.identity.id)?
+            .address
+            .clone();
         let current = self.address();
         (stored != current).then_some(GroupProblem::AddressChanged { stored, current })
     }
 }
 
-/// Returns `DiskNearlyFull` if the `free` bytes are less than both a tenth of the disk and 1 GiB, which is enough for
-/// the log and a snapshot.
+/// Returns `DiskNearlyFull` if the `free` bytes are less than both a tenth of the disk and 1 GiB,
+/// which is enough for the log and a snapshot.
 fn nearly_full(free: u64, total: u64) -> Option<GroupProblem> {
     const ENOUGH: u64 = 1 << 30;
     (free < ENOUGH.min(total / 10)).then_some(GroupProblem::DiskNearlyFull(free))
 }
 
 impl RunningRaft {
-    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or, as the leader, from
-    /// a quorum. Cheaper than building a whole `MemberStatus`.
+    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or,
+    /// as the leader, from a quorum. Cheaper than building a whole `MemberStatus`.
     pub(super) fn is_led(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let ago = if metrics.state.is_leader() { self.quorum_ago(&metrics) } else { self.leader_ago() };
+        let ago = if metrics.state.is_leader() {
+            self.quorum_ago(&metrics)
+        } else {
+            self.leader_ago()
+        };
         metrics.current_leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
     }
 
@@ -163,30 +198,51 @@ impl RunningRaft {
     fn quorum_ago(&self, metrics: &RaftMetrics) -> Option<Millis> {
         match metrics.state {
             // Without followers there are no heartbeats (`lifecycle.rs`).
-            ServerState::Leader if metrics.membership_config.voter_ids().eq([self.identity.id]) => Some(0),
-            _ => metrics.last_quorum_acked.map(|at| Instant::elapsed(&*at).as_millis() as Millis),
+            ServerState::Leader if metrics.membership_config.voter_ids().eq([self.identity.id]) => {
+                Some(0)
+            }
+            _ => metrics
+                .last_quorum_acked
+                .map(|at| Instant::elapsed(&*at).as_millis() as Millis),
         }
     }
 
     /// Milliseconds since this node last accepted a message from a leader. `None` if it never did.
     fn leader_ago(&self) -> Option<Millis> {
-        self.followed.lock().map(|at| at.elapsed().as_millis() as Millis)
+        self.followed
+            .lock()
+            .map(|at| at.elapsed().as_millis() as Millis)
     }
 
-    /// Collects this member's role, log positions and view of the members, for operators and metrics.
+    /// Collects this member's role, log positions and view of the members, for operators and
+    /// metrics.
     fn status(&self, settings: &RaftSettings) -> MemberStatus {
         let metrics = self.metrics();
         let applied = self.shared.current();
 
-        let matched = |id: &u64| metrics.replication.as_ref()?.get(id)?.as_ref().map(|matched| matched.index);
-        let members = metrics.membership_config.nodes().map(|(id, member)| KnownMember {
-            id: *id,
-            address: member.address.to_string(),
-            node: member.node,
-            votes: metrics.membership_config.get_joint_config().iter().all(|voters| voters.contains(id)),
-            suffrage: member.suffrage,
-            matched: matched(id),
-        });
+        let matched = |id: &u64| {
+            metrics
+                .replication
+                .as_ref()?
+                .get(id)?
+                .as_ref()
+                .map(|matched| matched.index)
+        };
+        let members = metrics
+            .membership_config
+            .nodes()
+            .map(|(id, member)| KnownMember {
+                id: *id,
+                address: member.address.to_string(),
+                node: member.node,
+                votes: metrics
+                    .membership_config
+                    .get_joint_config()
+                    .iter()
+                    .all(|voters| voters.contains(id)),
+                suffrage: member.suffrage,
+                matched: matched(id),
+            });
         let own = metrics.membership_config.get_node(&self.identity.id);
         MemberStatus {
             group: self.identity.group,
@@ -195,7 +251,9 @@ impl RunningRaft {
                 ServerState::Leader => "leader",
                 ServerState::Follower => "follower",
                 ServerState::Candidate => "candidate",
-                ServerState::Learner if own.is_some_and(|own| own.suffrage.is_non_voter()) => "non-voter",
+                ServerState::Learner if own.is_some_and(|own| own.suffrage.is_non_voter()) => {
+                    "non-voter"
+                }
                 ServerState::Learner => "learner",
                 ServerState::Shutdown => "stopped",
             },
@@ -246,12 +304,47 @@ mod tests {
             ..MemberStatus::default()
         };
         assert!(follower.is_led());
-        assert!(!MemberStatus { leader: None, ..follower.clone() }.is_led());
-        assert!(!MemberStatus { leader_ago: Some(FOLLOWED_MILLIS + 1), ..follower.clone() }.is_led());
-        assert!(!MemberStatus { leader_ago: None, ..follower.clone() }.is_led());
-        let leader = MemberStatus { role: "leader", quorum_ago: Some(100), leader_ago: None, ..follower };
+        assert!(
+            !MemberStatus {
+                leader: None,
+                ..follower.clone()
+            }
+            .is_led()
+        );
+        assert!(
+            !MemberStatus {
+                leader_ago: Some(FOLLOWED_MILLIS + 1),
+                ..follower.clone()
+            }
+            .is_led()
+        );
+        assert!(
+            !MemberStatus {
+                leader_ago: None,
+                ..follower.clone()
+            }
+            .is_led()
+        );
+        let leader = MemberStatus {
+            role: "leader",
+            quorum_ago: Some(100),
+            leader_ago: None,
+            ..follower
+        };
         assert!(leader.is_led());
-        assert!(!MemberStatus { quorum_ago: Some(FOLLOWED_MILLIS + 1), ..leader.clone() }.is_led());
-        assert!(!MemberStatus { quorum_ago: None, ..leader }.is_led());
+        assert!(
+            !MemberStatus {
+                quorum_ago: Some(FOLLOWED_MILLIS + 1),
+                ..leader.clone()
+            }
+            .is_led()
+        );
+        assert!(
+            !MemberStatus {
+                quorum_ago: None,
+                ..leader
+            }
+            .is_led()
+        );
     }
 }

@@ -9,8 +9,8 @@ use openraft_rt_tokio::TokioRuntime;
 use roster_model::{NodeId, Outcome, Suffrage};
 
 openraft::declare_raft_types!(
-    /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft
-    /// must be spawned within `DeterministicRng::scope`.
+    /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run.
+    /// All tasks of raft must be spawned within `DeterministicRng::scope`.
     pub TypeConfig:
         D = RaftCommand,
         R = Option<Outcome>,
@@ -28,7 +28,8 @@ pub struct RaftCommand(pub Bytes);
 pub struct RaftMember {
     /// Its main address.
     pub address: CompactString,
-    /// Id of its data directory. A node whose directory was emptied gets another one, and is another member.
+    /// Id of its data directory. A node whose directory was emptied gets another one, and is
+    /// another member.
     pub node: NodeId,
     /// Whether it is meant to vote. This tells a non-voter from a learner that waits for its vote.
     pub suffrage: Suffrage,
@@ -37,7 +38,11 @@ pub struct RaftMember {
 impl RaftMember {
     /// A member that is meant to vote.
     pub(super) fn voter(address: CompactString, node: NodeId) -> Self {
-        Self { address, node, suffrage: Suffrage::Voter }
+        Self {
+            address,
+            node,
+            suffrage: Suffrage::Voter,
+        }
     }
 }
 
@@ -78,7 +83,8 @@ pub(crate) type RaftMembership = openraft::Membership<u64, RaftMember>;
 /// The members, with the id of the log entry that set them.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 /// A snapshot: its metadata and its file.
-pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, crate::raft::store::SnapshotData>;
+pub type Snapshot =
+    openraft::type_config::alias::SnapshotOf<TypeConfig, crate::raft::store::SnapshotData>;
 /// The state that openraft reports.
 pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 /// The last log entry that a snapshot contains, and the members at that point.

@@ -1,10 +1,11 @@
 //! Raises the cluster version, and keeps binaries away from data that they do not understand.
 //!
-//! The leader raises the version to the newest that all members allow. Each node then notes it in the file `version`,
-//! which has one line: `roster-cluster-version <version> <crc32>`. All releases keep this form, and read it before any
-//! other data.
+//! The leader raises the version to the newest that all members allow. Each node then notes it in
+//! the file `version`, which has one line: `roster-cluster-version <version> <crc32>`. All releases
+//! keep this form, and read it before any other data.
 //!
-//! A node that is rolled back in the very moment of a raise has no such note yet. It stops when it learns of the raise.
+//! A node that is rolled back in the very moment of a raise has no such note yet. It stops when it
+//! learns of the raise.
 
 use std::{
     io::{self, Write},
@@ -41,22 +42,28 @@ pub enum VersionFileError {
     TooOld(PathBuf, BinaryTooOld),
 }
 
-/// Checks before a start or a recovery that this binary can use the Raft data in `dir`. Fails if the cluster version
-/// noted there is above `newest`, the newest that the binary understands, or cannot be read. Changes nothing.
+/// Checks before a start or a recovery that this binary can use the Raft data in `dir`. Fails if
+/// the cluster version noted there is above `newest`, the newest that the binary understands, or
+/// cannot be read. Changes nothing.
 pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
-    BinaryTooOld::check(load(dir)?, newest).map_err(|error| VersionFileError::TooOld(dir.to_owned(), error))
+    BinaryTooOld::check(load(dir)?, newest)
+        .map_err(|error| VersionFileError::TooOld(dir.to_owned(), error))
 }
 
 /// Reads the cluster version that is noted in `dir`. Without the file it is the first version.
 pub(super) fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
     let failed = |cause| VersionFileError::Io(dir.join(NAME), cause);
-    let Some(line) = durable::read(&dir.join(NAME)).map_err(failed)? else { return Ok(ClusterVersion::FIRST) };
+    let Some(line) = durable::read(&dir.join(NAME)).map_err(failed)? else {
+        return Ok(ClusterVersion::FIRST);
+    };
     let version = durable::unseal(&line).and_then(|line| line.strip_prefix(PREFIX)?.parse().ok());
-    version.map(ClusterVersion).ok_or_else(|| failed(io::Error::other(format!("it is damaged. {DAMAGE_ADVICE}"))))
+    version
+        .map(ClusterVersion)
+        .ok_or_else(|| failed(io::Error::other(format!("it is damaged. {DAMAGE_ADVICE}"))))
 }
 
-/// Writes the cluster version to the file `version` in `dir`, so that older releases refuse this data. Never lowers it.
-/// Durable when this returns.
+/// Writes the cluster version to the file `version` in `dir`, so that older releases refuse this
+/// data. Never lowers it. Durable when this returns.
 pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), VersionFileError> {
     if load(dir)? >= version {
         return Ok(());
@@ -67,14 +74,14 @@ pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), Ve
 }
 
 impl Group {
-    /// Returns when the cluster turns out to be too new for this binary. The node must stop then: its data would only
-    /// get older.
+    /// Returns when the cluster turns out to be too new for this binary. The node must stop then:
+    /// its data would only get older.
     pub async fn binary_too_old(&self) -> BinaryTooOld {
         *self.too_old.wait().await
     }
 
-    /// Fails if the cluster's `version` is too new for this binary. Then it also wakes [`Group::binary_too_old`], which
-    /// stops the server.
+    /// Fails if the cluster's `version` is too new for this binary. Then it also wakes
+    /// [`Group::binary_too_old`], which stops the server.
     pub(super) fn check_binary(&self, version: ClusterVersion) -> Result<(), BinaryTooOld> {
         BinaryTooOld::check(version, self.settings.newest_version).inspect_err(|error| {
             // The first one is enough.
@@ -82,13 +89,17 @@ impl Group {
         })
     }
 
-    /// Writes each raise of the cluster version to the file `version`. Returns only with the reason why this node must
-    /// leave Raft: the version is too new for this binary, or the file cannot be written.
+    /// Writes each raise of the cluster version to the file `version`. Returns only with the reason
+    /// why this node must leave Raft: the version is too new for this binary, or the file cannot be
+    /// written.
     pub(super) async fn follow_version(&self, running: &RunningRaft) -> String {
         let mut known = ClusterVersion::FIRST;
         loop {
             known = running.shared.version_after(known).await;
-            tracing::info!(version = known.0, "the cluster version was raised; older releases cannot join any more");
+            tracing::info!(
+                version = known.0,
+                "the cluster version was raised; older releases cannot join any more"
+            );
             let dir = self.bootstrap.dir.clone();
             let noted = off_thread(move || note_version(&dir, known)).await;
             if let Err(error) = self.check_binary(known) {
@@ -102,11 +113,19 @@ impl Group {
         }
     }
 
-    /// While this node leads, proposes to raise the cluster version to the newest that all members allow, which enables
-    /// newer kinds of log entries. Logs which members prevent that, and asks them again every 2 s. Never returns.
+    /// While this node leads, proposes to raise the cluster version to the newest that all members
+    /// allow, which enables newer kinds of log entries. Logs which members prevent that, and asks
+    /// them again every 2 s. Never returns.
     pub(super) async fn raise_version(&self, running: &RunningRaft) {
         let mut logged = Vec::new();
-        let leads = async || running.raft.wait(None).state(ServerState::Leader, "this node leads").await.is_ok();
+        let leads = async || {
+            running
+                .raft
+                .wait(None)
+                .state(ServerState::Leader, "this node leads")
+                .await
+                .is_ok()
+        };
         let can_raise = || running.shared.version() < self.settings.allowed_version();
         while can_raise() && leads().await && can_raise() {
             // With the lock no member joins between the question and the raise.
@@ -114,7 +133,10 @@ impl Group {
                 match self.version_allowed_by_all(running).await {
                     Ok(allowed) => {
                         let deadline = Instant::now() + self.settings.write_deadline;
-                        if let Err(error) = self.commit(&Proposal::RaiseVersion(allowed), deadline).await {
+                        if let Err(error) = self
+                            .commit(&Proposal::RaiseVersion(allowed), deadline)
+                            .await
+                        {
                             tracing::debug!(%error, "the cluster version is not raised yet; trying again");
                         }
                     }
@@ -122,7 +144,8 @@ impl Group {
                     Err(members) => {
                         tracing::info!(
                             ?members,
-                            "the cluster version stays: these members are older, hold it back, or do not answer"
+                            "the cluster version stays: these members are older, hold it back, or \
+                             do not answer"
                         );
                         logged = members;
                     }
@@ -133,9 +156,10 @@ impl Group {
         std::future::pending::<()>().await;
     }
 
-    /// In a new, empty cluster: waits for the first raise of the cluster version, so that it does not look like an
-    /// unfinished upgrade. Skips that if a member prevents the raise, and gives up after the `recovery` timeout. In any
-    /// cluster it then waits until the registry shows all applied entries.
+    /// In a new, empty cluster: waits for the first raise of the cluster version, so that it does
+    /// not look like an unfinished upgrade. Skips that if a member prevents the raise, and gives up
+    /// after the `recovery` timeout. In any cluster it then waits until the registry shows all
+    /// applied entries.
     pub(super) async fn first_version(&self) {
         let Ok(running) = self.running() else { return };
         let is_new = running.shared.current().state.is_empty();
@@ -144,20 +168,39 @@ impl Group {
             && self.version_allowed_by_all(&running).await.is_ok()
         {
             // A member may fail before the leader asks it.
-            let _ = timeout(self.settings.recovery, running.shared.version_after(ClusterVersion::FIRST)).await;
+            let _ = timeout(
+                self.settings.recovery,
+                running.shared.version_after(ClusterVersion::FIRST),
+            )
+            .await;
         }
         let applied = running.shared.current().index();
         running.shared.wait_applied(applied).await;
     }
 
-    /// Asks the other members for the newest cluster version that all allow. The error lists the members that prevent a
-    /// raise, including those that do not answer, because they may come back with an old binary.
-    async fn version_allowed_by_all(&self, running: &RunningRaft) -> Result<ClusterVersion, Vec<CompactString>> {
+    /// Asks the other members for the newest cluster version that all allow. The error lists the
+    /// members that prevent a raise, including those that do not answer, because they may come back
+    /// with an old binary.
+    async fn version_allowed_by_all(
+        &self,
+        running: &RunningRaft,
+    ) -> Result<ClusterVersion, Vec<CompactString>> {
         let (answers, silent) = self.ask_all(running.other_addresses(), None).await;
-        let older = answers.iter().filter(|other| other.allowed_version <= running.shared.version());
-        let against: Vec<_> =
-            older.map(|other| other.address.clone()).chain(silent.into_iter().map(|(address, _)| address)).collect();
-        let allowed = answers.iter().map(|other| other.allowed_version).fold(self.settings.allowed_version(), Ord::min);
-        if against.is_empty() { Ok(allowed) } else { Err(against) }
+        let older = answers
+            .iter()
+            .filter(|other| other.allowed_version <= running.shared.version());
+        let against: Vec<_> = older
+            .map(|other| other.address.clone())
+            .chain(silent.into_iter().map(|(address, _)| address))
+            .collect();
+        let allowed = answers
+            .iter()
+            .map(|other| other.allowed_version)
+            .fold(self.settings.allowed_version(), Ord::min);
+        if against.is_empty() {
+            Ok(allowed)
+        } else {
+            Err(against)
+        }
     }
 }

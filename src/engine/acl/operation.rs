@@ -15,7 +15,8 @@ pub enum Scope {
     Everything,
     /// One config.
     Config,
-    /// Any number of configs. Each needs its permission. A list leaves out what the user may not read.
+    /// Any number of configs. Each needs its permission. A list leaves out what the user may not
+    /// read.
     Configs,
 }
 
@@ -78,7 +79,8 @@ macro_rules! given_id {
     };
 }
 
-/// Each entry: the operation, its name, and its need. If it is `Audited`, also the operation whose answer shows what changes.
+/// Each entry: the operation, its name, and its need. If it is `Audited`, also the operation whose
+/// answer shows what changes.
 macro_rules! operations {
     ($($(#[doc = $summary:literal])+ $id:ident $name:literal $need:expr $(, $audited:ident $($shown_by:ident)?)?;)*) => {
         /// An operation, whatever protocol it is requested over.
@@ -108,13 +110,14 @@ macro_rules! operations {
                 match self { $(Self::$id => $need,)* }
             }
 
-            /// Whether the audit trail has it: changes by people and tools, but not what clients do all the time.
+            /// Whether the audit trail has it: changes by people and tools, but not what clients do
+            /// all the time.
             pub const fn is_audited(self) -> bool {
                 match self { $(Self::$id => is_given!($($audited)?),)* }
             }
 
-            /// The read operation that, with the same parameters, returns what this operation changes. The audit trail
-            /// uses it for the values before and after.
+            /// The read operation that, with the same parameters, returns what this operation
+            /// changes. The audit trail uses it for the values before and after.
             pub const fn shown_by(self) -> Option<Self> {
                 match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
             }
@@ -123,7 +126,8 @@ macro_rules! operations {
 }
 
 operations! {
-    /// Registers an instance. It replaces the instance that was registered with the same address before.
+    /// Registers an instance. It replaces the instance that was registered with the same address
+    /// before.
     RegisterInstance "registerInstance" Write(Service);
     /// Deregisters an instance. It is not an error if the instance does not exist.
     DeregisterInstance "deregisterInstance" Write(Service);
@@ -137,10 +141,11 @@ operations! {
     BeatInstance "beatInstance" Write(Service);
     /// Registers an instance, or sends a heartbeat of it.
     RegisterOrBeatInstance "registerOrBeatInstance" Write(Service);
-    /// Sets weight, `enabled` and metadata of an instance. Values that are left out are reset. The values that the client
-    /// publishes are kept and hidden.
+    /// Sets weight, `enabled` and metadata of an instance. Values that are left out are reset. The
+    /// values that the client publishes are kept and hidden.
     UpdateInstance "updateInstance" Write(Service), Audited GetInstance;
-    /// Sets weight, `enabled` or metadata of an existing instance. Values that are left out are kept.
+    /// Sets weight, `enabled` or metadata of an existing instance. Values that are left out are
+    /// kept.
     AmendInstance "amendInstance" Write(Service), Audited GetInstance;
     /// Sets weight or `enabled` of an instance, and returns the values before and after.
     OverrideInstance "overrideInstance" Write(Service), Audited GetInstance;
@@ -148,7 +153,8 @@ operations! {
     DrainInstance "drainInstance" Write(Service), Audited GetInstance;
     /// Adds metadata to instances.
     AddInstancesMetadata "addInstancesMetadata" Write(Service), Audited GetInstance;
-    /// Removes metadata that was added to instances, by key. Metadata that the clients publish stays.
+    /// Removes metadata that was added to instances, by key. Metadata that the clients publish
+    /// stays.
     RemoveInstancesMetadata "removeInstancesMetadata" Write(Service), Audited GetInstance;
     /// Lists the names of the services of a group in pages, and the number of all.
     ListServiceNames "listServiceNames" Read(Group);
@@ -176,7 +182,8 @@ operations! {
     ListStatuses "listStatuses" Read(Service);
     /// Lists the names of all services, by namespace.
     ListAllServiceNames "listAllServiceNames" Read(Namespace);
-    /// Lists the subscribers of a service. The v1 API lists those of all services whose name contains `serviceName`.
+    /// Lists the subscribers of a service. The v1 API lists those of all services whose name
+    /// contains `serviceName`.
     ListSubscribers "listSubscribers" Read(Namespace);
     /// Lists the ids of all clients.
     ListClients "listClients" Read(Everything);
@@ -196,7 +203,8 @@ operations! {
     ListTargets "listTargets" Read(Everything);
     /// Lists the instances of a namespace, or of its services with one name, as Prometheus targets.
     ListTargetsOfNamespace "listTargetsOfNamespace" Read(Namespace);
-    /// Lists all namespaces, the default one first. The v1 API can also return one, or check whether an id exists.
+    /// Lists all namespaces, the default one first. The v1 API can also return one, or check
+    /// whether an id exists.
     ListNamespaces "listNamespaces" Login;
     /// Returns one namespace.
     GetNamespace "getNamespace" Login;
@@ -204,15 +212,18 @@ operations! {
     ExistsNamespace "existsNamespace" Login;
     /// Creates a namespace.
     CreateNamespace "createNamespace" Admin, Audited GetNamespace;
-    /// Changes name and description of a namespace. It is not an error if the namespace does not exist.
+    /// Changes name and description of a namespace. It is not an error if the namespace does not
+    /// exist.
     UpdateNamespace "updateNamespace" Admin, Audited GetNamespace;
-    /// Deletes a namespace, but not its services. It is not an error if the namespace does not exist.
+    /// Deletes a namespace, but not its services. It is not an error if the namespace does not
+    /// exist.
     DeleteNamespace "deleteNamespace" Admin, Audited GetNamespace;
     /// Shows all switches of the server.
     GetSwitches "getSwitches" Login;
     /// Sets one switch. An unknown name is not an error, and changes nothing.
     SetSwitch "setSwitch" Admin, Audited GetSwitches;
-    /// Returns the status of the server, and numbers of services and clients. Clients use it as a health check.
+    /// Returns the status of the server, and numbers of services and clients. Clients use it as a
+    /// health check.
     GetMetrics "getMetrics" Nothing;
     /// Returns the number of pushes since the start, and how many were acknowledged.
     GetPushState "getPushState" Login;
@@ -242,8 +253,8 @@ operations! {
     ListNodes "listNodes" Login;
     /// Lists the addresses of all nodes.
     ListNodeAddresses "listNodeAddresses" Login;
-    /// Returns whether the given nodes are all members, and changes nothing. The nodes are in a JSON body or a form. To add a
-    /// node, use `roster cluster join`.
+    /// Returns whether the given nodes are all members, and changes nothing. The nodes are in a
+    /// JSON body or a form. To add a node, use `roster cluster join`.
     UpdateNodes "updateNodes" Admin;
     /// Accepts `file` and changes nothing: nodes find each other by their settings.
     SetLookup "setLookup" Admin;
@@ -251,11 +262,13 @@ operations! {
     LeaveCluster "leaveCluster" Admin;
     /// Lists the connections of this node.
     ListConnections "listConnections" Admin;
-    /// Returns the number of connected clients of each node. Nodes that do not respond are left out.
+    /// Returns the number of connected clients of each node. Nodes that do not respond are left
+    /// out.
     GetConnectionCounts "getConnectionCounts" Admin;
     /// Asks connected clients to connect to another node, until `count` clients are left.
     LimitConnections "limitConnections" Admin, Audited;
-    /// Asks one client to connect to another node. It is not an error if the client is not connected.
+    /// Asks one client to connect to another node. It is not an error if the client is not
+    /// connected.
     MoveConnection "moveConnection" Admin, Audited;
     /// Asks clients of nodes with too many connections to connect to another node.
     BalanceConnections "balanceConnections" Admin, Audited;
@@ -271,11 +284,14 @@ operations! {
     ListServers "listServers" Nothing;
     /// Subscribes to a service.
     Subscribe "subscribe" Read(Service);
-    /// Finds services by the beginnings of words, in pages. Services that the user may not read are left out.
+    /// Finds services by the beginnings of words, in pages. Services that the user may not read are
+    /// left out.
     SearchServices "searchServices" Login;
-    /// Lists the services that lost instances, the worst first. Services that the user may not read are left out.
+    /// Lists the services that lost instances, the worst first. Services that the user may not read
+    /// are left out.
     ListLosses "listLosses" Login;
-    /// Lists the callers and the callees of a service. Services that the user may not read are left out.
+    /// Lists the callers and the callees of a service. Services that the user may not read are left
+    /// out.
     ListDependencies "listDependencies" Read(Service);
     /// Returns the numbers of all and of healthy instances of a service over time.
     GetServiceTrend "getServiceTrend" Read(Service);
@@ -291,7 +307,8 @@ operations! {
     FindClients "findClients" Login;
     /// Tells what happened to instances, and why. Services that the user may not read are left out.
     Explain "explain" Login;
-    /// Watches which services exist whose names match a pattern. Those that the user may not read are left out.
+    /// Watches which services exist whose names match a pattern. Those that the user may not read
+    /// are left out.
     WatchServiceNames "watchServiceNames" Login;
     /// Ends a subscription. The answer has no instances if the user may not read them.
     Unsubscribe "unsubscribe" Login;
@@ -303,9 +320,11 @@ operations! {
     SetHealthCheck "setHealthCheck" Write(Service), Audited GetService;
     /// Returns a config.
     GetConfig "getConfig" Read(Config);
-    /// Creates a config, or replaces its text. If the request names an MD5, only if the config still has it.
+    /// Creates a config, or replaces its text. If the request names an MD5, only if the config
+    /// still has it.
     PublishConfig "publishConfig" Write(Config), Audited GetConfig;
-    /// Removes a config with its gray releases, or stops one gray release. It is not an error if there is none. Former versions stay.
+    /// Removes a config with its gray releases, or stops one gray release. It is not an error if
+    /// there is none. Former versions stay.
     RemoveConfig "removeConfig" Write(Config), Audited GetConfig;
     /// Removes the configs with these ids. Unknown ids are skipped.
     RemoveConfigs "removeConfigs" Write(Configs);
@@ -397,7 +416,8 @@ operations! {
     ListRoles "listRoles" Admin;
     /// Adds a permission to a role.
     AddPermission "addPermission" Admin, Audited;
-    /// Lets a role read or change a namespace, and gives the role to a user. Creates the user if there is none.
+    /// Lets a role read or change a namespace, and gives the role to a user. Creates the user if
+    /// there is none.
     GrantNamespace "grantNamespace" Admin, Audited;
     /// Removes a permission from a role.
     RemovePermission "removePermission" Admin, Audited;

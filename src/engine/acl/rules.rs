@@ -5,15 +5,16 @@ use std::{fmt, sync::Arc};
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts, Permission, ResourceKind,
-    RoleMember, TokenId, TokenKeys, User,
+    ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts,
+    Permission, ResourceKind, RoleMember, TokenId, TokenKeys, User,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath};
 
-/// Whom permissions are checked for. A local user and an external identity are never the same, whatever their names.
+/// Whom permissions are checked for. A local user and an external identity are never the same,
+/// whatever their names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Account {
     /// The user with this name. Its roles are in the [`AccessRules`].
@@ -32,13 +33,16 @@ pub struct ExternalIdentity {
 }
 
 impl Account {
-    /// The account with this name: an external one if `external_roles` are given, and otherwise a local user. Tokens
-    /// and messages between nodes carry an account in this form.
+    /// The account with this name: an external one if `external_roles` are given, and otherwise a
+    /// local user. Tokens and messages between nodes carry an account in this form.
     pub fn new(name: CompactString, external_roles: Vec<CompactString>) -> Self {
         if external_roles.is_empty() {
             Self::Local(name)
         } else {
-            Self::External(Arc::new(ExternalIdentity { name, roles: external_roles.into_iter().collect() }))
+            Self::External(Arc::new(ExternalIdentity {
+                name,
+                roles: external_roles.into_iter().collect(),
+            }))
         }
     }
 
@@ -82,17 +86,17 @@ pub enum Visibility {
 pub struct Session {
     /// Who has logged in.
     pub user: Account,
-    /// Fingerprint of the user's password hash at the login. `None` for a token of Nacos, and for an external
-    /// identity.
+    /// Fingerprint of the user's password hash at the login. `None` for a token of Nacos, and for
+    /// an external identity.
     pub password: Option<u64>,
     /// The token, and the fingerprint of its key. `None` if the request had the password.
     pub token: Option<(TokenId, u64)>,
 }
 
 impl Session {
-    /// A hash of a token key or a password hash. A session stores it instead of the secret, to detect later that the
-    /// key was dropped or the password changed. Each password hash has its own salt, so this says nothing about the
-    /// password.
+    /// A hash of a token key or a password hash. A session stores it instead of the secret, to
+    /// detect later that the key was dropped or the password changed. Each password hash has its
+    /// own salt, so this says nothing about the password.
     pub fn fingerprint(secret: impl AsRef<[u8]>) -> u64 {
         xxh3_64(secret.as_ref())
     }
@@ -111,19 +115,26 @@ pub struct AccessRules {
 }
 
 impl AccessRules {
-    /// Applies a committed change of users, roles, permissions or token keys. Returns false for any other change, and
-    /// then keeps the same `Arc`, because a new one makes the node review the permissions of all its connections.
+    /// Applies a committed change of users, roles, permissions or token keys. Returns false for any
+    /// other change, and then keeps the same `Arc`, because a new one makes the node review the
+    /// permissions of all its connections.
     pub(crate) fn change(self: &mut Arc<Self>, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(user)) => {
-                Arc::make_mut(self).users.insert(user.name.clone(), Arc::new(user.clone()));
+                Arc::make_mut(self)
+                    .users
+                    .insert(user.name.clone(), Arc::new(user.clone()));
             }
             CommittedChange::Gone(CommittedKey::User(name)) => {
                 Arc::make_mut(self).users.remove(name);
             }
             CommittedChange::Put(CommittedValue::RoleMember(member)) => {
                 Arc::make_mut(self).members.insert(member.clone());
-                Arc::make_mut(self).roles.entry(member.user.clone()).or_default().insert(member.role.clone());
+                Arc::make_mut(self)
+                    .roles
+                    .entry(member.user.clone())
+                    .or_default()
+                    .insert(member.role.clone());
             }
             CommittedChange::Gone(CommittedKey::RoleMember(member)) => {
                 Arc::make_mut(self).members.remove(member);
@@ -132,7 +143,11 @@ impl AccessRules {
                 }
             }
             CommittedChange::Put(CommittedValue::Permission(permission)) => {
-                Arc::make_mut(self).permissions.entry(permission.role.clone()).or_default().insert(permission.clone());
+                Arc::make_mut(self)
+                    .permissions
+                    .entry(permission.role.clone())
+                    .or_default()
+                    .insert(permission.clone());
             }
             CommittedChange::Gone(CommittedKey::Permission(permission)) => {
                 if let Some(all) = Arc::make_mut(self).permissions.get_mut(&permission.role) {
@@ -144,7 +159,9 @@ impl AccessRules {
             }
             CommittedChange::Gone(CommittedKey::TokenKeys) => Arc::make_mut(self).keys = None,
             CommittedChange::Put(CommittedValue::ExternalLogouts(name, logouts)) => {
-                Arc::make_mut(self).external_logouts.insert(name.clone(), logouts.clone());
+                Arc::make_mut(self)
+                    .external_logouts
+                    .insert(name.clone(), logouts.clone());
             }
             CommittedChange::Gone(CommittedKey::ExternalLogouts(name)) => {
                 Arc::make_mut(self).external_logouts.remove(name);
@@ -159,22 +176,31 @@ impl AccessRules {
         self.users.get(user).map(|user| user.password.as_str())
     }
 
-    /// Whether a session is still valid. It ends when its user is deleted, the password changes, the key of its token
-    /// is dropped, or it is logged out.
+    /// Whether a session is still valid. It ends when its user is deleted, the password changes,
+    /// the key of its token is dropped, or it is logged out.
     pub fn is_valid(&self, session: &Session) -> bool {
         let logouts = match &session.user {
             Account::External(identity) => self.external_logouts.get(&identity.name),
             Account::Local(name) => {
                 let has_password = |user: &&Arc<User>| match session.password {
                     Some(password) => password == Session::fingerprint(&user.password),
-                    None => self.keys.as_ref().is_some_and(|keys| !keys.changed_users.contains(name)),
+                    None => self
+                        .keys
+                        .as_ref()
+                        .is_some_and(|keys| !keys.changed_users.contains(name)),
                 };
-                let Some(user) = self.users.get(name).filter(has_password) else { return false };
+                let Some(user) = self.users.get(name).filter(has_password) else {
+                    return false;
+                };
                 Some(&user.logouts)
             }
         };
-        let mut keys =
-            self.keys.iter().flat_map(|keys| keys.previous.iter().map(|(key, _)| key).chain([&keys.current]));
+        let mut keys = self.keys.iter().flat_map(|keys| {
+            keys.previous
+                .iter()
+                .map(|(key, _)| key)
+                .chain([&keys.current])
+        });
         session.token.is_none_or(|(token, key)| {
             logouts.is_none_or(|logouts| !logouts.contains(&token))
                 // Only a token of the provider can exist before the first key.
@@ -213,21 +239,23 @@ impl AccessRules {
         self.permissions.values().flatten()
     }
 
-    /// The current and previous secret keys that sign and verify login tokens. `None` until the first key is committed.
+    /// The current and previous secret keys that sign and verify login tokens. `None` until the
+    /// first key is committed.
     pub fn keys(&self) -> Option<&Arc<TokenKeys>> {
         self.keys.as_ref()
     }
 
-    /// Whether a user has the same roles and permissions in these rules and in `other`. If not, the user's open
-    /// connections and watches must be checked again.
+    /// Whether a user has the same roles and permissions in these rules and in `other`. If not, the
+    /// user's open connections and watches must be checked again.
     pub fn has_same(&self, other: &Self, user: &Account) -> bool {
         let roles = (self.roles_of(user), other.roles_of(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
         roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)
     }
 
-    /// A hash of the user's roles and their permissions, the same on all nodes. Watches mask their revisions with it,
-    /// so that a watch cannot be resumed after the user's permissions have changed.
+    /// A hash of the user's roles and their permissions, the same on all nodes. Watches mask their
+    /// revisions with it, so that a watch cannot be resumed after the user's permissions have
+    /// changed.
     pub fn fingerprint(&self, user: &Account) -> u64 {
         let mut hash = Fingerprint::default();
         for role in self.roles_of(user).into_iter().flatten() {
@@ -241,7 +269,8 @@ impl AccessRules {
 
     /// Whether the user may do everything.
     pub fn is_admin(&self, user: &Account) -> bool {
-        self.roles_of(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
+        self.roles_of(user)
+            .is_some_and(|roles| roles.contains(ADMIN_ROLE))
     }
 
     /// Whether any user has the admin role.
@@ -249,12 +278,17 @@ impl AccessRules {
         self.members.iter().any(|member| member.role == ADMIN_ROLE)
     }
 
-    /// Whether a user may perform an operation on a target. Admins may do everything. An operation that needs at most a
-    /// login still needs read permission if the target is services or configs. Does not authenticate the user.
+    /// Whether a user may perform an operation on a target. Admins may do everything. An operation
+    /// that needs at most a login still needs read permission if the target is services or configs.
+    /// Does not authenticate the user.
     pub fn allows(&self, user: &Account, operation: OperationId, target: &AccessTarget) -> bool {
         let permits = |action| match target {
-            AccessTarget::Services(place) => self.permits(user, action, ResourceKind::Services, place),
-            AccessTarget::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),
+            AccessTarget::Services(place) => {
+                self.permits(user, action, ResourceKind::Services, place)
+            }
+            AccessTarget::Configs(place) => {
+                self.permits(user, action, ResourceKind::Configs, place)
+            }
             AccessTarget::Account(_) | AccessTarget::Server => false,
         };
         let is_allowed = match operation.need() {
@@ -277,18 +311,31 @@ impl AccessRules {
         is_allowed || self.is_admin(user)
     }
 
-    /// Whether a role of the user has a permission for this action on this resource. Makes no exception for admins.
-    fn permits(&self, user: &Account, action: Action, kind: ResourceKind, place: &ResourcePath) -> bool {
+    /// Whether a role of the user has a permission for this action on this resource. Makes no
+    /// exception for admins.
+    fn permits(
+        &self,
+        user: &Account,
+        action: Action,
+        kind: ResourceKind,
+        place: &ResourcePath,
+    ) -> bool {
         let permits = |permission: &Permission| {
             permission.action.includes(action)
-                && permission.resource.contains(kind, &place.namespace, &place.group, &place.name)
+                && permission
+                    .resource
+                    .contains(kind, &place.namespace, &place.group, &place.name)
         };
         self.permissions_of(user).any(permits)
     }
 
     /// The permissions of all roles of a user.
     pub fn permissions_of<'a>(&'a self, user: &'a Account) -> impl Iterator<Item = &'a Permission> {
-        self.roles_of(user).into_iter().flatten().filter_map(|role| self.permissions.get(role)).flatten()
+        self.roles_of(user)
+            .into_iter()
+            .flatten()
+            .filter_map(|role| self.permissions.get(role))
+            .flatten()
     }
 }
 
@@ -302,11 +349,22 @@ mod tests {
 
     fn rules() -> Arc<AccessRules> {
         let mut rules = Arc::new(AccessRules::default());
-        let member =
-            |role: &str, user: &str| CommittedValue::RoleMember(RoleMember { role: role.into(), user: user.into() });
+        let member = |role: &str, user: &str| {
+            CommittedValue::RoleMember(RoleMember {
+                role: role.into(),
+                user: user.into(),
+            })
+        };
         let permission = |role: &str, resource: &str, action: &str| {
-            let (resource, action) = (resource.parse().expect("legal"), action.parse().expect("legal"));
-            CommittedValue::Permission(Permission { role: role.into(), resource, action })
+            let (resource, action) = (
+                resource.parse().expect("legal"),
+                action.parse().expect("legal"),
+            );
+            CommittedValue::Permission(Permission {
+                role: role.into(),
+                resource,
+                action,
+            })
         };
         for thing in [
             CommittedValue::User(User::new("ann", "hash")),
@@ -325,7 +383,11 @@ mod tests {
     fn other_changes_leave_the_rules_the_same_arc() {
         let known = rules();
         let mut rules = known.clone();
-        assert!(!rules.change(&CommittedChange::Gone(CommittedKey::Namespace("dev".into()))));
+        assert!(
+            !rules.change(&CommittedChange::Gone(CommittedKey::Namespace(
+                "dev".into()
+            )))
+        );
         assert!(Arc::ptr_eq(&known, &rules));
         assert!(rules.change(&CommittedChange::Gone(CommittedKey::User("ann".into()))));
         assert!(!Arc::ptr_eq(&known, &rules));
@@ -344,10 +406,15 @@ mod tests {
         let rules = rules();
         let (read, write) = (OperationId::ListInstances, OperationId::RegisterInstance);
         assert!(
-            rules.allows(&local("ann"), read, &place("other")) && rules.allows(&local("ann"), write, &place("shop"))
+            rules.allows(&local("ann"), read, &place("other"))
+                && rules.allows(&local("ann"), write, &place("shop"))
         );
         assert!(!rules.allows(&local("ann"), write, &place("other")));
-        assert!(!rules.allows(&local("ann"), read, &AccessTarget::Services(ResourcePath::everything())));
+        assert!(!rules.allows(
+            &local("ann"),
+            read,
+            &AccessTarget::Services(ResourcePath::everything())
+        ));
         assert!(!rules.allows(&local("bob"), read, &place("shop")));
         assert!(rules.allows(&local("root"), write, &place("shop")));
         let login = OperationId::GetCluster;
@@ -374,15 +441,26 @@ mod tests {
         let external = |name: &str| Account::new(name.into(), vec!["viewers".into()]);
         assert!(rules.allows(&external("bob"), OperationId::ListInstances, &place("shop")));
         for name in ["ann", "root"] {
-            assert!(!rules.allows(&external(name), OperationId::RegisterInstance, &place("shop")));
-            assert!(!rules.allows(&external(name), OperationId::SetPassword, &AccessTarget::Account(name.into())));
+            assert!(!rules.allows(
+                &external(name),
+                OperationId::RegisterInstance,
+                &place("shop")
+            ));
+            assert!(!rules.allows(
+                &external(name),
+                OperationId::SetPassword,
+                &AccessTarget::Account(name.into())
+            ));
         }
     }
 
     #[test]
     fn what_is_taken_away_is_not_allowed_any_more() {
         let mut rules = rules();
-        let member = RoleMember { role: "shop".into(), user: "ann".into() };
+        let member = RoleMember {
+            role: "shop".into(),
+            user: "ann".into(),
+        };
         rules.change(&CommittedChange::Gone(CommittedKey::RoleMember(member)));
         assert!(!rules.allows(&local("ann"), OperationId::RegisterInstance, &place("shop")));
         assert_eq!(rules.members().count(), 2);

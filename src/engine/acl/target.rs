@@ -1,11 +1,12 @@
-//! The resource that an operation accesses. It is derived from the decoded value that is executed, never from the raw
-//! request.
+//! The resource that an operation accesses. It is derived from the decoded value that is executed,
+//! never from the raw request.
 
 use std::fmt;
 
 use compact_str::CompactString;
 use roster_model::{
-    AccessOperation, ConfigKey, MetadataOperation, PersistentOperation, Proposal, ResourceKind, ServiceKey, WatchedName,
+    AccessOperation, ConfigKey, MetadataOperation, PersistentOperation, Proposal, ResourceKind,
+    ServiceKey, WatchedName,
 };
 use roster_wire::{ConfigRequest, Request};
 
@@ -15,7 +16,8 @@ pub trait Protected {
     fn target(&self) -> AccessTarget;
 }
 
-/// The services or configs that an operation is for. `*` stands for all groups, or for everything in the group.
+/// The services or configs that an operation is for. `*` stands for all groups, or for everything
+/// in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourcePath {
     /// Id of the namespace. `*` for all.
@@ -29,12 +31,19 @@ pub struct ResourcePath {
 impl ResourcePath {
     /// All namespaces.
     pub fn everything() -> Self {
-        Self { namespace: "*".into(), group: "*".into(), name: "*".into() }
+        Self {
+            namespace: "*".into(),
+            group: "*".into(),
+            name: "*".into(),
+        }
     }
 
     /// A whole namespace.
     pub fn namespace(id: &str) -> Self {
-        Self { namespace: id.into(), ..Self::everything() }
+        Self {
+            namespace: id.into(),
+            ..Self::everything()
+        }
     }
 }
 
@@ -65,21 +74,47 @@ impl fmt::Display for AccessTarget {
 impl From<&ServiceKey> for ResourcePath {
     /// A key without a name stands for its group.
     fn from(service: &ServiceKey) -> Self {
-        let name = if service.name.trim().is_empty() { "*".into() } else { service.name.clone() };
-        Self { namespace: service.namespace.clone(), group: service.group.clone(), name }
+        let name = if service.name.trim().is_empty() {
+            "*".into()
+        } else {
+            service.name.clone()
+        };
+        Self {
+            namespace: service.namespace.clone(),
+            group: service.group.clone(),
+            name,
+        }
     }
 }
 
 impl From<&ConfigKey> for ResourcePath {
-    fn from(ConfigKey { namespace, group, id }: &ConfigKey) -> Self {
-        Self { namespace: namespace.clone(), group: group.clone(), name: id.clone() }
+    fn from(
+        ConfigKey {
+            namespace,
+            group,
+            id,
+        }: &ConfigKey,
+    ) -> Self {
+        Self {
+            namespace: namespace.clone(),
+            group: group.clone(),
+            name: id.clone(),
+        }
     }
 }
 
 impl ResourcePath {
-    /// Formats the path like the resource of a permission: namespace, group, and the name with the prefix of its kind.
+    /// Formats the path like the resource of a permission: namespace, group, and the name with the
+    /// prefix of its kind.
     fn write(&self, kind: ResourceKind, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}:{}:{}{}", self.namespace, self.group, kind.prefix(), self.name)
+        write!(
+            out,
+            "{}:{}:{}{}",
+            self.namespace,
+            self.group,
+            kind.prefix(),
+            self.name
+        )
     }
 }
 
@@ -118,10 +153,14 @@ impl Protected for WatchedName {
 
 impl Protected for Proposal {
     fn target(&self) -> AccessTarget {
-        use MetadataOperation::{Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster};
+        use MetadataOperation::{
+            Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster,
+        };
         use PersistentOperation::{Deregister, Health, Register};
         match self {
-            Self::Instance(Register { service, .. } | Deregister { service, .. } | Health { service, .. })
+            Self::Instance(
+                Register { service, .. } | Deregister { service, .. } | Health { service, .. },
+            )
             | Self::Metadata(
                 Create { service, .. }
                 | Update { service, .. }
@@ -134,10 +173,13 @@ impl Protected for Proposal {
             ) => service.target(),
             Self::Config(operation) => operation.key().target(),
             Self::Requested(_, change) => change.target(),
-            Self::Access(AccessOperation::SetPassword(user)) => AccessTarget::Account(user.name.clone()),
-            Self::Access(AccessOperation::LogOut(user, _) | AccessOperation::LogOutExternal { name: user, .. }) => {
-                AccessTarget::Account(user.clone())
+            Self::Access(AccessOperation::SetPassword(user)) => {
+                AccessTarget::Account(user.name.clone())
             }
+            Self::Access(
+                AccessOperation::LogOut(user, _)
+                | AccessOperation::LogOutExternal { name: user, .. },
+            ) => AccessTarget::Account(user.clone()),
             Self::Access(_)
             | Self::Namespace(_)
             | Self::Switch(_)
@@ -155,13 +197,19 @@ impl Protected for Request {
             Self::Instance(service, _)
             | Self::PersistentInstance(service, _)
             | Self::Batch(service, _)
-            | Self::Subscribe { service, subscribe: true, .. }
+            | Self::Subscribe {
+                service,
+                subscribe: true,
+                ..
+            }
             | Self::Query { service, .. }
             | Self::List { group: service, .. } => service.target(),
             Self::Config(ConfigRequest::Query { key, .. }) => key.target(),
             Self::Config(ConfigRequest::Change(operation)) => operation.key().target(),
             // Their answers leave out what the user may not read.
-            Self::Subscribe { subscribe: false, .. }
+            Self::Subscribe {
+                subscribe: false, ..
+            }
             | Self::Config(ConfigRequest::Listen(_) | ConfigRequest::Unlisten(_))
             | Self::Names(_)
             | Self::HealthCheck

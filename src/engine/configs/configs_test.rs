@@ -6,35 +6,79 @@ use super::*;
 
 fn config(namespace: &str, id: &str, content: &str) -> Config {
     let key = ConfigKey::new(namespace, "", id).expect("legal");
-    Config::new(key, content, ConfigAttributes::default(), ChangedBy::default())
+    Config::new(
+        key,
+        content,
+        ConfigAttributes::default(),
+        ChangedBy::default(),
+    )
 }
 
 fn put(configs: &mut Configs, config: Config) -> ConfigChange {
-    configs.change(&CommittedChange::Put(CommittedValue::Config(Box::new(config)))).expect("about configs")
+    configs
+        .change(&CommittedChange::Put(CommittedValue::Config(Box::new(
+            config,
+        ))))
+        .expect("about configs")
 }
 
 fn empty() -> Configs {
-    Configs::new(ConfigLimits { one: 1_000, all: 5_000 })
+    Configs::new(ConfigLimits {
+        one: 1_000,
+        all: 5_000,
+    })
 }
 
 #[test]
 fn configs_are_listed_and_counted_by_namespace() {
     let mut configs = empty();
-    for (namespace, id) in [("dev", "b"), ("dev", "a"), ("dev", "a"), ("dev2", "a"), ("", "c")] {
+    for (namespace, id) in [
+        ("dev", "b"),
+        ("dev", "a"),
+        ("dev", "a"),
+        ("dev2", "a"),
+        ("", "c"),
+    ] {
         put(&mut configs, config(namespace, id, "text"));
     }
-    let ids = |namespace| configs.of_namespace(namespace).map(|config| config.key.id.as_str()).collect::<Vec<_>>();
-    assert_eq!((ids("dev"), ids("public"), ids("de")), (vec!["a", "b"], vec!["c"], vec![]));
-    assert_eq!(["dev", "public", "de"].map(|namespace| configs.count(namespace)), [2, 1, 0]);
+    let ids = |namespace| {
+        configs
+            .of_namespace(namespace)
+            .map(|config| config.key.id.as_str())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        (ids("dev"), ids("public"), ids("de")),
+        (vec!["a", "b"], vec!["c"], vec![])
+    );
+    assert_eq!(
+        ["dev", "public", "de"].map(|namespace| configs.count(namespace)),
+        [2, 1, 0]
+    );
 }
 
 #[test]
 fn listeners_are_notified_only_of_changes_that_they_can_see() {
     let (mut configs, one) = (empty(), config("", "a", "one"));
-    let beta = |addresses: &str| Config { audience: Audience::Beta(addresses.into()), ..one.clone() };
+    let beta = |addresses: &str| Config {
+        audience: Audience::Beta(addresses.into()),
+        ..one.clone()
+    };
     let content = ConfigChange::Content(one.key.clone());
-    assert_eq!(put(&mut configs, one.clone()), ConfigChange::Existence(one.key.clone()));
-    assert_eq!(put(&mut configs, Config { revision: 2, ..one.clone() }), ConfigChange::Unnoticed);
+    assert_eq!(
+        put(&mut configs, one.clone()),
+        ConfigChange::Existence(one.key.clone())
+    );
+    assert_eq!(
+        put(
+            &mut configs,
+            Config {
+                revision: 2,
+                ..one.clone()
+            }
+        ),
+        ConfigChange::Unnoticed
+    );
     for changed in [config("", "a", "two"), beta("10.0.0.1"), beta("10.0.0.2")] {
         assert_eq!(put(&mut configs, changed), content);
     }
@@ -42,10 +86,25 @@ fn listeners_are_notified_only_of_changes_that_they_can_see() {
 
 #[test]
 fn contents_must_fit_into_both_limits() {
-    let (mut configs, sized) = (empty(), |id: usize, bytes| config("", &id.to_string(), &"x".repeat(bytes)));
-    assert_eq!(configs.check([&sized(0, 1_001)]), Err(ConfigError::TooLong(1_001, 1_000)));
-    assert_eq!(configs.check(&[0, 1, 2, 3].map(|id| sized(id, 500))), Err(ConfigError::Full(5_000)));
+    let (mut configs, sized) = (empty(), |id: usize, bytes| {
+        config("", &id.to_string(), &"x".repeat(bytes))
+    });
+    assert_eq!(
+        configs.check([&sized(0, 1_001)]),
+        Err(ConfigError::TooLong(1_001, 1_000))
+    );
+    assert_eq!(
+        configs.check(&[0, 1, 2, 3].map(|id| sized(id, 500))),
+        Err(ConfigError::Full(5_000))
+    );
     (0..5).for_each(|id| drop(put(&mut configs, sized(id, 500))));
-    assert_eq!(configs.check([&sized(9, 500)]), Err(ConfigError::Full(5_000)));
-    assert_eq!(configs.check([&sized(0, 100)]), Ok(()), "who has too much may still shorten");
+    assert_eq!(
+        configs.check([&sized(9, 500)]),
+        Err(ConfigError::Full(5_000))
+    );
+    assert_eq!(
+        configs.check([&sized(0, 100)]),
+        Ok(()),
+        "who has too much may still shorten"
+    );
 }

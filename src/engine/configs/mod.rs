@@ -10,8 +10,8 @@ use std::{cmp::Reverse, collections::BTreeMap, mem::size_of, sync::Arc};
 use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
-    Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, FormerConfig,
-    NamespaceQuotas, Recipient, VersionEnd,
+    Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey,
+    FormerConfig, NamespaceQuotas, Recipient, VersionEnd,
 };
 
 /// Size limits of configs. Nodes may have different ones.
@@ -87,25 +87,40 @@ impl Configs {
         }
     }
 
-    /// Applies a committed change, and returns what it means for clients. `None` if it is not about configs.
+    /// Applies a committed change, and returns what it means for clients. `None` if it is not about
+    /// configs.
     pub(crate) fn change(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
         match change {
             CommittedChange::Put(CommittedValue::Config(config)) => {
-                return Some(self.set(&config.key, config.audience.gray_name(), Some(Arc::new(Config::clone(config)))));
+                return Some(self.set(
+                    &config.key,
+                    config.audience.gray_name(),
+                    Some(Arc::new(Config::clone(config))),
+                ));
             }
-            CommittedChange::Gone(CommittedKey::Config(key, gray)) => return Some(self.set(key, gray.clone(), None)),
-            CommittedChange::Put(CommittedValue::FormerConfig(former)) => {
-                self.former.insert((former.config.key.clone(), former.end.revision), Arc::new((**former).clone()))
+            CommittedChange::Gone(CommittedKey::Config(key, gray)) => {
+                return Some(self.set(key, gray.clone(), None));
             }
-            CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => self.former.remove(&(key.clone(), *until)),
+            CommittedChange::Put(CommittedValue::FormerConfig(former)) => self.former.insert(
+                (former.config.key.clone(), former.end.revision),
+                Arc::new((**former).clone()),
+            ),
+            CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => {
+                self.former.remove(&(key.clone(), *until))
+            }
             _ => return None,
         };
         Some(ConfigChange::Unnoticed)
     }
 
-    /// Stores or, for `None`, removes a config or its gray release `gray`, and updates indexes and counts. Returns what
-    /// the change means for clients.
-    fn set(&mut self, key: &ConfigKey, gray: CompactString, new: Option<Arc<Config>>) -> ConfigChange {
+    /// Stores or, for `None`, removes a config or its gray release `gray`, and updates indexes and
+    /// counts. Returns what the change means for clients.
+    fn set(
+        &mut self,
+        key: &ConfigKey,
+        gray: CompactString,
+        new: Option<Arc<Config>>,
+    ) -> ConfigChange {
         let is_gray = !gray.is_empty();
         let used_quota = self.uses_quota(key);
         let old = match new.clone() {
@@ -122,12 +137,16 @@ impl Configs {
             if let Some(new) = &new {
                 self.by_serial.insert(new.serial, new.clone());
             }
-            self.counts.update(&key.namespace, old.is_some(), new.is_some());
+            self.counts
+                .update(&key.namespace, old.is_some(), new.is_some());
         }
         let uses_quota = self.uses_quota(key);
-        self.quota_usage.update(&key.namespace, used_quota, uses_quota);
+        self.quota_usage
+            .update(&key.namespace, used_quota, uses_quota);
         match (old, new) {
-            (Some(old), Some(new)) if (&old.md5, &old.audience) == (&new.md5, &new.audience) => ConfigChange::Unnoticed,
+            (Some(old), Some(new)) if (&old.md5, &old.audience) == (&new.md5, &new.audience) => {
+                ConfigChange::Unnoticed
+            }
             (Some(_), None) | (None, Some(_)) if !is_gray => ConfigChange::Existence(key.clone()),
             _ => ConfigChange::Content(key.clone()),
         }
@@ -148,51 +167,71 @@ impl Configs {
         self.counts.0.keys()
     }
 
-    /// The approximate uncompressed size of all configs and gray releases. Former versions do not count.
+    /// The approximate uncompressed size of all configs and gray releases. Former versions do not
+    /// count.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The gray release of a config with the name `gray`, or the config itself if `gray` is empty. A missing gray
-    /// release gives `None`, not the config.
+    /// The gray release of a config with the name `gray`, or the config itself if `gray` is empty.
+    /// A missing gray release gives `None`, not the config.
     pub fn get(&self, key: &ConfigKey, gray: &str) -> Option<&Config> {
-        let found = if gray.is_empty() { self.current.get(key) } else { self.gray.get(&(key.clone(), gray.into())) };
+        let found = if gray.is_empty() {
+            self.current.get(key)
+        } else {
+            self.gray.get(&(key.clone(), gray.into()))
+        };
         found.map(Arc::as_ref)
     }
 
-    /// The current config with this serial number. Gray releases and former versions are not searched.
+    /// The current config with this serial number. Gray releases and former versions are not
+    /// searched.
     pub fn with_serial(&self, serial: u64) -> Option<&Config> {
         self.by_serial.get(&serial).map(Arc::as_ref)
     }
 
-    /// The gray releases of a config, in the order in which clients are matched against them: the beta (for chosen
-    /// addresses) first, and then those for tags.
+    /// The gray releases of a config, in the order in which clients are matched against them: the
+    /// beta (for chosen addresses) first, and then those for tags.
     pub fn gray_releases(&self, key: &ConfigKey) -> impl Iterator<Item = &Config> + use<'_> {
         let key = key.clone();
-        let all = self.gray.range((key.clone(), CompactString::default())..).map(|(_, config)| &**config);
+        let all = self
+            .gray
+            .range((key.clone(), CompactString::default())..)
+            .map(|(_, config)| &**config);
         all.take_while(move |config| config.key == key)
     }
 
-    /// The version of a config that a client gets: the first gray release whose audience includes the client, or else
-    /// the normal config. `None` if neither exists.
+    /// The version of a config that a client gets: the first gray release whose audience includes
+    /// the client, or else the normal config. `None` if neither exists.
     pub fn served(&self, key: &ConfigKey, client: &Recipient) -> Option<&Config> {
-        self.gray_releases(key).find(|config| config.audience.includes(client)).or_else(|| self.get(key, ""))
+        self.gray_releases(key)
+            .find(|config| config.audience.includes(client))
+            .or_else(|| self.get(key, ""))
     }
 
-    /// The MD5 of the config or gray release that a client gets, or an empty string if it gets none. Callers compare it
-    /// with the MD5 that a listener has, to tell whether the listener is up to date.
+    /// The MD5 of the config or gray release that a client gets, or an empty string if it gets
+    /// none. Callers compare it with the MD5 that a listener has, to tell whether the listener is
+    /// up to date.
     pub fn served_md5(&self, key: &ConfigKey, client: &Recipient) -> &str {
         self.served(key, client).map_or("", |config| &config.md5)
     }
 
-    /// The config or gray release that answers a client's query. A gray release gets the format of its config.
+    /// The config or gray release that answers a client's query. A gray release gets the format of
+    /// its config.
     ///
-    /// A non-empty `tag` replaces the client's own tag, and then only gray releases match. `None` if nothing matches.
+    /// A non-empty `tag` replaces the client's own tag, and then only gray releases match. `None`
+    /// if nothing matches.
     pub fn query(&self, key: &ConfigKey, client: &Recipient, tag: &str) -> Option<Config> {
         let mut config = match tag {
             "" => self.served(key, client),
             tag => self
-                .served(key, &Recipient { tag: tag.into(), ..client.clone() })
+                .served(
+                    key,
+                    &Recipient {
+                        tag: tag.into(),
+                        ..client.clone()
+                    },
+                )
                 .filter(|config| config.audience != Audience::All),
         }?
         .clone();
@@ -209,35 +248,56 @@ impl Configs {
 
     /// The configs of a namespace, in the order of their names.
     pub fn of_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Config> {
-        let all = self.current.range(ConfigKey::first(namespace)..).map(|(_, config)| &**config);
+        let all = self
+            .current
+            .range(ConfigKey::first(namespace)..)
+            .map(|(_, config)| &**config);
         all.take_while(move |config| config.key.namespace == namespace)
     }
 
-    /// All versions of a config and of its gray releases, the newest first, each with the change that ended it (`None`
-    /// for a current version). A removed config still has its former versions.
+    /// All versions of a config and of its gray releases, the newest first, each with the change
+    /// that ended it (`None` for a current version). A removed config still has its former
+    /// versions.
     pub fn versions(&self, key: &ConfigKey) -> Vec<(&Config, Option<&VersionEnd>)> {
-        let current = self.get(key, "").into_iter().chain(self.gray_releases(key)).map(|config| (config, None));
-        let former = self.former.range((key.clone(), 0)..=(key.clone(), u64::MAX));
-        let mut all: Vec<_> = current.chain(former.map(|(_, former)| (&former.config, Some(&former.end)))).collect();
+        let current = self
+            .get(key, "")
+            .into_iter()
+            .chain(self.gray_releases(key))
+            .map(|config| (config, None));
+        let former = self
+            .former
+            .range((key.clone(), 0)..=(key.clone(), u64::MAX));
+        let mut all: Vec<_> = current
+            .chain(former.map(|(_, former)| (&former.config, Some(&former.end))))
+            .collect();
         all.sort_by_key(|(config, _)| Reverse(config.revision));
         all
     }
 
-    /// Whether a config counts against the quota of its namespace. It also does if it has nothing but gray releases.
+    /// Whether a config counts against the quota of its namespace. It also does if it has nothing
+    /// but gray releases.
     fn uses_quota(&self, key: &ConfigKey) -> bool {
         self.current.contains_key(key) || self.gray_releases(key).next().is_some()
     }
 
-    /// Checks whether all of `new` may be published together. Fails if a config is invalid or too long, if a namespace
-    /// would exceed its quota, or if the total size would grow beyond its limit. Reserves nothing.
+    /// Checks whether all of `new` may be published together. Fails if a config is invalid or too
+    /// long, if a namespace would exceed its quota, or if the total size would grow beyond its
+    /// limit. Reserves nothing.
     pub fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
         let mut bytes = self.bytes;
         let mut counts = BTreeMap::new();
         for config in new {
             config.check()?;
             let namespace = &config.key.namespace;
-            if let Some(limit) = self.quotas.configs.of(namespace).filter(|_| !self.uses_quota(&config.key)) {
-                let count = counts.entry(namespace).or_insert_with(|| self.quota_usage.get(namespace));
+            if let Some(limit) = self
+                .quotas
+                .configs
+                .of(namespace)
+                .filter(|_| !self.uses_quota(&config.key))
+            {
+                let count = counts
+                    .entry(namespace)
+                    .or_insert_with(|| self.quota_usage.get(namespace));
                 *count += 1;
                 if *count > limit {
                     return Err(ConfigError::Quota(namespace.clone(), limit));
@@ -246,17 +306,25 @@ impl Configs {
             if config.content.len() > self.limits.one {
                 return Err(ConfigError::TooLong(config.content.len(), self.limits.one));
             }
-            bytes =
-                (bytes + size(Some(config))).saturating_sub(size(self.get(&config.key, &config.audience.gray_name())));
+            bytes = (bytes + size(Some(config)))
+                .saturating_sub(size(self.get(&config.key, &config.audience.gray_name())));
         }
-        if bytes > self.bytes.max(self.limits.all) { Err(ConfigError::Full(self.limits.all)) } else { Ok(()) }
+        if bytes > self.bytes.max(self.limits.all) {
+            Err(ConfigError::Full(self.limits.all))
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// The approximate bytes of a config in memory, without compression. 0 for `None`.
 fn size(config: Option<&Config>) -> usize {
     config.map_or(0, |config| {
-        let schema = config.attributes.schema.as_ref().map_or(0, CompactString::len);
+        let schema = config
+            .attributes
+            .schema
+            .as_ref()
+            .map_or(0, CompactString::len);
         2 * size_of::<Config>() + config.content.len() + schema
     })
 }

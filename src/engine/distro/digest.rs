@@ -5,8 +5,8 @@
 use roster_model::{Fingerprint, PublicationId, PublicationState, Published};
 use roster_wire::peer::{Bucket, DIGEST_BUCKETS};
 
-/// The hash of a publication's client and service, which is the same on all nodes. The record index uses it, and its
-/// low byte is the publication's digest bucket.
+/// The hash of a publication's client and service, which is the same on all nodes. The record index
+/// uses it, and its low byte is the publication's digest bucket.
 pub(super) fn hash_id(id: &PublicationId) -> u64 {
     begin(id).finish()
 }
@@ -16,8 +16,8 @@ pub(super) fn bucket(id: &PublicationId) -> u8 {
     hash_id(id) as u8
 }
 
-/// Hashes the id, version and instances of a publication, so that anti-entropy can compare a replica with the owner's
-/// state. Never zero, because records use zero for "not computed".
+/// Hashes the id, version and instances of a publication, so that anti-entropy can compare a
+/// replica with the owner's state. Never zero, because records use zero for "not computed".
 pub(super) fn fingerprint(state: &PublicationState) -> u64 {
     let mut hash = begin(&state.id);
     hash.number(state.version.time.0);
@@ -26,7 +26,10 @@ pub(super) fn fingerprint(state: &PublicationState) -> u64 {
     if let Some(publication) = &state.publication {
         hash.number(publication.published.0);
         hash.number(u64::from(publication.beating));
-        hash.number(u64::from(matches!(publication.content, Published::Batch(_))));
+        hash.number(u64::from(matches!(
+            publication.content,
+            Published::Batch(_)
+        )));
         for instance in publication.content.instances() {
             hash.instance(instance);
         }
@@ -42,8 +45,8 @@ fn begin(id: &PublicationId) -> Fingerprint {
     hash
 }
 
-/// The digest of one owner: for each bucket, the number of its publications and the sum of their hashes. A sum can be
-/// updated with each change, so a digest never needs a scan.
+/// The digest of one owner: for each bucket, the number of its publications and the sum of their
+/// hashes. A sum can be updated with each change, so a digest never needs a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DigestTable(Box<[Bucket]>);
 
@@ -79,22 +82,34 @@ mod tests {
     use std::sync::Arc;
 
     use roster_model::{
-        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, Publication, ServiceKey, SteadyTime, Version,
+        Attributes, ClientId, HybridTime, Incarnation, Instance, NodeId, Publication, ServiceKey,
+        SteadyTime, Version,
     };
 
     use super::*;
 
     fn state() -> PublicationState {
         let labels = [("zone".into(), "a".into())];
-        let instance =
-            Instance { ip: "10.0.0.1".into(), port: 80, metadata: labels.into_iter().collect(), ..Instance::default() };
+        let instance = Instance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            metadata: labels.into_iter().collect(),
+            ..Instance::default()
+        };
         PublicationState {
             id: PublicationId {
                 client: ClientId::address("10.0.0.1", 80),
                 service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")),
             },
-            version: Version { time: SteadyTime(HybridTime::at(7).0), heard: HybridTime::at(7), node: NodeId(1) },
-            owner: Incarnation { node: NodeId(1), since: 5 },
+            version: Version {
+                time: SteadyTime(HybridTime::at(7).0),
+                heard: HybridTime::at(7),
+                node: NodeId(1),
+            },
+            owner: Incarnation {
+                node: NodeId(1),
+                since: 5,
+            },
             lease: None,
             attributes: Attributes::default(),
             publication: Some(Publication {
@@ -108,8 +123,9 @@ mod tests {
         }
     }
 
-    /// Computed once by another implementation: `xxhash.xxh3_64_intdigest` of the Python package xxhash 4.1.0, over the bytes
-    /// as they are written down above. Nodes of different versions must agree on them.
+    /// Computed once by another implementation: `xxhash.xxh3_64_intdigest` of the Python package
+    /// xxhash 4.1.0, over the bytes as they are written down above. Nodes of different versions
+    /// must agree on them.
     #[test]
     fn numbers_are_the_same_for_ever() {
         assert_eq!(bucket(&state().id), 166);

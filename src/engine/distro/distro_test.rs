@@ -1,7 +1,8 @@
 //! Unit tests of sync tasks, versions, tombstones and the comparison of states.
 
 use roster_model::{
-    Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey,
+    Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published,
+    ServiceKey,
 };
 use roster_wire::peer::{Bucket, BucketContents, MemberState, Message, Phase};
 
@@ -13,13 +14,17 @@ use crate::{
 
 const WINDOW: Millis = MemberSettings::DEFAULT.sync_window;
 
-/// The incarnations in these tests. Node 1 is under test. Nodes 2 and 3 are its members with the indexes 0 and 1.
+/// The incarnations in these tests. Node 1 is under test. Nodes 2 and 3 are its members with the
+/// indexes 0 and 1.
 pub(super) const OWN: Incarnation = incarnation(1);
 pub(super) const OTHER: Incarnation = incarnation(2);
 pub(super) const THIRD: Incarnation = incarnation(3);
 
 pub(super) const fn incarnation(node: u128) -> Incarnation {
-    Incarnation { node: NodeId(node), since: 1 }
+    Incarnation {
+        node: NodeId(node),
+        since: 1,
+    }
 }
 
 fn key(name: &str) -> ServiceKey {
@@ -27,22 +32,38 @@ fn key(name: &str) -> ServiceKey {
 }
 
 pub(super) fn instances(ports: impl IntoIterator<Item = u16>) -> Published {
-    let instance = |port| Instance { ip: "10.0.0.1".into(), port, ..Instance::default() };
+    let instance = |port| Instance {
+        ip: "10.0.0.1".into(),
+        port,
+        ..Instance::default()
+    };
     Published::Batch(ports.into_iter().map(instance).collect())
 }
 
 /// The id of a client's publication for `s`, the only service of these tests.
 pub(super) fn of(client: &str) -> PublicationId {
-    PublicationId { client: client.into(), service: Arc::new(key("s")) }
+    PublicationId {
+        client: client.into(),
+        service: Arc::new(key("s")),
+    }
 }
 
-/// The state in which the client `id` publishes this port, as `owner` would send it. Port 0 makes a removal.
+/// The state in which the client `id` publishes this port, as `owner` would send it. Port 0 makes a
+/// removal.
 pub(super) fn state_of(id: &str, time: u64, owner: Incarnation, port: u16) -> PublicationState {
-    let publication =
-        Publication { published: HybridTime(time), rank: SteadyTime(0), beating: false, content: instances([port]) };
+    let publication = Publication {
+        published: HybridTime(time),
+        rank: SteadyTime(0),
+        beating: false,
+        content: instances([port]),
+    };
     PublicationState {
         id: of(id),
-        version: Version { time: SteadyTime(time), heard: HybridTime(time), node: owner.node },
+        version: Version {
+            time: SteadyTime(time),
+            heard: HybridTime(time),
+            node: owner.node,
+        },
         owner,
         lease: None,
         attributes: Attributes::default(),
@@ -53,7 +74,10 @@ pub(super) fn state_of(id: &str, time: u64, owner: Incarnation, port: u16) -> Pu
 }
 
 fn ports(state: &PublicationState) -> Vec<u16> {
-    let all = state.publication.iter().flat_map(|publication| publication.content.instances());
+    let all = state
+        .publication
+        .iter()
+        .flat_map(|publication| publication.content.instances());
     all.map(|instance| instance.port).collect()
 }
 
@@ -62,12 +86,22 @@ type ClientPorts = (String, Vec<u16>);
 
 /// A member list in which all of `others` are up and serve.
 fn members(others: &[Incarnation]) -> Members {
-    let address = |incarnation: &Incarnation| compact_str::format_compact!("n{}:1", incarnation.node.0);
+    let address =
+        |incarnation: &Incarnation| compact_str::format_compact!("n{}:1", incarnation.node.0);
     let addresses: Vec<_> = others.iter().map(address).collect();
-    let mut members = Members::new(MemberSettings::DEFAULT, OWN, "own:1".into(), &addresses, false);
+    let mut members = Members::new(
+        MemberSettings::DEFAULT,
+        OWN,
+        "own:1".into(),
+        &addresses,
+        false,
+    );
     members.phase = Phase::Serving;
     for incarnation in others {
-        let peer = &mut members.identify(&address(incarnation), *incarnation).expect("a member").peer;
+        let peer = &mut members
+            .identify(&address(incarnation), *incarnation)
+            .expect("a member")
+            .peer;
         (peer.state, peer.phase) = (MemberState::Up, Phase::Serving);
     }
     members.publish();
@@ -135,7 +169,8 @@ impl Side {
         self.member(index).progress.acknowledged(now, number);
     }
 
-    /// The publications that this node requests from member 0, after it has received these bucket contents of `owner`.
+    /// The publications that this node requests from member 0, after it has received these bucket
+    /// contents of `owner`.
     pub(super) fn differences(
         &mut self,
         owner: Incarnation,
@@ -143,7 +178,8 @@ impl Side {
         buckets: &[BucketContents],
     ) -> Vec<(PublicationId, Option<Version>)> {
         let member = self.members.get_mut(OTHER.node).expect("a member");
-        self.distro.differences(self.now, member, owner, at, buckets)
+        self.distro
+            .differences(self.now, member, owner, at, buckets)
     }
 
     pub(super) fn counts(&self) -> DistroCounts {
@@ -151,7 +187,10 @@ impl Side {
     }
 
     fn next_due(&self) -> Option<Tick> {
-        [self.distro.next_due(), self.members.next_due()].into_iter().flatten().min()
+        [self.distro.next_due(), self.members.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub(super) fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
@@ -164,17 +203,26 @@ impl Side {
         self.assert_invariants();
     }
 
-    /// Skips the check of invariants, which reads all publications and is too slow for tests with many.
+    /// Skips the check of invariants, which reads all publications and is too slow for tests with
+    /// many.
     fn publish_unchecked(&mut self, id: &str, content: Published) {
         let location = self.change(|registry| {
             registry.connect(&id.into(), Attributes::default());
-            registry.register(&id.into(), &key("s"), Publication::newest(content)).expect("not refused")
+            registry
+                .register(&id.into(), &key("s"), Publication::newest(content))
+                .expect("not refused")
         });
         let given = &mut self.given;
-        self.distro.record_write(self.now, location, &self.registry, &mut self.members, |before| {
-            *given = given.next().max(before.heard.next());
-            before.written(SteadyTime(given.0), *given, OWN.node)
-        });
+        self.distro.record_write(
+            self.now,
+            location,
+            &self.registry,
+            &mut self.members,
+            |before| {
+                *given = given.next().max(before.heard.next());
+                before.written(SteadyTime(given.0), *given, OWN.node)
+            },
+        );
     }
 
     /// The digest of the publications of `owner` that this node has.
@@ -185,11 +233,13 @@ impl Side {
     pub(super) fn disconnect(&mut self, id: &str) {
         let location = self.location(&of(id)).expect("published");
         self.change(|registry| registry.disconnect(&id.into()));
-        self.distro.record_removal(self.now, location, &mut self.members, &Cause::Client, later);
+        self.distro
+            .record_removal(self.now, location, &mut self.members, &Cause::Client, later);
         self.assert_invariants();
     }
 
-    /// Merges a received state as a node does: applies it if it is newer. Returns the result of the comparison.
+    /// Merges a received state as a node does: applies it if it is newer. Returns the result of the
+    /// comparison.
     pub(super) fn learn(&mut self, state: &PublicationState) -> StateComparison {
         let judgement = self.distro.compare_state(state, true, &self.registry);
         if judgement == StateComparison::Newer {
@@ -201,14 +251,22 @@ impl Side {
                     registry.replicate(client, &key("s"), publication)
                 })
             });
-            self.distro.record_replica(self.now, state, location, &self.registry, &mut self.members);
+            self.distro.record_replica(
+                self.now,
+                state,
+                location,
+                &self.registry,
+                &mut self.members,
+            );
         }
         self.assert_invariants();
         judgement
     }
 
     fn location(&self, id: &PublicationId) -> Option<Location> {
-        self.registry.find(&id.service).zip(self.registry.client_no(&id.client))
+        self.registry
+            .find(&id.service)
+            .zip(self.registry.client_no(&id.client))
     }
 
     /// Applies the transition of a member, both to the member list and to Distro.
@@ -220,14 +278,20 @@ impl Side {
             | Transition::GivenUp(incarnation)
             | Transition::Replaced(incarnation) => (incarnation, MemberState::Down, Phase::Serving),
         };
-        let peer = &mut self.members.get_mut(incarnation.node).expect("a member").peer;
+        let peer = &mut self
+            .members
+            .get_mut(incarnation.node)
+            .expect("a member")
+            .peer;
         (peer.state, peer.phase) = (state, phase);
         self.members.transitions.push(transition);
-        self.distro.apply_transitions(self.now, &self.registry, &mut self.members);
+        self.distro
+            .apply_transitions(self.now, &self.registry, &mut self.members);
     }
 
     pub(super) fn expire(&mut self) -> Vec<LeaseAction> {
-        self.distro.expire(self.now, &self.registry, &mut self.members, |_| true, later)
+        self.distro
+            .expire(self.now, &self.registry, &mut self.members, |_| true, later)
     }
 
     pub(super) fn assert_invariants(&self) {
@@ -237,19 +301,45 @@ impl Side {
 
     pub(super) fn poll(&mut self) -> Vec<(usize, Message)> {
         let mut out = Vec::new();
-        self.members.due_heartbeats_and_acks(Now { tick: self.now, wall: 0 }, 0, 0);
+        self.members.due_heartbeats_and_acks(
+            Now {
+                tick: self.now,
+                wall: 0,
+            },
+            0,
+            0,
+        );
         let time = || HybridTime(u64::MAX);
-        self.distro.poll(self.now, &self.registry, &mut self.members, true, time, &mut out);
+        self.distro.poll(
+            self.now,
+            &self.registry,
+            &mut self.members,
+            true,
+            time,
+            &mut out,
+        );
         self.assert_invariants();
-        let index = |node| self.members.all.iter().position(|member| member.peer.id() == Some(node)).expect("a member");
-        out.into_iter().map(|(to, message)| (index(to), message)).collect()
+        let index = |node| {
+            self.members
+                .all
+                .iter()
+                .position(|member| member.peer.id() == Some(node))
+                .expect("a member")
+        };
+        out.into_iter()
+            .map(|(to, message)| (index(to), message))
+            .collect()
     }
 
-    /// Polls until no sync message is left. Returns those for one member: each with its number, clients and ports.
+    /// Polls until no sync message is left. Returns those for one member: each with its number,
+    /// clients and ports.
     pub(super) fn sent(&mut self, index: usize) -> Vec<(u64, Vec<ClientPorts>)> {
         let sync = |(to, message)| match message {
             Message::Sync { number, states } if to == index => {
-                let shown = states.iter().map(|state| (state.id.client.to_string(), ports(state))).collect();
+                let shown = states
+                    .iter()
+                    .map(|state| (state.id.client.to_string(), ports(state)))
+                    .collect();
                 Some((number, shown))
             }
             _ => None,
@@ -257,7 +347,10 @@ impl Side {
         let mut all = Vec::new();
         loop {
             let said = self.poll();
-            if !said.iter().any(|(_, message)| matches!(message, Message::Sync { .. })) {
+            if !said
+                .iter()
+                .any(|(_, message)| matches!(message, Message::Sync { .. }))
+            {
                 return all;
             }
             all.extend(said.into_iter().filter_map(sync));
@@ -276,7 +369,8 @@ impl Side {
         }
     }
 
-    /// Advances from deadline to deadline until `end`. Returns the lease actions, each with the time since the call.
+    /// Advances from deadline to deadline until `end`. Returns the lease actions, each with the
+    /// time since the call.
     pub(super) fn expire_until(&mut self, end: Tick) -> Vec<(Millis, LeaseAction)> {
         let (mut found, began) = (Vec::new(), self.now);
         while let Some(due) = self.next_due().filter(|due| *due <= end) {
@@ -314,19 +408,47 @@ fn only_a_newer_state_is_applied() {
     assert_eq!(side.learn(&state_of("a", 5, OTHER, 1)), Newer);
     assert_eq!(side.learn(&state_of("a", 5, OTHER, 1)), Known);
     assert_eq!(side.learn(&state_of("a", 4, OTHER, 2)), Older);
-    assert_eq!(side.learn(&state_of("a", 5, THIRD, 3)), Newer, "of one moment the greater node wins on all nodes");
+    assert_eq!(
+        side.learn(&state_of("a", 5, THIRD, 3)),
+        Newer,
+        "of one moment the greater node wins on all nodes"
+    );
     assert_eq!(side.learn(&state_of("a", 5, OTHER, 1)), Older);
     assert_eq!(side.learn(&state_of("a", 6, OTHER, 0)), Newer);
-    assert_eq!(side.learn(&state_of("a", 5, THIRD, 3)), Older, "gone is gone");
-    assert_eq!(side.learn(&state_of("a", 7, THIRD, 4)), Newer, "unless it is there again");
+    assert_eq!(
+        side.learn(&state_of("a", 5, THIRD, 3)),
+        Older,
+        "gone is gone"
+    );
+    assert_eq!(
+        side.learn(&state_of("a", 7, THIRD, 4)),
+        Newer,
+        "unless it is there again"
+    );
 
     let spoilt = state_of("a", 7, THIRD, 5);
-    assert_eq!(side.distro.compare_state(&spoilt, false, &side.registry), Known, "nobody but its owner");
-    assert_eq!(side.distro.compare_state(&spoilt, true, &side.registry), Newer, "corrects what has the same version");
+    assert_eq!(
+        side.distro.compare_state(&spoilt, false, &side.registry),
+        Known,
+        "nobody but its owner"
+    );
+    assert_eq!(
+        side.distro.compare_state(&spoilt, true, &side.registry),
+        Newer,
+        "corrects what has the same version"
+    );
 
     side.publish("own", instances([1]));
-    assert_eq!(side.learn(&state_of("own", u64::MAX, OTHER, 2)), Ours, "nobody else has its connection");
-    assert_eq!(side.learn(&state_of("b", 9, OWN, 2)), Ours, "of its own clients this node alone can tell");
+    assert_eq!(
+        side.learn(&state_of("own", u64::MAX, OTHER, 2)),
+        Ours,
+        "nobody else has its connection"
+    );
+    assert_eq!(
+        side.learn(&state_of("b", 9, OWN, 2)),
+        Ours,
+        "of its own clients this node alone can tell"
+    );
     assert_eq!(side.counts().taken, 4);
 }
 
@@ -334,7 +456,11 @@ fn only_a_newer_state_is_applied() {
 fn a_member_that_holds_something_older_is_corrected() {
     let mut side = Side::linked();
     side.learn(&state_of("a", 5, THIRD, 1));
-    side.distro.correct(side.now, side.members.get_mut(OTHER.node).expect("a member"), &of("a"));
+    side.distro.correct(
+        side.now,
+        side.members.get_mut(OTHER.node).expect("a member"),
+        &of("a"),
+    );
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[1])])]);
     assert_eq!(side.counts().stale, 1);
 }
@@ -343,12 +469,20 @@ fn a_member_that_holds_something_older_is_corrected() {
 fn sync_tasks_merge_and_the_newest_state_is_sent() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
-    assert_eq!(side.sent(0), [(1, vec![shown("a", &[1])])], "the first goes at once");
+    assert_eq!(
+        side.sent(0),
+        [(1, vec![shown("a", &[1])])],
+        "the first goes at once"
+    );
     side.publish("a", instances([2]));
     side.publish("a", instances([3]));
     side.publish("b", instances([4]));
     side.disconnect("b");
-    assert_eq!(side.counts().pending, 2 * 3, "one flight and two marks for each");
+    assert_eq!(
+        side.counts().pending,
+        2 * 3,
+        "one flight and two marks for each"
+    );
     assert_eq!(side.sent(0), []);
     side.now = side.now + WINDOW;
     assert_eq!(side.sent(0), [(2, vec![shown("a", &[3]), shown("b", &[])])]);
@@ -358,7 +492,10 @@ fn sync_tasks_merge_and_the_newest_state_is_sent() {
 fn a_newer_state_from_the_owner_cancels_pending_sync_tasks() {
     let mut side = Side::linked();
     side.publish("10.0.0.1:1#true", instances([1]));
-    assert_eq!(side.learn(&state_of("10.0.0.1:1#true", u64::MAX, OTHER, 2)), StateComparison::Newer);
+    assert_eq!(
+        side.learn(&state_of("10.0.0.1:1#true", u64::MAX, OTHER, 2)),
+        StateComparison::Newer
+    );
     assert_eq!((side.sent(1), side.counts().pending), (vec![], 0));
 }
 
@@ -368,14 +505,22 @@ fn messages_are_bounded_in_states_and_instances_and_number() {
     for client in 0..600 {
         side.publish_unchecked(&format!("c{client:04}"), instances([1]));
     }
-    let sizes: Vec<usize> = side.sent(0).iter().map(|(_, clients)| clients.len()).collect();
+    let sizes: Vec<usize> = side
+        .sent(0)
+        .iter()
+        .map(|(_, clients)| clients.len())
+        .collect();
     assert_eq!(sizes, [256, 256, 88]);
 
     let mut side = Side::linked();
     for client in ["a", "b", "c"] {
         side.publish(client, instances(0..150));
     }
-    let sizes: Vec<usize> = side.sent(0).iter().map(|(_, clients)| clients.len()).collect();
+    let sizes: Vec<usize> = side
+        .sent(0)
+        .iter()
+        .map(|(_, clients)| clients.len())
+        .collect();
     assert_eq!(sizes, [2, 1], "begun below the bound, sent whole");
 
     let mut side = Side::linked();
@@ -401,17 +546,32 @@ fn unacknowledged_states_are_resent_with_backoff() {
         }
         side.now = side.next_due().expect("something is").max(side.now + 1);
     }
-    let pauses: Vec<Millis> = times.windows(2).map(|pair| pair[1].since(pair[0])).collect();
-    assert_eq!(pauses, [4_000, 5_000, 7_000, 11_000, 19_000, 33_000, 33_000], "3 s for the ack, then 1 to 30 s");
+    let pauses: Vec<Millis> = times
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]))
+        .collect();
+    assert_eq!(
+        pauses,
+        [4_000, 5_000, 7_000, 11_000, 19_000, 33_000, 33_000],
+        "3 s for the ack, then 1 to 30 s"
+    );
 
     side.publish("a", instances([8]));
     side.now = side.now + 33_000;
     side.poll();
     side.now = side.now + 30_000;
     let (number, clients) = side.sent(0).pop().expect("sent");
-    assert_eq!(clients, [shown("a", &[8])], "and what is sent is the newest");
+    assert_eq!(
+        clients,
+        [shown("a", &[8])],
+        "and what is sent is the newest"
+    );
     side.taken(0, number - 1);
-    assert_eq!(side.member(0).progress.behind(), 1, "a late ack says nothing of it");
+    assert_eq!(
+        side.member(0).progress.behind(),
+        1,
+        "a late ack says nothing of it"
+    );
     side.taken(0, number);
     assert_eq!(side.member(0).progress.behind(), 0);
     side.publish("a", instances([9]));
@@ -429,11 +589,18 @@ fn states_in_flight_are_resent_after_a_stream_ends() {
     for port in 2..100 {
         side.publish("a", instances([port]));
     }
-    assert_eq!(side.member(0).progress.behind(), 2, "one mark a publication");
+    assert_eq!(
+        side.member(0).progress.behind(),
+        2,
+        "one mark a publication"
+    );
     side.now = side.now + 60_000;
     assert_eq!(side.sent(0), []);
     side.link(0);
-    assert_eq!(side.sent(0), [(2, vec![shown("a", &[99]), shown("b", &[1])])]);
+    assert_eq!(
+        side.sent(0),
+        [(2, vec![shown("a", &[99]), shown("b", &[1])])]
+    );
 }
 
 #[test]
@@ -445,7 +612,10 @@ fn a_new_incarnation_receives_own_and_ownerless_publications() {
     side.member(1).heard = Some(side.now);
     side.link(1);
     side.link(0);
-    assert_eq!(side.sent(0), [(1, vec![shown("own", &[1]), shown("nobodys", &[3])])]);
+    assert_eq!(
+        side.sent(0),
+        [(1, vec![shown("own", &[1]), shown("nobodys", &[3])])]
+    );
     side.taken(0, 1);
     side.unlink(0);
     side.link(0);
@@ -463,9 +633,17 @@ fn a_tombstone_is_kept_until_all_members_have_it() {
     side.unlink(1);
     side.disconnect("a");
     let dead = side.now;
-    let version = side.distro.records.get(side.distro.records.find(&of("a")).expect("kept")).version();
+    let version = side
+        .distro
+        .records
+        .get(side.distro.records.find(&of("a")).expect("kept"))
+        .version();
     assert_eq!(
-        side.distro.compare_state(&state_of("a", version.time.0 - 1, OTHER, 1), true, &side.registry),
+        side.distro.compare_state(
+            &state_of("a", version.time.0 - 1, OTHER, 1),
+            true,
+            &side.registry
+        ),
         StateComparison::Older
     );
     side.expire_until(dead + 3 * limits::TOMBSTONE_MILLIS);
@@ -482,11 +660,17 @@ fn tombstones_are_bounded_and_a_node_alone_needs_none() {
     side.publish("a", instances([1]));
     side.disconnect("a");
     assert_eq!(side.counts().records, 0, "there is nobody to bring it back");
-    (side.distro, side.members) = (Distro::new(OWN, LeaseSettings::DEFAULT), members(&[OTHER, THIRD]));
+    (side.distro, side.members) = (
+        Distro::new(OWN, LeaseSettings::DEFAULT),
+        members(&[OTHER, THIRD]),
+    );
     let gone = state_of("", 1, OTHER, 0);
     for tombstone in 0..=limits::TOMBSTONES {
         let client = ClientId::from(compact_str::format_compact!("g{tombstone:06}").as_str());
-        let id = PublicationId { client, service: gone.id.service.clone() };
+        let id = PublicationId {
+            client,
+            service: gone.id.service.clone(),
+        };
         side.distro.record_replica(
             side.now,
             &PublicationState { id, ..gone.clone() },
@@ -497,5 +681,8 @@ fn tombstones_are_bounded_and_a_node_alone_needs_none() {
         side.now = side.now + 1;
     }
     assert_eq!(side.counts().tombstones, limits::TOMBSTONES);
-    assert!(side.distro.records.find(&of("g000000")).is_none(), "the oldest is forgotten");
+    assert!(
+        side.distro.records.find(&of("g000000")).is_none(),
+        "the oldest is forgotten"
+    );
 }

@@ -1,15 +1,20 @@
 //! Clients that move to another node.
 //!
-//! A client that reconnects is a new client with new publications. They are the *successors* of the old ones, and hide them in
-//! lists. News of both come from different nodes, in any order. The invariant: **no node removes a publication because its
-//! client moved, unless it has the successor.**
+//! A client that reconnects is a new client with new publications. They are the *successors* of the
+//! old ones, and hide them in lists. News of both come from different nodes, in any order. The
+//! invariant: **no node removes a publication because its client moved, unless it has the
+//! successor.**
 //!
-//! - A removal names the successor that its sender knows, and is sent behind the state of that successor, in the same message.
-//! - A node that cannot know whether the client moved removes nothing. It *detaches* the publication, which gets a lease.
+//! - A removal names the successor that its sender knows, and is sent behind the state of that
+//!   successor, in the same message.
+//! - A node that cannot know whether the client moved removes nothing. It *detaches* the
+//!   publication, which gets a lease.
 
 use std::{collections::BTreeMap, iter};
 
-use roster_model::{Cause, ClientId, CloseReason, Incarnation, PublicationId, SteadyTime, Tick, limits};
+use roster_model::{
+    Cause, ClientId, CloseReason, Incarnation, PublicationId, SteadyTime, Tick, limits,
+};
 
 use crate::{
     distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
@@ -38,55 +43,88 @@ pub(super) struct DetachingClient {
 }
 
 impl Distro {
-    /// Records that a peer incarnation still accepted clients at the time `at`. A client that had connected to this
-    /// node before then did not come here because that peer failed. So it is never taken for the successor of a client
-    /// of that peer.
+    /// Records that a peer incarnation still accepted clients at the time `at`. A client that had
+    /// connected to this node before then did not come here because that peer failed. So it is
+    /// never taken for the successor of a client of that peer.
     pub(crate) fn record_serving(&mut self, incarnation: Incarnation, at: SteadyTime) {
         let served = self.served.entry(incarnation).or_insert(at);
         *served = at.max(*served);
     }
 
-    /// Schedules the detaching of all publications of a disconnected client. They lose their owner and get a lease, as
-    /// if this node had died, so that they stay listed while the client reconnects.
+    /// Schedules the detaching of all publications of a disconnected client. They lose their owner
+    /// and get a lease, as if this node had died, so that they stay listed while the client
+    /// reconnects.
     pub(crate) fn detach(&mut self, client: ClientId, hold: ClientHold) {
-        self.detaching.push_back(DetachingClient { client, after: None, hold });
+        self.detaching.push_back(DetachingClient {
+            client,
+            after: None,
+            hold,
+        });
     }
 
-    /// Detaches the next batch of the publications that [`Self::detach`] has scheduled, and tells the members.
+    /// Detaches the next batch of the publications that [`Self::detach`] has scheduled, and tells
+    /// the members.
     pub(super) fn detach_batch(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some(DetachingClient { client, after, hold }) = self.detaching.front_mut() else { return };
+            let Some(DetachingClient {
+                client,
+                after,
+                hold,
+            }) = self.detaching.front_mut()
+            else {
+                return;
+            };
             let client = registry.client_no(client);
             *after = client.and_then(|client| registry.next_published(client, *after));
-            let Some(number) = after.zip(client).and_then(|location| self.records.at(location)) else {
+            let Some(number) = after
+                .zip(client)
+                .and_then(|location| self.records.at(location))
+            else {
                 self.detaching.pop_front();
                 continue;
             };
             let record = self.records.get(number);
             let hold = *hold;
             let owner = Incarnation::detached(self.this.node, hold.since);
-            self.records.put(&record.id.clone(), record.location, record.version(), owner, record.hash());
-            self.orphans.add(number, Lease::new(hold.closed), hold.until.max(now));
+            self.records.put(
+                &record.id.clone(),
+                record.location,
+                record.version(),
+                owner,
+                record.hash(),
+            );
+            self.orphans
+                .add(number, Lease::new(hold.closed), hold.until.max(now));
             self.note_lease(now, number);
-            // After a pause that was longer than the lease, the others may have forgotten it, and must not list it again. This node
-            // keeps it only until it has caught up with them.
+            // After a pause that was longer than the lease, the others may have forgotten it, and
+            // must not list it again. This node keeps it only until it has caught up with them.
             if hold.until > now || hold.closed.is_some() {
                 members.schedule_sync(now, number);
             }
         }
     }
 
-    /// The record or tombstone of a publisher's publication for `service`. `None` if Distro has neither.
-    fn record_of(&self, service: ServiceNo, publisher: &Publisher, registry: &Registry) -> Option<RecordNo> {
+    /// The record or tombstone of a publisher's publication for `service`. `None` if Distro has
+    /// neither.
+    fn record_of(
+        &self,
+        service: ServiceNo,
+        publisher: &Publisher,
+        registry: &Registry,
+    ) -> Option<RecordNo> {
         let service = registry.service(service).key.clone();
-        self.records.find(&PublicationId { client: publisher.client.id.clone(), service })
+        self.records.find(&PublicationId {
+            client: publisher.client.id.clone(),
+            service,
+        })
     }
 
-    /// Records in the tombstone of `ended` which publication succeeds it: the one of the same program that hid it in
-    /// lists.
+    /// Records in the tombstone of `ended` which publication succeeds it: the one of the same
+    /// program that hid it in lists.
     ///
-    /// If this node owns the successor, it sends the tombstone to all members. Their leases of `ended` may last longer,
-    /// and the old instance would reappear there when the client deregisters.
+    /// If this node owns the successor, it sends the tombstone to all members. Their leases of
+    /// `ended` may last longer, and the old instance would reappear there when the client
+    /// deregisters.
     pub(crate) fn name_successor(
         &mut self,
         now: Tick,
@@ -95,16 +133,34 @@ impl Distro {
         registry: &Registry,
         members: &mut Members,
     ) {
-        let Some(number) = self.record_of(service, ended, registry) else { return };
-        let Some(Tombstone { successor: successor @ None, .. }) = self.tombstones.get_mut(number) else { return };
+        let Some(number) = self.record_of(service, ended, registry) else {
+            return;
+        };
+        let Some(Tombstone {
+            successor: successor @ None,
+            ..
+        }) = self.tombstones.get_mut(number)
+        else {
+            return;
+        };
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
-        let same = others.iter().filter(|other| other.client.attributes() == ended.client.attributes());
-        let shown = same.max_by_key(|other| other.order()).filter(|other| other.order() > ended.order());
+        let same = others
+            .iter()
+            .filter(|other| other.client.attributes() == ended.client.attributes());
+        let shown = same
+            .max_by_key(|other| other.order())
+            .filter(|other| other.order() > ended.order());
         *successor = shown.map(|other| other.client.id.clone());
-        if self.successor(number).is_some_and(|successor| self.records.get(successor).owner() == self.this) {
-            // The successor may have ended too by the time the tombstone is sent. The cause still shows that the client
-            // moved.
-            let cause = self.tombstones.get_mut(number).and_then(|tombstone| tombstone.cause.as_mut());
+        if self
+            .successor(number)
+            .is_some_and(|successor| self.records.get(successor).owner() == self.this)
+        {
+            // The successor may have ended too by the time the tombstone is sent. The cause still
+            // shows that the client moved.
+            let cause = self
+                .tombstones
+                .get_mut(number)
+                .and_then(|tombstone| tombstone.cause.as_mut());
             if let Some(cause) = cause.filter(|cause| cause.is_lease_over()) {
                 *cause = Cause::Replaced;
             }
@@ -112,21 +168,24 @@ impl Distro {
         }
     }
 
-    /// The publication that replaced a removed one when its client reconnected. Follows the chain of tombstones,
-    /// because the client may have moved several times. `None` if no existing publication is found within
-    /// [`limits::SUCCESSORS`] steps.
+    /// The publication that replaced a removed one when its client reconnected. Follows the chain
+    /// of tombstones, because the client may have moved several times. `None` if no existing
+    /// publication is found within [`limits::SUCCESSORS`] steps.
     pub(super) fn successor(&self, number: RecordNo) -> Option<RecordNo> {
         let next = |number: &RecordNo| {
             let client = self.tombstones.get(*number)?.successor.clone()?;
-            self.records.find(&PublicationId { client, service: self.records.get(*number).id.service.clone() })
+            self.records.find(&PublicationId {
+                client,
+                service: self.records.get(*number).id.service.clone(),
+            })
         };
         let mut successors = iter::successors(next(&number), next).take(limits::SUCCESSORS);
         successors.find(|number| self.records.get(*number).location.is_some())
     }
 
-    /// Ends the leases of what a local client published over earlier connections, because it has now removed or
-    /// overwritten the same addresses (`ended`). Otherwise the old instances would reappear. Returns the publications
-    /// that the caller must remove from the registry.
+    /// Ends the leases of what a local client published over earlier connections, because it has
+    /// now removed or overwritten the same addresses (`ended`). Otherwise the old instances would
+    /// reappear. Returns the publications that the caller must remove from the registry.
     ///
     /// Their tombstones name the client as the successor, and are scheduled for all members.
     pub(crate) fn end_replaced(
@@ -139,16 +198,19 @@ impl Distro {
     ) -> Vec<PublicationId> {
         let mut replaced = Vec::new();
         for number in self.predecessors(service, ended, registry, members) {
-            let tombstone = Tombstone { cause: Some(Cause::Replaced), successor: Some(ended.client.id.clone()) };
+            let tombstone = Tombstone {
+                cause: Some(Cause::Replaced),
+                successor: Some(ended.client.id.clone()),
+            };
             members.schedule_sync(now, number);
             replaced.push(self.end_lease(now, number, tombstone, members));
         }
         replaced
     }
 
-    /// The publications that the client of `own` probably made over earlier connections: they are older, share an
-    /// address and the client attributes with `own`, and their owner is dead or unreachable. An owner with several
-    /// candidates contributes none.
+    /// The publications that the client of `own` probably made over earlier connections: they are
+    /// older, share an address and the client attributes with `own`, and their owner is dead or
+    /// unreachable. An owner with several candidates contributes none.
     fn predecessors(
         &self,
         service: ServiceNo,
@@ -160,22 +222,34 @@ impl Distro {
             return Vec::new();
         }
         let connected = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
-        // The candidate of each former owner. None if it had several: a client has one connection at a time, so some of
-        // them belong to another process, and it is unknown which.
+        // The candidate of each former owner. None if it had several: a client has one connection
+        // at a time, so some of them belong to another process, and it is unknown which.
         let mut by_owner: BTreeMap<Incarnation, Option<RecordNo>> = BTreeMap::new();
         for other in registry.overlapping(service, &own.client.id, own.instances()) {
-            let Some(number) = self.record_of(service, &other, registry) else { continue };
+            let Some(number) = self.record_of(service, &other, registry) else {
+                continue;
+            };
             let owner = self.records.get(number).owner();
-            let is_orphan = self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
-            // Without a majority the death of the owner is not confirmed. If it returns, it corrects this.
+            let is_orphan =
+                self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
+            // Without a majority the death of the owner is not confirmed. If it returns, it
+            // corrects this.
             let is_lost = is_orphan
                 || (!other.client.id.is_address()
-                    && members.contact(owner).is_some_and(|contact| contact != Contact::Current));
-            let served = owner.detached_since().or_else(|| self.served.get(&owner).copied());
+                    && members
+                        .contact(owner)
+                        .is_some_and(|contact| contact != Contact::Current));
+            let served = owner
+                .detached_since()
+                .or_else(|| self.served.get(&owner).copied());
             let were_both_connected = served.is_some_and(|served| served > connected);
-            let is_same_client = other.client.attributes() == own.client.attributes() && !were_both_connected;
+            let is_same_client =
+                other.client.attributes() == own.client.attributes() && !were_both_connected;
             if is_lost && is_same_client && other.order() < own.order() {
-                by_owner.entry(owner).and_modify(|one| *one = None).or_insert(Some(number));
+                by_owner
+                    .entry(owner)
+                    .and_modify(|one| *one = None)
+                    .or_insert(Some(number));
             }
         }
         by_owner.into_values().flatten().collect()

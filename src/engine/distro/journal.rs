@@ -1,7 +1,7 @@
 //! Selects the publications that this node persists, to restore them after a restart.
 //!
-//! An entry of the journal file has the number of its record here. The writer of the file regularly asks for the
-//! records that changed since its last call.
+//! An entry of the journal file has the number of its record here. The writer of the file regularly
+//! asks for the records that changed since its last call.
 
 use std::collections::BTreeSet;
 
@@ -20,21 +20,22 @@ use crate::{
 pub struct JournalBatch {
     /// The times of the node's clocks when the batch was made.
     pub at: JournalTime,
-    /// Record numbers with their states. None deletes the entry. Here the `lease` of a state is not a duration, but its
-    /// end on the clock [`JournalTime::leases`], so that it need not be rewritten as time passes.
+    /// Record numbers with their states. None deletes the entry. Here the `lease` of a state is not
+    /// a duration, but its end on the clock [`JournalTime::leases`], so that it need not be
+    /// rewritten as time passes.
     pub entries: Vec<JournalEntry>,
     /// Whether more changes wait, so that the writer should ask again at once.
     pub more: bool,
 }
 
-/// The records that may differ from the journal: those in `flagged`, and all from the number `rest` on, which were never
-/// written.
+/// The records that may differ from the journal: those in `flagged`, and all from the number `rest`
+/// on, which were never written.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRecords {
     flagged: BTreeSet<RecordNo>,
     rest: RecordNo,
-    /// The cursor of the current pass. A record that changes behind the cursor waits for the next pass. So each pass
-    /// ends, however fast records change.
+    /// The cursor of the current pass. A record that changes behind the cursor waits for the next
+    /// pass. So each pass ends, however fast records change.
     next: RecordNo,
     /// Replicas that are persisted only while they are new, due when they no longer are.
     recent_replicas: DelayedTasks<RecordNo, ()>,
@@ -52,7 +53,8 @@ impl DirtyRecords {
         }
     }
 
-    /// Takes the next dirty record of this pass. None ends the pass. `end` is greater than all record numbers.
+    /// Takes the next dirty record of this pass. None ends the pass. `end` is greater than all
+    /// record numbers.
     fn pop(&mut self, end: RecordNo) -> Option<RecordNo> {
         let marked = self.flagged.range(self.next..).next().copied();
         let number = marked.or_else(|| (self.rest < end).then_some(self.rest));
@@ -68,11 +70,13 @@ impl DirtyRecords {
 }
 
 impl Distro {
-    /// Takes the next batch of changed records for the journal on disk: each with its state, or with `None` to delete
-    /// its entry. With `all` it restarts from the first record. `at` is hybrid time.
+    /// Takes the next batch of changed records for the journal on disk: each with its state, or
+    /// with `None` to delete its entry. With `all` it restarts from the first record. `at` is
+    /// hybrid time.
     ///
-    /// The journal has this node's own publications and those without an owner. For [`limits::JOURNAL_OF_ALL_MILLIS`]
-    /// it also has new replicas: they may just have changed their owner, so that no other journal has them.
+    /// The journal has this node's own publications and those without an owner. For
+    /// [`limits::JOURNAL_OF_ALL_MILLIS`] it also has new replicas: they may just have changed their
+    /// owner, so that no other journal has them.
     pub(crate) fn journal_batch(
         &mut self,
         now: Tick,
@@ -86,33 +90,61 @@ impl Distro {
         }
         let dirty = &mut self.records.dirty;
         for _ in 0..limits::JOURNAL_BATCH {
-            let Some((number, ())) = dirty.recent_replicas.pop_due(now) else { break };
+            let Some((number, ())) = dirty.recent_replicas.pop_due(now) else {
+                break;
+            };
             dirty.mark(number);
         }
-        let time = JournalTime { hybrid: at, steady: members.clock.at(now), leases: self.orphans.elapsed(now) };
+        let time = JournalTime {
+            hybrid: at,
+            steady: members.clock.at(now),
+            leases: self.orphans.elapsed(now),
+        };
         let mut entries = Vec::new();
         let mut instances = 0;
         while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
             let end = self.records.end();
             let Some(number) = self.records.dirty.pop(end) else {
-                let more = self.records.dirty.recent_replicas.next_due().is_some_and(|due| due <= now);
-                return JournalBatch { at: time, entries, more };
+                let more = self
+                    .records
+                    .dirty
+                    .recent_replicas
+                    .next_due()
+                    .is_some_and(|due| due <= now);
+                return JournalBatch {
+                    at: time,
+                    entries,
+                    more,
+                };
             };
-            let state = self.is_persisted(number, now, at, members.cluster()).then(|| {
-                let state = self.read(now, number, registry);
-                PublicationState { lease: state.lease.map(|left| time.leases + left), ..state }
-            });
+            let state = self
+                .is_persisted(number, now, at, members.cluster())
+                .then(|| {
+                    let state = self.read(now, number, registry);
+                    PublicationState {
+                        lease: state.lease.map(|left| time.leases + left),
+                        ..state
+                    }
+                });
             let publication = state.as_ref().and_then(|state| state.publication.as_ref());
             instances += publication.map_or(0, |publication| publication.content.weight());
             entries.push((number.0, state));
         }
-        JournalBatch { at: time, entries, more: true }
+        JournalBatch {
+            at: time,
+            entries,
+            more: true,
+        }
     }
 
-    /// Whether a record belongs in the journal now. If it does only because it is a recent replica, this also schedules
-    /// its removal. `at` is hybrid time.
+    /// Whether a record belongs in the journal now. If it does only because it is a recent replica,
+    /// this also schedules its removal. `at` is hybrid time.
     fn is_persisted(&mut self, number: RecordNo, now: Tick, at: Millis, cluster: &Cluster) -> bool {
-        let Some(record) = self.records.try_get(number).filter(|record| record.location.is_some()) else {
+        let Some(record) = self
+            .records
+            .try_get(number)
+            .filter(|record| record.location.is_some())
+        else {
             return false;
         };
         let owner = record.owner();
@@ -121,13 +153,16 @@ impl Distro {
             return true;
         }
         if new_until >= at {
-            self.records.dirty.recent_replicas.add(number, (), now + (new_until - at + 1));
+            self.records
+                .dirty
+                .recent_replicas
+                .add(number, (), now + (new_until - at + 1));
         }
         new_until >= at
     }
 
-    /// Whether this node journals the publications of `owner`: its own, and those of dead incarnations, whose disks may
-    /// be lost.
+    /// Whether this node journals the publications of `owner`: its own, and those of dead
+    /// incarnations, whose disks may be lost.
     fn persists(&self, owner: Incarnation, cluster: &Cluster) -> bool {
         owner.node == self.this.node || !cluster.is_alive(owner)
     }

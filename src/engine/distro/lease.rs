@@ -1,6 +1,7 @@
 //! How long the instances of a client stay while it looks for another connection (decision 60).
 //!
-//! The defaults are the times that `tests/clients/faults` measures with the official SDKs, with a margin. `docs/reference/clients.md` has them.
+//! The defaults are the times that `tests/clients/faults` measures with the official SDKs, with a
+//! margin. `docs/reference/clients.md` has them.
 
 use roster_model::{Millis, Sdk, limits};
 use strum::VariantNames;
@@ -25,8 +26,8 @@ impl SdkLeases {
         self.0[sdk as usize]
     }
 
-    /// Returns the shorter of the two leases for each SDK. The settings use it to keep a reconnect lease within the
-    /// node lease.
+    /// Returns the shorter of the two leases for each SDK. The settings use it to keep a reconnect
+    /// lease within the node lease.
     #[must_use]
     pub fn at_most(&self, other: &Self) -> Self {
         Self(std::array::from_fn(|sdk| self.0[sdk].min(other.0[sdk])))
@@ -41,11 +42,14 @@ impl SdkLeases {
 /// The leases of a node. All nodes of a cluster should have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseSettings {
-    /// After the node of a client is down. The node may be silent, so the client must first run into its timeouts.
+    /// After the node of a client is down. The node may be silent, so the client must first run
+    /// into its timeouts.
     pub node: SdkLeases,
-    /// After a running node lost a connection, and expects the client to come back. Not longer than `node`.
+    /// After a running node lost a connection, and expects the client to come back. Not longer than
+    /// `node`.
     pub reconnect: SdkLeases,
-    /// How long a client over HTTP may be silent while a member is, in milliseconds. Its heartbeat may be waiting for that member.
+    /// How long a client over HTTP may be silent while a member is, in milliseconds. Its heartbeat
+    /// may be waiting for that member.
     pub heartbeat: Millis,
 }
 

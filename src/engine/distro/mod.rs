@@ -1,17 +1,19 @@
-//! Replicates ephemeral instances to all nodes (Nacos `DistroProtocol` with `DistroClientDataProcessor`).
+//! Replicates ephemeral instances to all nodes (Nacos `DistroProtocol` with
+//! `DistroClientDataProcessor`).
 //!
-//! A publication is what one client publishes for one service. It has a version, and an owner, which is the only node
-//! that changes it. This module keeps a record with that metadata for each publication. The instances stay in the
-//! registry, and are read when they are sent. `docs/development/distro.md` specifies the protocol: read it first.
+//! A publication is what one client publishes for one service. It has a version, and an owner,
+//! which is the only node that changes it. This module keeps a record with that metadata for each
+//! publication. The instances stay in the registry, and are read when they are sent.
+//! `docs/development/distro.md` specifies the protocol: read it first.
 //!
-//! An older state never replaces a newer one. Publications of a dead node stay until their lease ends. Anti-entropy compares
-//! digests with the owner every few seconds, and resends only what differs. Work on all publications is done in batches, so each
-//! call is bounded.
+//! An older state never replaces a newer one. Publications of a dead node stay until their lease
+//! ends. Anti-entropy compares digests with the owner every few seconds, and resends only what
+//! differs. Work on all publications is done in batches, so each call is bounded.
 //!
-//! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP clients to their
-//! owners. `sync.rs` builds the messages, and `verify.rs` is anti-entropy. `ownership.rs` has leases and takeover,
-//! `lease.rs` the lengths of leases, and `handover.rs` the rules for clients that move. `journal.rs` selects what is
-//! persisted.
+//! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP
+//! clients to their owners. `sync.rs` builds the messages, and `verify.rs` is anti-entropy.
+//! `ownership.rs` has leases and takeover, `lease.rs` the lengths of leases, and `handover.rs` the
+//! rules for clients that move. `journal.rs` selects what is persisted.
 
 mod digest;
 #[cfg(test)]
@@ -43,7 +45,8 @@ use ownership::Lease;
 pub(crate) use ownership::LeaseAction;
 use record::{Location, RecordNo, RecordTable};
 use roster_model::{
-    Cause, ClientId, Incarnation, Millis, PublicationId, PublicationState, SteadyTime, Tick, Version, limits,
+    Cause, ClientId, Incarnation, Millis, PublicationId, PublicationState, SteadyTime, Tick,
+    Version, limits,
 };
 
 use crate::{membership::Members, registry::Registry, task::DelayedTasks};
@@ -92,7 +95,8 @@ pub(crate) enum StateComparison {
     Newer,
 }
 
-/// The memory of a removed publication. It keeps a delayed older state from bringing the publication back.
+/// The memory of a removed publication. It keeps a delayed older state from bringing the
+/// publication back.
 #[derive(Debug)]
 struct Tombstone {
     /// Why it ended. None if nobody said that.
@@ -103,7 +107,10 @@ struct Tombstone {
 
 impl From<Cause> for Tombstone {
     fn from(cause: Cause) -> Self {
-        Self { cause: Some(cause), successor: None }
+        Self {
+            cause: Some(cause),
+            successor: None,
+        }
     }
 }
 
@@ -112,7 +119,8 @@ impl From<Cause> for Tombstone {
 pub(crate) struct Distro {
     this: Incarnation,
     pub(crate) leases: LeaseSettings,
-    /// The leases that began since the node last took them for the flight recorder, each with its length and its cause.
+    /// The leases that began since the node last took them for the flight recorder, each with its
+    /// length and its cause.
     pub(crate) begun_leases: Vec<(Location, Millis, Cause)>,
     records: RecordTable,
     /// Publications without a living owner, due at the end of their lease.
@@ -125,21 +133,26 @@ pub(crate) struct Distro {
     detaching: VecDeque<DetachingClient>,
     /// For each peer incarnation, when it last reported that it accepts clients.
     served: BTreeMap<Incarnation, SteadyTime>,
-    /// For each dead or leaving incarnation, when this node learned of its end. Leases count from that time.
+    /// For each dead or leaving incarnation, when this node learned of its end. Leases count from
+    /// that time.
     ended: BTreeMap<Incarnation, Tick>,
-    /// The cursor of the scan over all records that follows a change of the members. None if no scan runs.
+    /// The cursor of the scan over all records that follows a change of the members. None if no
+    /// scan runs.
     reconcile_from: Option<RecordNo>,
 
-    /// The last time at which the members changed or could not all reach each other. Tombstones are kept longer after
-    /// that.
+    /// The last time at which the members changed or could not all reach each other. Tombstones are
+    /// kept longer after that.
     last_disruption: Tick,
     counts: DistroCounts,
 }
 
-/// Builds the id of the publication at a location of the registry. The id shares its names with the registry instead of
-/// copying them, which saves a third of the memory of a replica.
+/// Builds the id of the publication at a location of the registry. The id shares its names with the
+/// registry instead of copying them, which saves a third of the memory of a replica.
 fn shared_id((service, client): Location, registry: &Registry) -> PublicationId {
-    PublicationId { client: registry.client(client).id.clone(), service: registry.service(service).key.clone() }
+    PublicationId {
+        client: registry.client(client).id.clone(),
+        service: registry.service(service).key.clone(),
+    }
 }
 
 impl Distro {
@@ -169,23 +182,30 @@ impl Distro {
             records: self.records.len(),
             orphans: self.orphans.len(),
             tombstones: self.tombstones.len(),
-            pending: members.all.iter().map(|member| member.progress.behind()).sum(),
+            pending: members
+                .all
+                .iter()
+                .map(|member| member.progress.behind())
+                .sum(),
             ..self.counts
         }
     }
 
-    /// The number of publications that this incarnation does not own, including those without a living owner.
+    /// The number of publications that this incarnation does not own, including those without a
+    /// living owner.
     pub(crate) fn replica_count(&self) -> usize {
         self.records.living() - self.owned_by(self.this)
     }
 
     /// How many publications an incarnation owns.
     pub(crate) fn owned_by(&self, incarnation: Incarnation) -> usize {
-        self.records.totals(incarnation).map_or(0, |totals| totals.count)
+        self.records
+            .totals(incarnation)
+            .map_or(0, |totals| totals.count)
     }
 
-    /// Records a write by a local client: this node becomes the owner, and a sync task is scheduled for each member.
-    /// `next` computes the new version from the previous one.
+    /// Records a write by a local client: this node becomes the owner, and a sync task is scheduled
+    /// for each member. `next` computes the new version from the previous one.
     ///
     /// Cancels the lease, tombstone or pending takeover of the publication, if it has one.
     pub(crate) fn record_write(
@@ -197,16 +217,21 @@ impl Distro {
         next: impl FnOnce(Version) -> Version,
     ) {
         let id = shared_id(location, registry);
-        let version = next(self.version(&id).unwrap_or(Version::initial(self.this.node)));
-        let number = self.records.put(&id, Some(location), version, self.this, None);
+        let version = next(
+            self.version(&id)
+                .unwrap_or(Version::initial(self.this.node)),
+        );
+        let number = self
+            .records
+            .put(&id, Some(location), version, self.this, None);
         self.orphans.remove(number);
         self.tombstones.remove(number);
         self.takeovers.remove(number);
         members.schedule_sync(now, number);
     }
 
-    /// Records that a local client no longer publishes for a service, and schedules the tombstone for all members.
-    /// `next` computes the new version from the previous one.
+    /// Records that a local client no longer publishes for a service, and schedules the tombstone
+    /// for all members. `next` computes the new version from the previous one.
     pub(crate) fn record_removal(
         &mut self,
         now: Tick,
@@ -215,15 +240,17 @@ impl Distro {
         cause: &Cause,
         next: impl FnOnce(Version) -> Version,
     ) {
-        let Some(number) = self.records.at(location) else { return };
+        let Some(number) = self.records.at(location) else {
+            return;
+        };
         let record = self.records.get(number);
         let id = record.id.clone();
         let version = next(record.version());
         self.add_tombstone(now, &id, version, self.this, cause.clone().into(), members);
     }
 
-    /// Decides how a received state relates to the local one. `from_owner` is false if a third node relayed the state,
-    /// or if it comes from the journal. Changes nothing.
+    /// Decides how a received state relates to the local one. `from_owner` is false if a third node
+    /// relayed the state, or if it comes from the journal. Changes nothing.
     pub(crate) fn compare_state(
         &self,
         state: &PublicationState,
@@ -243,7 +270,9 @@ impl Distro {
         if !client.is_address() && is_connected() {
             return StateComparison::Ours;
         }
-        let Some((number, record)) = number.zip(record) else { return StateComparison::Newer };
+        let Some((number, record)) = number.zip(record) else {
+            return StateComparison::Newer;
+        };
         match state.version.cmp(&record.version()) {
             std::cmp::Ordering::Less => StateComparison::Older,
             std::cmp::Ordering::Greater => StateComparison::Newer,
@@ -253,15 +282,22 @@ impl Distro {
 
     /// Orders two states with the same version (exceptions 4 to 6 of the merge rule).
     ///
-    /// Only clients cause new versions. So within one version a publication is first owned, then perhaps detached, and
-    /// finally removed at the end of its lease.
-    fn compare_same_version(&self, number: RecordNo, state: &PublicationState, from_owner: bool) -> StateComparison {
+    /// Only clients cause new versions. So within one version a publication is first owned, then
+    /// perhaps detached, and finally removed at the end of its lease.
+    fn compare_same_version(
+        &self,
+        number: RecordNo,
+        state: &PublicationState,
+        from_owner: bool,
+    ) -> StateComparison {
         let record = self.records.get(number);
         let is_owned = !record.owner().is_detached();
         // The owner corrects a damaged copy, or returns after the lease.
-        let is_corrected = is_owned && from_owner && record.hash() != Some(digest::fingerprint(state));
+        let is_corrected =
+            is_owned && from_owner && record.hash() != Some(digest::fingerprint(state));
         let is_detached = is_owned && record.location.is_some() && state.owner.is_detached();
-        // That a lease ran out elsewhere is not enough: that node may have lost the owner much earlier than this one.
+        // That a lease ran out elsewhere is not enough: that node may have lost the owner much
+        // earlier than this one.
         let is_replaced = state.is_replaced() && self.orphans.get(number).is_some();
         if is_corrected || is_detached || is_replaced {
             StateComparison::Newer
@@ -275,27 +311,35 @@ impl Distro {
         }
     }
 
-    /// Whether a client that publishes something is connected to this node. All its publications have one owner then, so it
-    /// is enough to look at one.
+    /// Whether a client that publishes something is connected to this node. All its publications
+    /// have one owner then, so it is enough to look at one.
     fn has_connection(&self, client: &ClientId, registry: &Registry) -> bool {
-        let one = registry.client_no(client).and_then(|client| Some((registry.next_published(client, None)?, client)));
+        let one = registry
+            .client_no(client)
+            .and_then(|client| Some((registry.next_published(client, None)?, client)));
         one.is_some_and(|location| self.owns(location))
     }
 
     /// The version of a publication or of its tombstone. `None` if this node has neither.
     pub(crate) fn version(&self, id: &PublicationId) -> Option<Version> {
-        self.records.find(id).map(|number| self.records.get(number).version())
+        self.records
+            .find(id)
+            .map(|number| self.records.get(number).version())
     }
 
     /// Whether this node owns a publication.
     pub(crate) fn owns(&self, location: Location) -> bool {
-        self.records.at(location).is_some_and(|number| self.records.get(number).owner() == self.this)
+        self.records
+            .at(location)
+            .is_some_and(|number| self.records.get(number).owner() == self.this)
     }
 
-    /// Records a state from another node or the journal that the registry has just applied, and starts its lease or
-    /// takeover if it needs one. `location` is its place in the registry, or None if the state is a removal.
+    /// Records a state from another node or the journal that the registry has just applied, and
+    /// starts its lease or takeover if it needs one. `location` is its place in the registry, or
+    /// None if the state is a removal.
     ///
-    /// Cancels this node's pending sync tasks for the publication, because its owner sends the newer state itself.
+    /// Cancels this node's pending sync tasks for the publication, because its owner sends the
+    /// newer state itself.
     pub(crate) fn record_replica(
         &mut self,
         now: Tick,
@@ -305,7 +349,9 @@ impl Distro {
         members: &mut Members,
     ) {
         self.counts.taken += 1;
-        let PublicationState { id, version, owner, .. } = state;
+        let PublicationState {
+            id, version, owner, ..
+        } = state;
         let number = if let Some(location) = location {
             let number = self.records.put(
                 &shared_id(location, registry),
@@ -329,18 +375,22 @@ impl Distro {
             }
             Some(number)
         } else {
-            let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };
+            let tombstone = Tombstone {
+                cause: state.ended.clone(),
+                successor: state.successor.clone(),
+            };
             self.add_tombstone(now, id, *version, *owner, tombstone, members);
             self.records.find(id)
         };
         if let Some(number) = number {
-            // The owner sends the newer state itself, so this node's pending sync tasks are obsolete.
+            // The owner sends the newer state itself, so this node's pending sync tasks are
+            // obsolete.
             members.cancel_sync(number);
         }
     }
 
-    /// The state of a publication as it is sent to other nodes. Also enters its hash into the digest, if that is still
-    /// to do. `None` if there is neither a publication nor a tombstone.
+    /// The state of a publication as it is sent to other nodes. Also enters its hash into the
+    /// digest, if that is still to do. `None` if there is neither a publication nor a tombstone.
     pub(crate) fn state(
         &mut self,
         now: Tick,
@@ -356,11 +406,12 @@ impl Distro {
         self.tombstones.get(self.records.find(id)?)?.cause.as_ref()
     }
 
-    /// Replaces the record of a publication with a tombstone, and cancels its lease and takeover. If `owner` is this
-    /// incarnation, schedules the tombstone for all members. Does not change the registry.
+    /// Replaces the record of a publication with a tombstone, and cancels its lease and takeover.
+    /// If `owner` is this incarnation, schedules the tombstone for all members. Does not change the
+    /// registry.
     ///
-    /// A node without other members forgets the record instead. Beyond [`limits::TOMBSTONES`], the oldest tombstone is
-    /// dropped.
+    /// A node without other members forgets the record instead. Beyond [`limits::TOMBSTONES`], the
+    /// oldest tombstone is dropped.
     fn add_tombstone(
         &mut self,
         now: Tick,
@@ -378,7 +429,8 @@ impl Distro {
             return;
         }
         self.tombstones.remove(number);
-        self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
+        self.tombstones
+            .add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
         if owner == self.this {
             members.schedule_sync(now, number);
         }
@@ -398,11 +450,17 @@ impl Distro {
         self.records.remove(number);
     }
 
-    /// When [`Distro::expire`] must run next: at the earliest end of a lease or tombstone, or the earliest takeover. At
-    /// once while a scan of the records or the detaching of a client is unfinished.
+    /// When [`Distro::expire`] must run next: at the earliest end of a lease or tombstone, or the
+    /// earliest takeover. At once while a scan of the records or the detaching of a client is
+    /// unfinished.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let reconcile_from = (self.reconcile_from.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
-        let tasks = [self.orphans.next_due(), self.next_tombstone_expiry(), self.takeovers.next_due()];
+        let reconcile_from = (self.reconcile_from.is_some() || !self.detaching.is_empty())
+            .then_some(Tick::default());
+        let tasks = [
+            self.orphans.next_due(),
+            self.next_tombstone_expiry(),
+            self.takeovers.next_due(),
+        ];
         tasks.into_iter().chain([reconcile_from]).flatten().min()
     }
 
@@ -411,14 +469,38 @@ impl Distro {
         self.records.assert_invariants();
         for (number, record) in self.records.all() {
             let has_tombstone = self.tombstones.get(number).is_some();
-            assert_eq!(has_tombstone, record.location.is_none(), "{} is gone and buried, or neither", record.id);
-            let Some((service, client)) = record.location else { continue };
-            assert_eq!(registry.client(client).id, record.id.client, "a record leads to its client");
-            assert_eq!(*registry.service(service).key, *record.id.service, "a record leads to its service");
-            assert!(registry.publisher(service, client).is_some(), "{} is published", record.id);
+            assert_eq!(
+                has_tombstone,
+                record.location.is_none(),
+                "{} is gone and buried, or neither",
+                record.id
+            );
+            let Some((service, client)) = record.location else {
+                continue;
+            };
+            assert_eq!(
+                registry.client(client).id,
+                record.id.client,
+                "a record leads to its client"
+            );
+            assert_eq!(
+                *registry.service(service).key,
+                *record.id.service,
+                "a record leads to its service"
+            );
+            assert!(
+                registry.publisher(service, client).is_some(),
+                "{} is published",
+                record.id
+            );
             if let Some(hash) = record.hash() {
                 let state = self.read(Tick(0), number, registry);
-                assert_eq!(digest::fingerprint(&state), hash, "{} is what its hash says", record.id);
+                assert_eq!(
+                    digest::fingerprint(&state),
+                    hash,
+                    "{} is what its hash says",
+                    record.id
+                );
             }
         }
         self.orphans.assert_invariants();

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use roster_model::{
-    Attributes, Cause, CloseReason, Incarnation, Millis, PublicationId, PublicationState, Tick, Version, limits,
+    Attributes, Cause, CloseReason, Incarnation, Millis, PublicationId, PublicationState, Tick,
+    Version, limits,
 };
 use roster_wire::peer::Phase;
 
@@ -19,23 +20,28 @@ use crate::{
 /// The lease of a publication without a living owner.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// By how much it was extended, because the client may be at a member that this node does not hear.
+    /// By how much it was extended, because the client may be at a member that this node does not
+    /// hear.
     extended: Millis,
     /// Why the connection of its client ended. None if its node was lost.
     pub(super) closed: Option<CloseReason>,
 }
 
 impl Lease {
-    /// A lease that has not been extended. `closed` is why the client's connection ended, or `None` if its node was
-    /// lost.
+    /// A lease that has not been extended. `closed` is why the client's connection ended, or `None`
+    /// if its node was lost.
     pub(super) fn new(closed: Option<CloseReason>) -> Self {
-        Self { extended: 0, closed }
+        Self {
+            extended: 0,
+            closed,
+        }
     }
 
-    /// The cause to record when this lease expires: the closed connection if there was one, or else the loss of
-    /// `owner`.
+    /// The cause to record when this lease expires: the closed connection if there was one, or else
+    /// the loss of `owner`.
     pub(super) fn cause(&self, owner: Incarnation) -> Cause {
-        self.closed.map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
+        self.closed
+            .map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
     }
 }
 
@@ -49,29 +55,32 @@ pub(crate) enum LeaseAction {
 }
 
 impl Distro {
-    /// The milliseconds for which the publications of a client stay after its node is gone. It depends on the client's
-    /// SDK, because SDKs need different times to reconnect.
+    /// The milliseconds for which the publications of a client stay after its node is gone. It
+    /// depends on the client's SDK, because SDKs need different times to reconnect.
     pub(crate) fn node_lease(&self, client: &Attributes) -> Millis {
         self.leases.node.of(client.sdk())
     }
 
-    /// The milliseconds for which a received state may stay without an owner: the rest of its lease, or a whole lease
-    /// if that has not begun. Never more than this node's setting.
+    /// The milliseconds for which a received state may stay without an owner: the rest of its
+    /// lease, or a whole lease if that has not begun. Never more than this node's setting.
     pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
-        self.node_lease(&state.attributes).min(state.lease.unwrap_or(Millis::MAX))
+        self.node_lease(&state.attributes)
+            .min(state.lease.unwrap_or(Millis::MAX))
     }
 
-    /// For how many milliseconds after its removal a publication may still be restored from another node's journal: a
-    /// lease, its extension, and the delays. Its tombstone is needed for that long.
+    /// For how many milliseconds after its removal a publication may still be restored from another
+    /// node's journal: a lease, its extension, and the delays. Its tombstone is needed for that
+    /// long.
     pub(super) fn journal_horizon(&self) -> Millis {
         2 * self.leases.node.longest() + 2 * limits::VERIFY_MILLIS
     }
 
-    /// Applies changes of the members: records which incarnations have ended, publishes the new cluster view, and
-    /// begins a scan that gives the affected replicas a lease or a new owner. [`Distro::expire`] continues the scan.
-    /// Returns the previous view if the view changed.
+    /// Applies changes of the members: records which incarnations have ended, publishes the new
+    /// cluster view, and begins a scan that gives the affected replicas a lease or a new owner.
+    /// [`Distro::expire`] continues the scan. Returns the previous view if the view changed.
     ///
-    /// A changed view also makes the node heartbeats due early, and delays the early expiry of tombstones.
+    /// A changed view also makes the node heartbeats due early, and delays the early expiry of
+    /// tombstones.
     pub(crate) fn apply_transitions(
         &mut self,
         now: Tick,
@@ -89,9 +98,13 @@ impl Distro {
                 | Transition::Replaced(incarnation) => {
                     self.ended.entry(incarnation).or_insert(now);
                 }
-                // The member has been silent for longer than any lease. Date its end back, so that no lease is left.
+                // The member has been silent for longer than any lease. Date its end back, so that
+                // no lease is left.
                 Transition::GivenUp(incarnation) => {
-                    self.ended.insert(incarnation, Tick(now.0.saturating_sub(self.leases.node.longest())));
+                    self.ended.insert(
+                        incarnation,
+                        Tick(now.0.saturating_sub(self.leases.node.longest())),
+                    );
                 }
             }
         }
@@ -105,18 +118,26 @@ impl Distro {
         Some(before)
     }
 
-    /// Continues the scan after a change of the members by one batch of records. At its end, forgets incarnations that
-    /// own nothing.
+    /// Continues the scan after a change of the members by one batch of records. At its end,
+    /// forgets incarnations that own nothing.
     fn reconcile_batch(&mut self, now: Tick, cluster: &Cluster, registry: &Registry) {
-        let Some(from) = self.reconcile_from else { return };
+        let Some(from) = self.reconcile_from else {
+            return;
+        };
         let (batch, next) = self.records.batch_from(from);
         for number in batch {
             let had_lease = self.orphans.get(number).is_some();
             self.reconcile(now, number, cluster, |distro, record| {
-                let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
+                let (_, client) = record
+                    .location
+                    .filter(|_| distro.orphans.get(number).is_none())?;
                 let lease = distro.node_lease(registry.client(client).attributes());
                 #[cfg(feature = "failpoints")]
-                let lease = if crate::failpoints::Bug::ForgetLease.is_planted() { 0 } else { lease };
+                let lease = if crate::failpoints::Bug::ForgetLease.is_planted() {
+                    0
+                } else {
+                    lease
+                };
                 let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
                 Some(now.max(ended + lease))
             });
@@ -127,29 +148,33 @@ impl Distro {
         self.reconcile_from = next;
         if next.is_none() {
             let records = &self.records;
-            self.ended.retain(|incarnation, _| records.totals(*incarnation).is_some());
-            self.served.retain(|incarnation, _| records.totals(*incarnation).is_some());
+            self.ended
+                .retain(|incarnation, _| records.totals(*incarnation).is_some());
+            self.served
+                .retain(|incarnation, _| records.totals(*incarnation).is_some());
         }
     }
 
-    /// Appends the lease of a publication to `begun_leases`, for the flight recorder. Does nothing if it has no lease,
-    /// or the lease is already over.
+    /// Appends the lease of a publication to `begun_leases`, for the flight recorder. Does nothing
+    /// if it has no lease, or the lease is already over.
     pub(super) fn note_lease(&mut self, now: Tick, number: RecordNo) {
         let record = self.records.get(number);
         if let Some((location, lease)) = record.location.zip(self.orphans.get(number))
             && let Some(end) = self.orphans.due(number).filter(|end| *end > now)
         {
-            self.begun_leases.push((location, end.since(now), lease.cause(record.owner())));
+            self.begun_leases
+                .push((location, end.since(now), lease.cause(record.owner())));
         }
     }
 
     /// Sets the timers of a replica to match the current members.
     ///
-    /// A replica of an HTTP client is checked for a takeover. A replica of a gRPC client gets a lease if its owner is
-    /// dead, and loses the lease if the owner is back. `lease` returns the end of the new lease, or None to keep the
-    /// current one.
+    /// A replica of an HTTP client is checked for a takeover. A replica of a gRPC client gets a
+    /// lease if its owner is dead, and loses the lease if the owner is back. `lease` returns the
+    /// end of the new lease, or None to keep the current one.
     ///
-    /// Also marks the replica for the journal, because whether it is saved depends on whether its owner is alive.
+    /// Also marks the replica for the journal, because whether it is saved depends on whether its
+    /// owner is alive.
     pub(super) fn reconcile(
         &mut self,
         now: Tick,
@@ -168,7 +193,15 @@ impl Distro {
             let is_ours = cluster.responsible(&record.id.client) == self.this.node;
             self.takeovers.remove(number);
             if is_ours || !is_alive {
-                self.takeovers.add(number, (), if is_ours { now } else { now + limits::TAKE_OVER_MILLIS });
+                self.takeovers.add(
+                    number,
+                    (),
+                    if is_ours {
+                        now
+                    } else {
+                        now + limits::TAKE_OVER_MILLIS
+                    },
+                );
             }
         } else if is_alive {
             self.orphans.remove(number);
@@ -177,10 +210,13 @@ impl Distro {
         }
     }
 
-    /// Extends the lease of a known state to the one that its owner's node restored from its journal. Only that node knows until
-    /// when the client was connected. The others may have begun the lease earlier, when they had lost the node for a while.
+    /// Extends the lease of a known state to the one that its owner's node restored from its
+    /// journal. Only that node knows until when the client was connected. The others may have begun
+    /// the lease earlier, when they had lost the node for a while.
     pub(crate) fn renew_lease(&mut self, now: Tick, state: &PublicationState) {
-        let Some(number) = self.records.find(&state.id) else { return };
+        let Some(number) = self.records.find(&state.id) else {
+            return;
+        };
         let end = now + self.remaining_lease(state);
         if self.orphans.due(number).is_some_and(|due| due < end) {
             let closed = self.orphans.remove(number).and_then(|lease| lease.closed);
@@ -189,8 +225,9 @@ impl Distro {
         }
     }
 
-    /// Replaces an ownerless publication with a tombstone of the same version, and returns its id. The version is kept
-    /// so that the owner can restore the publication if it was only unreachable.
+    /// Replaces an ownerless publication with a tombstone of the same version, and returns its id.
+    /// The version is kept so that the owner can restore the publication if it was only
+    /// unreachable.
     pub(super) fn end_lease(
         &mut self,
         now: Tick,
@@ -206,8 +243,9 @@ impl Distro {
         id
     }
 
-    /// Makes this node the owner of a publication of an HTTP client, with a version from `next`, and schedules it for
-    /// all members. Returns false, and does nothing, if the publication is unknown or this incarnation already owns it.
+    /// Makes this node the owner of a publication of an HTTP client, with a version from `next`,
+    /// and schedules it for all members. Returns false, and does nothing, if the publication is
+    /// unknown or this incarnation already owns it.
     pub(crate) fn claim(
         &mut self,
         now: Tick,
@@ -216,7 +254,10 @@ impl Distro {
         members: &mut Members,
         next: impl FnOnce(Version) -> Version,
     ) -> bool {
-        let is_takeover = self.records.at(location).is_some_and(|number| self.records.get(number).owner() != self.this);
+        let is_takeover = self
+            .records
+            .at(location)
+            .is_some_and(|number| self.records.get(number).owner() != self.this);
         if is_takeover {
             self.record_write(now, location, registry, members, next);
             self.counts.claimed += 1;
@@ -224,14 +265,15 @@ impl Distro {
         is_takeover
     }
 
-    /// Does one batch of each kind of timed work: takeovers, detaching, the ends of leases, and forgetting tombstones.
-    /// Returns what the caller must do in the registry. Call it again at [`Distro::next_due`].
+    /// Does one batch of each kind of timed work: takeovers, detaching, the ends of leases, and
+    /// forgetting tombstones. Returns what the caller must do in the registry. Call it again at
+    /// [`Distro::next_due`].
     ///
-    /// `may_remove` lets self-preservation delay a removal. `next` computes the version of a publication that is taken
-    /// over.
+    /// `may_remove` lets self-preservation delay a removal. `next` computes the version of a
+    /// publication that is taken over.
     ///
-    /// A lease that is due is extended instead, by up to its own length, while the client may have registered at a
-    /// member that this node does not hear.
+    /// A lease that is due is extended instead, by up to its own length, while the client may have
+    /// registered at a member that this node does not hear.
     pub(crate) fn expire(
         &mut self,
         now: Tick,
@@ -244,7 +286,9 @@ impl Distro {
         self.detach_batch(now, registry, members);
         let mut due = Vec::new();
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, ())) = self.takeovers.pop_due(now) else { break };
+            let Some((number, ())) = self.takeovers.pop_due(now) else {
+                break;
+            };
             due.extend(self.try_takeover(now, number, registry, members, &mut next));
         }
         // The caller removes each instance under the lock, and one batch can have very many.
@@ -253,12 +297,23 @@ impl Distro {
             if removed_instances >= limits::SYNC_INSTANCES {
                 break;
             }
-            let Some((number, mut lease)) = self.orphans.pop_due(now) else { break };
+            let Some((number, mut lease)) = self.orphans.pop_due(now) else {
+                break;
+            };
             let record = self.records.get(number);
             let owner = record.owner();
             // The owner may have returned, and the scan may not have reached this record yet.
-            let Some(location) = record.location.filter(|_| !members.cluster().is_alive(owner)) else { continue };
-            let leases = if lease.closed.is_some() { &self.leases.reconnect } else { &self.leases.node };
+            let Some(location) = record
+                .location
+                .filter(|_| !members.cluster().is_alive(owner))
+            else {
+                continue;
+            };
+            let leases = if lease.closed.is_some() {
+                &self.leases.reconnect
+            } else {
+                &self.leases.node
+            };
             let length = leases.of(registry.client(location.1).attributes().sdk());
             if lease.extended < length && members.may_have_successor(now, owner, length) {
                 lease.extended += limits::REPAIR_MILLIS;
@@ -268,17 +323,21 @@ impl Distro {
                 let publisher = registry.publisher(location.0, location.1);
                 removed_instances += publisher.map_or(0, |publisher| publisher.instances().len());
                 let cause = lease.cause(owner);
-                due.push(LeaseAction::Gone(self.end_lease(now, number, cause.clone().into(), members), cause));
+                due.push(LeaseAction::Gone(
+                    self.end_lease(now, number, cause.clone().into(), members),
+                    cause,
+                ));
             } else {
-                self.orphans.add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
+                self.orphans
+                    .add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
             }
         }
         self.forget_expired(now, members);
         due
     }
 
-    /// When the oldest tombstone may be forgotten. That is earlier while all members reach each other, because then
-    /// only a journal can still hold the publication.
+    /// When the oldest tombstone may be forgotten. That is earlier while all members reach each
+    /// other, because then only a journal can still hold the publication.
     pub(super) fn next_tombstone_expiry(&self) -> Option<Tick> {
         let latest = self.tombstones.next_due()?;
         let removed_at = Tick(latest.0 - limits::TOMBSTONE_MILLIS);
@@ -287,34 +346,38 @@ impl Distro {
 
     /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
     ///
-    /// A member that is long gone keeps only the tombstones of HTTP clients from expiring. That member may have owned
-    /// such a client, and would publish the client again after a pause. Of a gRPC client, the member has only a replica,
-    /// which anti-entropy removes.
+    /// A member that is long gone keeps only the tombstones of HTTP clients from expiring. That
+    /// member may have owned such a client, and would publish the client again after a pause. Of a
+    /// gRPC client, the member has only a replica, which anti-entropy removes.
     fn forget_expired(&mut self, now: Tick, members: &mut Members) {
         if !members.is_fully_connected(now) {
             self.last_disruption = now;
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
             let due = self.next_tombstone_expiry().filter(|due| *due <= now);
-            let Some((number, tombstone)) = due.and_then(|_| self.tombstones.pop_due(Tick(u64::MAX))) else { break };
+            let Some((number, tombstone)) =
+                due.and_then(|_| self.tombstones.pop_due(Tick(u64::MAX)))
+            else {
+                break;
+            };
             let is_http = self.records.get(number).id.client.is_address();
-            if members
-                .all
-                .iter()
-                .any(|member| member.progress.may_lack(number) && (is_http || !member.is_long_gone(now)))
-            {
-                self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
+            if members.all.iter().any(|member| {
+                member.progress.may_lack(number) && (is_http || !member.is_long_gone(now))
+            }) {
+                self.tombstones
+                    .add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
             } else {
                 self.forget(number, members);
             }
         }
     }
 
-    /// Takes over a replica of an HTTP client if this node is responsible for the client. If another node is
-    /// responsible and the owner is dead, sends the replica to that node. Returns an action only after a takeover.
+    /// Takes over a replica of an HTTP client if this node is responsible for the client. If
+    /// another node is responsible and the owner is dead, sends the replica to that node. Returns
+    /// an action only after a takeover.
     ///
-    /// Tries again later while this node does not serve, has not synced with a living owner, or waits for the other
-    /// node.
+    /// Tries again later while this node does not serve, has not synced with a living owner, or
+    /// waits for the other node.
     fn try_takeover(
         &mut self,
         now: Tick,
@@ -336,13 +399,19 @@ impl Distro {
         if responsible != self.this.node {
             if !is_alive {
                 // The node that must take it over may not have it.
-                members.get_mut(responsible)?.progress.schedule_sync(now, number);
-                self.takeovers.add(number, (), now + limits::TAKE_OVER_MILLIS);
+                members
+                    .get_mut(responsible)?
+                    .progress
+                    .schedule_sync(now, number);
+                self.takeovers
+                    .add(number, (), now + limits::TAKE_OVER_MILLIS);
             }
             return None;
         }
         // Take clients from a live owner only after a full sync with it: either side may be stale.
-        let is_synced = members.get_mut(owner.node).is_some_and(|member| member.replicas_verified.is_some());
+        let is_synced = members
+            .get_mut(owner.node)
+            .is_some_and(|member| member.replicas_verified.is_some());
         if cluster.phase != Phase::Serving || (is_alive && !is_synced) {
             self.takeovers.add(number, (), now + limits::REPAIR_MILLIS);
             return None;
@@ -356,8 +425,8 @@ impl Distro {
         self.orphans.next_due()
     }
 
-    /// Moves the ends of all leases by `by` milliseconds. Time in which this node was paused, or in which no node
-    /// served, must not count against clients.
+    /// Moves the ends of all leases by `by` milliseconds. Time in which this node was paused, or in
+    /// which no node served, must not count against clients.
     pub(crate) fn postpone_leases(&mut self, by: Millis) {
         self.orphans.postpone(by);
         for since in self.ended.values_mut() {

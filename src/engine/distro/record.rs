@@ -23,14 +23,16 @@ pub(super) type Location = (ServiceNo, ClientNo);
 #[derive(Debug)]
 pub(super) struct PublicationRecord {
     pub(super) id: PublicationId,
-    /// None when the publication is gone. The record stays for a while, so that no older state brings it back.
+    /// None when the publication is gone. The record stays for a while, so that no older state
+    /// brings it back.
     pub(super) location: Option<Location>,
     /// `written` and `heard` are the version. Its third part, the node, is that of the owner.
     written: SteadyTime,
     heard: HybridTime,
     /// Shared by all records of this owner.
     owner: Arc<Incarnation>,
-    /// The hash of the state. It is computed only when the state is sent, and is zero from a change until then.
+    /// The hash of the state. It is computed only when the state is sent, and is zero from a change
+    /// until then.
     hash: u64,
 }
 
@@ -40,7 +42,11 @@ impl PublicationRecord {
     }
 
     pub(super) fn version(&self) -> Version {
-        Version { time: self.written, heard: self.heard, node: self.owner.node }
+        Version {
+            time: self.written,
+            heard: self.heard,
+            node: self.owner.node,
+        }
     }
 
     /// The hash of the state. None if the publication has changed and has not been sent since.
@@ -65,12 +71,16 @@ type Owners = BTreeMap<Arc<Incarnation>, OwnedRecords>;
 /// Counts a record for its owner, unless it is a tombstone. `set_hash` adds it to the digest.
 fn add(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_some() {
-        let new = || OwnedRecords { table: (!record.owner.is_detached()).then(DigestTable::default), count: 0 };
+        let new = || OwnedRecords {
+            table: (!record.owner.is_detached()).then(DigestTable::default),
+            count: 0,
+        };
         owners.entry(record.owner.clone()).or_insert_with(new).count += 1;
     }
 }
 
-/// Undoes `add`, and forgets an owner that has nothing left. The hash must already be out of the digest.
+/// Undoes `add`, and forgets an owner that has nothing left. The hash must already be out of the
+/// digest.
 fn subtract(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_none() {
         return;
@@ -82,14 +92,17 @@ fn subtract(owners: &mut Owners, record: &PublicationRecord) {
     }
 }
 
-/// Replaces the hash of a record's state, and updates the digest of its owner to match. `None` means that the hash is
-/// not computed yet, and takes the record out of the digest.
+/// Replaces the hash of a record's state, and updates the digest of its owner to match. `None`
+/// means that the hash is not computed yet, and takes the record out of the digest.
 fn set_hash(owners: &mut Owners, record: &mut PublicationRecord, hash: Option<u64>) {
     let before = record.hash();
     record.hash = hash.unwrap_or_default();
     if record.location.is_some()
         && before != hash
-        && let Some(table) = &mut owners.get_mut(&record.owner).expect("an owner has totals").table
+        && let Some(table) = &mut owners
+            .get_mut(&record.owner)
+            .expect("an owner has totals")
+            .table
     {
         let bucket = bucket(&record.id);
         if let Some(before) = before {
@@ -131,12 +144,15 @@ impl RecordTable {
 
     /// The record of a publication or of its tombstone.
     pub(super) fn find(&self, id: &PublicationId) -> Option<RecordNo> {
-        self.by_id.find(hash_id(id), |number| self.get(number).id == *id)
+        self.by_id
+            .find(hash_id(id), |number| self.get(number).id == *id)
     }
 
     /// The record of the publication at a location of the registry.
     pub(super) fn at(&self, location: Location) -> Option<RecordNo> {
-        self.by_location.find(hash_location(location), |number| self.get(number).location == Some(location))
+        self.by_location.find(hash_location(location), |number| {
+            self.get(number).location == Some(location)
+        })
     }
 
     /// The record with this number, which may be a tombstone. `None` if the number is not in use.
@@ -149,17 +165,24 @@ impl RecordTable {
         &self.all[number.0 as usize]
     }
 
-    /// One batch of a scan: the records from the number `from` on, and the start of the next batch. That is None at the
-    /// end.
+    /// One batch of a scan: the records from the number `from` on, and the start of the next batch.
+    /// That is None at the end.
     pub(super) fn batch_from(&self, from: RecordNo) -> (Vec<RecordNo>, Option<RecordNo>) {
-        let until = self.end.min(RecordNo(from.0.saturating_add(limits::REVIEWS_PER_POLL)));
-        let found = (from.0..until.0).map(RecordNo).filter(|number| self.try_get(*number).is_some()).collect();
+        let until = self
+            .end
+            .min(RecordNo(from.0.saturating_add(limits::REVIEWS_PER_POLL)));
+        let found = (from.0..until.0)
+            .map(RecordNo)
+            .filter(|number| self.try_get(*number).is_some())
+            .collect();
         (found, Some(until).filter(|until| *until < self.end))
     }
 
     /// All records with their numbers, including tombstones.
     pub(super) fn all(&self) -> impl Iterator<Item = (RecordNo, &PublicationRecord)> {
-        self.all.iter().map(|(slot, record)| (RecordNo(slot as u32), record))
+        self.all
+            .iter()
+            .map(|(slot, record)| (RecordNo(slot as u32), record))
     }
 
     /// One more than the highest record number that was ever used. Scans stop there.
@@ -167,24 +190,29 @@ impl RecordTable {
         self.end
     }
 
-    /// The count and the digest of the publications that an incarnation owns. `None` if it owns nothing.
+    /// The count and the digest of the publications that an incarnation owns. `None` if it owns
+    /// nothing.
     pub(super) fn totals(&self, owner: Incarnation) -> Option<&OwnedRecords> {
         self.owners.get(&owner)
     }
 
-    /// The digest of all publications that an incarnation owns. All zeros if it owns nothing or is detached.
+    /// The digest of all publications that an incarnation owns. All zeros if it owns nothing or is
+    /// detached.
     pub(super) fn buckets(&self, owner: Incarnation) -> &[Bucket] {
         const NOTHING: &[Bucket] = &[Bucket { count: 0, sum: 0 }; DIGEST_BUCKETS];
-        self.totals(owner).and_then(|totals| totals.table.as_ref()).map_or(NOTHING, DigestTable::buckets)
+        self.totals(owner)
+            .and_then(|totals| totals.table.as_ref())
+            .map_or(NOTHING, DigestTable::buckets)
     }
 
-    /// How many records are in one digest bucket, of all owners and including tombstones. This is the cost of
-    /// `in_bucket`, so anti-entropy uses it to limit a batch.
+    /// How many records are in one digest bucket, of all owners and including tombstones. This is
+    /// the cost of `in_bucket`, so anti-entropy uses it to limit a batch.
     pub(super) fn bucket_len(&self, bucket: u8) -> usize {
         self.by_id.part_len(bucket)
     }
 
-    /// The publications of one owner in one bucket of the digest. They are sorted, so that simulations are repeatable.
+    /// The publications of one owner in one bucket of the digest. They are sorted, so that
+    /// simulations are repeatable.
     pub(super) fn in_bucket(&self, owner: Incarnation, bucket: u8) -> Vec<RecordNo> {
         let is_in = |number: &RecordNo| {
             let record = self.get(*number);
@@ -195,8 +223,9 @@ impl RecordTable {
         found
     }
 
-    /// Creates or updates the record of a publication, and keeps the indexes, the digests and the journal in step. A
-    /// `location` of None makes a tombstone. A `hash` of None is computed when the state is sent.
+    /// Creates or updates the record of a publication, and keeps the indexes, the digests and the
+    /// journal in step. A `location` of None makes a tombstone. A `hash` of None is computed when
+    /// the state is sent.
     pub(super) fn put(
         &mut self,
         id: &PublicationId,
@@ -205,7 +234,10 @@ impl RecordTable {
         owner: Incarnation,
         hash: Option<u64>,
     ) -> RecordNo {
-        let known = self.owners.get_key_value(&owner).map(|(known, _)| known.clone());
+        let known = self
+            .owners
+            .get_key_value(&owner)
+            .map(|(known, _)| known.clone());
         let owner = known.unwrap_or_else(|| Arc::new(owner));
         let number = self.find(id).unwrap_or_else(|| self.insert(id, &owner));
         let record = &mut self.all[number.0 as usize];
@@ -215,15 +247,21 @@ impl RecordTable {
             subtract(&mut self.owners, record);
             let before = std::mem::replace(&mut record.location, location);
             record.owner = owner;
-            self.living = self.living + usize::from(location.is_some()) - usize::from(before.is_some());
+            self.living =
+                self.living + usize::from(location.is_some()) - usize::from(before.is_some());
             add(&mut self.owners, record);
             if before != location {
                 if let Some(before) = before {
                     self.by_location.remove(hash_location(before), number);
                 }
                 if location.is_some() {
-                    let location = |number: RecordNo| self.all[number.0 as usize].location.expect("it is not gone");
-                    self.by_location.insert(number, |number| hash_location(location(number)));
+                    let location = |number: RecordNo| {
+                        self.all[number.0 as usize]
+                            .location
+                            .expect("it is not gone")
+                    };
+                    self.by_location
+                        .insert(number, |number| hash_location(location(number)));
                 }
             }
         }
@@ -238,21 +276,34 @@ impl RecordTable {
     /// Adds a placeholder without a location or a version, which `put` then fills.
     fn insert(&mut self, id: &PublicationId, owner: &Arc<Incarnation>) -> RecordNo {
         let (written, heard) = Default::default();
-        let record =
-            PublicationRecord { id: id.clone(), location: None, written, heard, owner: owner.clone(), hash: 0 };
-        let number = RecordNo(u32::try_from(self.all.insert_with(|_| record)).expect("fewer than 2^32 publications"));
+        let record = PublicationRecord {
+            id: id.clone(),
+            location: None,
+            written,
+            heard,
+            owner: owner.clone(),
+            hash: 0,
+        };
+        let number = RecordNo(
+            u32::try_from(self.all.insert_with(|_| record)).expect("fewer than 2^32 publications"),
+        );
         self.end = self.end.max(RecordNo(number.0 + 1));
-        self.by_id.insert(number, |number| hash_id(&self.all[number.0 as usize].id));
+        self.by_id
+            .insert(number, |number| hash_id(&self.all[number.0 as usize].id));
         number
     }
 
     /// Stores the hash of a record's state, and updates the digest of its owner.
     pub(super) fn set_hash(&mut self, number: RecordNo, hash: u64) {
-        set_hash(&mut self.owners, &mut self.all[number.0 as usize], Some(hash));
+        set_hash(
+            &mut self.owners,
+            &mut self.all[number.0 as usize],
+            Some(hash),
+        );
     }
 
-    /// Deletes a record from the table, the indexes and the digest, and flags it for the journal. Leaves no tombstone.
-    /// Panics if the number is not in use.
+    /// Deletes a record from the table, the indexes and the digest, and flags it for the journal.
+    /// Leaves no tombstone. Panics if the number is not in use.
     pub(super) fn remove(&mut self, number: RecordNo) {
         let mut record = self.all.remove(number.0 as usize);
         set_hash(&mut self.owners, &mut record, None);
@@ -269,9 +320,16 @@ impl RecordTable {
     pub(super) fn assert_invariants(&self) {
         let mut owners = Owners::new();
         for (number, record) in self.all() {
-            assert_eq!(self.find(&record.id), Some(number), "{} is found by id", record.id);
+            assert_eq!(
+                self.find(&record.id),
+                Some(number),
+                "{} is found by id",
+                record.id
+            );
             assert!(
-                record.location.is_none_or(|location| self.at(location) == Some(number)),
+                record
+                    .location
+                    .is_none_or(|location| self.at(location) == Some(number)),
                 "{} is found by location",
                 record.id
             );
@@ -286,12 +344,16 @@ impl RecordTable {
         }
         assert_eq!(self.owners, owners, "what each owner has is counted");
         let found = (self.by_id.len(), self.by_location.len());
-        assert_eq!(found, (self.all.count(), self.living()), "nothing else is found");
+        assert_eq!(
+            found,
+            (self.all.count(), self.living()),
+            "nothing else is found"
+        );
     }
 }
 
-/// The hash of a service number and a client number, by which the index finds the record of a publication in the
-/// registry.
+/// The hash of a service number and a client number, by which the index finds the record of a
+/// publication in the registry.
 fn hash_location(location: Location) -> u64 {
     FixedState::default().hash_one(location)
 }

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster_model::{Cause, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, Tick, Version, limits};
+use roster_model::{
+    Cause, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, Tick, Version, limits,
+};
 use roster_wire::peer::{Digest, Message};
 
 use crate::{
@@ -12,10 +14,11 @@ use crate::{
 };
 
 impl Distro {
-    /// Appends the messages that are due to `out`, each with its receiver. A member gets at most one batch of states,
-    /// one of bucket contents, and one digest.
+    /// Appends the messages that are due to `out`, each with its receiver. A member gets at most
+    /// one batch of states, one of bucket contents, and one digest.
     ///
-    /// Digests are skipped unless `may_send_digest` is true. `time` must return a time later than all versions so far.
+    /// Digests are skipped unless `may_send_digest` is true. `time` must return a time later than
+    /// all versions so far.
     ///
     /// Also schedules the states of messages again whose acknowledgement is overdue.
     pub(crate) fn poll(
@@ -27,36 +30,54 @@ impl Distro {
         mut time: impl FnMut() -> HybridTime,
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        let has_initial_sync = members.all.iter().any(|member| member.progress.scans.contains_key(&None));
-        let reachable = if has_initial_sync { members.direct_senders() } else { Vec::new() };
+        let has_initial_sync = members
+            .all
+            .iter()
+            .any(|member| member.progress.scans.contains_key(&None));
+        let reachable = if has_initial_sync {
+            members.direct_senders()
+        } else {
+            Vec::new()
+        };
         // States made for one member are sent to the others as well.
         let mut built = BTreeMap::new();
         for progress in members.all.iter_mut().map(|member| &mut member.progress) {
             self.counts.timeouts += u64::from(progress.time_out(now));
-            let Some(to) = progress.receiver().filter(|_| progress.is_open(now)) else { continue };
+            let Some(to) = progress.receiver().filter(|_| progress.is_open(now)) else {
+                continue;
+            };
             self.scan_batch(now, progress, &reachable);
             let states = self.next_states(now, progress, registry, &mut built);
-            let contents = (!progress.differ.is_empty()).then(|| self.next_contents(progress, time()));
+            let contents =
+                (!progress.differ.is_empty()).then(|| self.next_contents(progress, time()));
             let digest = self.next_digest(now, progress, may_send_digest);
-            out.extend([states, contents, digest].into_iter().flatten().map(|message| (to, message)));
+            out.extend(
+                [states, contents, digest]
+                    .into_iter()
+                    .flatten()
+                    .map(|message| (to, message)),
+            );
         }
     }
 
-    /// Continues one scan by a batch of records, and schedules sync tasks for those that the member may lack. The
-    /// initial sync leaves out the publications of `reachable` owners, which send them themselves.
+    /// Continues one scan by a batch of records, and schedules sync tasks for those that the member
+    /// may lack. The initial sync leaves out the publications of `reachable` owners, which send
+    /// them themselves.
     fn scan_batch(&self, now: Tick, progress: &mut Progress, reachable: &[Incarnation]) {
-        let Some((owner, mut scan)) = progress.next_scan() else { return };
+        let Some((owner, mut scan)) = progress.next_scan() else {
+            return;
+        };
         let (batch, next) = self.records.batch_from(scan.next);
         for number in batch {
             let record = self.records.get(number);
             let is_lacked = match owner {
                 Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
-                // A recent tombstone is needed, because the member's journal may still hold the publication.
-                None => self
-                    .tombstones
-                    .due(number)
-                    .is_some_and(|due| due + self.journal_horizon() > now + limits::TOMBSTONE_MILLIS),
+                // A recent tombstone is needed, because the member's journal may still hold the
+                // publication.
+                None => self.tombstones.due(number).is_some_and(|due| {
+                    due + self.journal_horizon() > now + limits::TOMBSTONE_MILLIS
+                }),
             };
             if is_lacked {
                 progress.schedule_at_once(now, number);
@@ -68,8 +89,8 @@ impl Distro {
         }
     }
 
-    /// Builds one message from the due sync tasks of a member. None if none is due. `built` caches the states, so that
-    /// each is built once for all members.
+    /// Builds one message from the due sync tasks of a member. None if none is due. `built` caches
+    /// the states, so that each is built once for all members.
     fn next_states(
         &mut self,
         now: Tick,
@@ -82,26 +103,43 @@ impl Distro {
         let mut instances = 0;
         // A removal needs room for its successor.
         while states.len() + 1 < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
-            let Some(number) = progress.next(now) else { break };
-            // A task that was scheduled again after a timeout may name a record that was forgotten meanwhile.
+            let Some(number) = progress.next(now) else {
+                break;
+            };
+            // A task that was scheduled again after a timeout may name a record that was forgotten
+            // meanwhile.
             if self.records.try_get(number).is_none() {
                 continue;
             }
             for number in self.successor(number).into_iter().chain([number]) {
-                let state = built.entry(number).or_insert_with(|| self.build_state(now, number, registry)).clone();
-                instances += state.publication.as_ref().map_or(0, |publication| publication.content.weight());
+                let state = built
+                    .entry(number)
+                    .or_insert_with(|| self.build_state(now, number, registry))
+                    .clone();
+                instances += state
+                    .publication
+                    .as_ref()
+                    .map_or(0, |publication| publication.content.weight());
                 states.push(state);
             }
             records.push(number);
         }
         self.counts.sent += states.len() as u64;
-        (!states.is_empty()).then(|| Message::Sync { number: progress.send(now, records, instances), states })
+        (!states.is_empty()).then(|| Message::Sync {
+            number: progress.send(now, records, instances),
+            states,
+        })
     }
 
-    /// The digest of this node's publications, if one is due and all states before it have been sent. Also schedules
-    /// the next digest, and marks requested relays as complete. If `may_send_digest` is false, a due digest is only
-    /// rescheduled.
-    fn next_digest(&mut self, now: Tick, progress: &mut Progress, may_send_digest: bool) -> Option<Message> {
+    /// The digest of this node's publications, if one is due and all states before it have been
+    /// sent. Also schedules the next digest, and marks requested relays as complete. If
+    /// `may_send_digest` is false, a due digest is only rescheduled.
+    fn next_digest(
+        &mut self,
+        now: Tick,
+        progress: &mut Progress,
+        may_send_digest: bool,
+    ) -> Option<Message> {
         if !progress.is_open(now) || progress.next_digest > now || !progress.is_caught_up() {
             return None;
         }
@@ -109,28 +147,31 @@ impl Distro {
         may_send_digest.then(|| {
             progress.complete_relays(now);
             progress.last_digest += 1;
-            Message::Digest(Digest { number: progress.last_digest, buckets: self.records.buckets(self.this).into() })
+            Message::Digest(Digest {
+                number: progress.last_digest,
+                buckets: self.records.buckets(self.this).into(),
+            })
         })
     }
 
-    /// Schedules the local state of a publication for a member that has just sent an older one, and counts that one as
-    /// stale.
+    /// Schedules the local state of a publication for a member that has just sent an older one, and
+    /// counts that one as stale.
     pub(crate) fn correct(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
         self.counts.stale += 1;
         self.send_state(now, member, id);
     }
 
-    /// Schedules a publication or its tombstone to be sent to a member, whoever owns it. Does nothing for an unknown
-    /// id.
+    /// Schedules a publication or its tombstone to be sent to a member, whoever owns it. Does
+    /// nothing for an unknown id.
     pub(crate) fn send_state(&self, now: Tick, member: &mut Member, id: &PublicationId) {
         if let Some(number) = self.records.find(id) {
             member.progress.schedule_sync(now, number);
         }
     }
 
-    /// Answers a repair request: schedules the `wanted` publications for the member `from`. Each comes with the
-    /// member's version, or `None` if the member lacks it. If only the member still has a publication, a new tombstone
-    /// is sent to all members.
+    /// Answers a repair request: schedules the `wanted` publications for the member `from`. Each
+    /// comes with the member's version, or `None` if the member lacks it. If only the member still
+    /// has a publication, a new tombstone is sent to all members.
     pub(crate) fn send_requested(
         &mut self,
         now: Tick,
@@ -144,15 +185,28 @@ impl Distro {
                     member.progress.schedule_sync(now, number);
                 }
             } else if let Some(theirs) = theirs {
-                // The tombstone was forgotten. The new version is just above the member's, so any real later write
-                // still wins.
-                self.add_tombstone(now, &id, theirs.silent(self.this.node), self.this, Cause::Unknown.into(), members);
+                // The tombstone was forgotten. The new version is just above the member's, so any
+                // real later write still wins.
+                self.add_tombstone(
+                    now,
+                    &id,
+                    theirs.silent(self.this.node),
+                    self.this,
+                    Cause::Unknown.into(),
+                    members,
+                );
             }
         }
     }
 
-    /// Builds the state of a record for sending, and enters its hash into the digest if that is still to do.
-    pub(super) fn build_state(&mut self, now: Tick, number: RecordNo, registry: &Registry) -> Arc<PublicationState> {
+    /// Builds the state of a record for sending, and enters its hash into the digest if that is
+    /// still to do.
+    pub(super) fn build_state(
+        &mut self,
+        now: Tick,
+        number: RecordNo,
+        registry: &Registry,
+    ) -> Arc<PublicationState> {
         let state = self.read(now, number, registry);
         if self.records.get(number).hash().is_none() {
             self.records.set_hash(number, digest::fingerprint(&state));
@@ -160,8 +214,14 @@ impl Distro {
         Arc::new(state)
     }
 
-    /// Assembles the state of a record from its metadata here and its instances in the registry. Changes nothing.
-    pub(super) fn read(&self, now: Tick, number: RecordNo, registry: &Registry) -> PublicationState {
+    /// Assembles the state of a record from its metadata here and its instances in the registry.
+    /// Changes nothing.
+    pub(super) fn read(
+        &self,
+        now: Tick,
+        number: RecordNo,
+        registry: &Registry,
+    ) -> PublicationState {
         let record = self.records.get(number);
         PublicationState {
             id: record.id.clone(),
@@ -172,14 +232,20 @@ impl Distro {
                 .location
                 .map(|(_, client)| registry.client(client).attributes().clone())
                 .unwrap_or_default(),
-            publication: record
-                .location
-                .and_then(|(service, client)| Some(registry.publisher(service, client)?.publication.clone())),
+            publication: record.location.and_then(|(service, client)| {
+                Some(registry.publisher(service, client)?.publication.clone())
+            }),
             ended: match self.tombstones.get(number) {
                 Some(tombstone) => tombstone.cause.clone(),
-                None => self.orphans.get(number).and_then(|lease| lease.closed).map(Cause::ReconnectLeaseOver),
+                None => self
+                    .orphans
+                    .get(number)
+                    .and_then(|lease| lease.closed)
+                    .map(Cause::ReconnectLeaseOver),
             },
-            successor: self.successor(number).map(|successor| self.records.get(successor).id.client.clone()),
+            successor: self
+                .successor(number)
+                .map(|successor| self.records.get(successor).id.client.clone()),
         }
     }
 }

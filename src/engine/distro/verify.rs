@@ -1,4 +1,5 @@
-//! Anti-entropy. Compares replicas with their owner: first one digest, then the buckets that differ, then their contents.
+//! Anti-entropy. Compares replicas with their owner: first one digest, then the buckets that
+//! differ, then their contents.
 
 use std::collections::BTreeSet;
 
@@ -11,41 +12,69 @@ use crate::{
 };
 
 impl Distro {
-    /// Compares a member's digest of its own publications with the replicas here. Returns the answer, which names the
-    /// buckets that differ. If none does, the member counts as in sync.
-    pub(crate) fn compare(&mut self, now: Tick, member: &mut Member, owner: Incarnation, digest: &Digest) -> Message {
-        let pairs = self.records.buckets(owner).iter().zip(&*digest.buckets).enumerate();
-        let differ: Vec<u8> =
-            pairs.filter(|(_, (local, received))| local != received).map(|(bucket, _)| bucket as u8).collect();
+    /// Compares a member's digest of its own publications with the replicas here. Returns the
+    /// answer, which names the buckets that differ. If none does, the member counts as in sync.
+    pub(crate) fn compare(
+        &mut self,
+        now: Tick,
+        member: &mut Member,
+        owner: Incarnation,
+        digest: &Digest,
+    ) -> Message {
+        let pairs = self
+            .records
+            .buckets(owner)
+            .iter()
+            .zip(&*digest.buckets)
+            .enumerate();
+        let differ: Vec<u8> = pairs
+            .filter(|(_, (local, received))| local != received)
+            .map(|(bucket, _)| bucket as u8)
+            .collect();
         if differ.is_empty() {
             member.verify(now);
         } else {
             self.counts.differences += 1;
         }
-        Message::Compared { number: digest.number, differ }
+        Message::Compared {
+            number: digest.number,
+            differ,
+        }
     }
 
-    /// Lists id, version and hash of this node's publications in the next batch of buckets that differ at a member.
-    /// `at` must be later than all versions so far, so that the member can tell a removed publication from a newer one.
+    /// Lists id, version and hash of this node's publications in the next batch of buckets that
+    /// differ at a member. `at` must be later than all versions so far, so that the member can tell
+    /// a removed publication from a newer one.
     pub(super) fn next_contents(&self, progress: &mut Progress, at: HybridTime) -> Message {
         let mut buckets = Vec::new();
         let mut scanned = 0;
         while scanned < limits::CONTENTS {
-            let Some(bucket) = progress.differ.pop_first() else { break };
+            let Some(bucket) = progress.differ.pop_first() else {
+                break;
+            };
             let entry = |number: RecordNo| {
                 let record = self.records.get(number);
-                (record.id.clone(), record.version(), record.hash().unwrap_or_default())
+                (
+                    record.id.clone(),
+                    record.version(),
+                    record.hash().unwrap_or_default(),
+                )
             };
-            let states: Vec<_> = self.records.in_bucket(self.this, bucket).into_iter().map(entry).collect();
+            let states: Vec<_> = self
+                .records
+                .in_bucket(self.this, bucket)
+                .into_iter()
+                .map(entry)
+                .collect();
             scanned += 1 + self.records.bucket_len(bucket);
             buckets.push(BucketContents { bucket, states });
         }
         Message::Contents { at, buckets }
     }
 
-    /// Compares the contents of an owner's buckets, as of its time `at`, with the replicas here. Returns the
-    /// publications to request, each with the local version. Where the local version is newer, it is sent to the owner
-    /// instead.
+    /// Compares the contents of an owner's buckets, as of its time `at`, with the replicas here.
+    /// Returns the publications to request, each with the local version. Where the local version is
+    /// newer, it is sent to the owner instead.
     pub(crate) fn differences(
         &mut self,
         now: Tick,
@@ -69,7 +98,9 @@ impl Distro {
                 let record = self.records.get(number);
                 if record.version() > *version {
                     member.progress.schedule_sync(now, number);
-                } else if (record.version(), record.hash(), record.owner()) != (*version, Some(*hash), owner) {
+                } else if (record.version(), record.hash(), record.owner())
+                    != (*version, Some(*hash), owner)
+                {
                     wanted.push((id.clone(), Some(record.version())));
                 }
             }
@@ -77,8 +108,8 @@ impl Distro {
             scanned += received.len() + self.records.bucket_len(*bucket);
             for number in self.records.in_bucket(owner, *bucket) {
                 let record = self.records.get(number);
-                // Do not just remove a replica that the owner lacks. Ask for it: the answer names its new owner or its
-                // successor.
+                // Do not just remove a replica that the owner lacks. Ask for it: the answer names
+                // its new owner or its successor.
                 if record.version().heard <= at && !received.contains(&record.id) {
                     wanted.push((record.id.clone(), Some(record.version())));
                 }

@@ -13,7 +13,10 @@ fn digest_to(side: &mut Side, index: usize) -> Digest {
         Message::Digest(digest) if to == index => Some(digest),
         _ => None,
     };
-    side.poll().into_iter().find_map(find).expect("a digest is due")
+    side.poll()
+        .into_iter()
+        .find_map(find)
+        .expect("a digest is due")
 }
 
 #[test]
@@ -31,9 +34,19 @@ fn a_digest_follows_pending_states_without_waiting_for_their_ack() {
         .poll()
         .iter()
         .filter(|(index, _)| *index == 0)
-        .map(|(_, message)| if matches!(message, Message::Digest(_)) { "digest" } else { "sync" })
+        .map(|(_, message)| {
+            if matches!(message, Message::Digest(_)) {
+                "digest"
+            } else {
+                "sync"
+            }
+        })
         .collect();
-    assert_eq!(kinds, ["sync", "digest"], "what still waits for its window goes before it");
+    assert_eq!(
+        kinds,
+        ["sync", "digest"],
+        "what still waits for its window goes before it"
+    );
 }
 
 #[test]
@@ -50,14 +63,26 @@ fn owner_and_replica_count_the_same_publications_in_each_bucket() {
             match message {
                 Message::Sync { number, states } => {
                     for state in &states {
-                        let version = Version { node: OTHER.node, ..state.version };
-                        holder.learn(&PublicationState { owner: OTHER, version, ..PublicationState::clone(state) });
+                        let version = Version {
+                            node: OTHER.node,
+                            ..state.version
+                        };
+                        holder.learn(&PublicationState {
+                            owner: OTHER,
+                            version,
+                            ..PublicationState::clone(state)
+                        });
                     }
                     owner.taken(0, number);
                 }
                 Message::Digest(digest) => {
-                    let held: Vec<u32> = holder.held(OTHER).iter().map(|bucket| bucket.count).collect();
-                    let reported: Vec<u32> = digest.buckets.iter().map(|bucket| bucket.count).collect();
+                    let held: Vec<u32> = holder
+                        .held(OTHER)
+                        .iter()
+                        .map(|bucket| bucket.count)
+                        .collect();
+                    let reported: Vec<u32> =
+                        digest.buckets.iter().map(|bucket| bucket.count).collect();
                     assert_eq!(held, reported, "round {round}");
                 }
                 _ => {}
@@ -76,12 +101,18 @@ fn the_answer_to_an_older_digest_is_ignored() {
     let contents = |side: &mut Side, number, differ: &[u8]| {
         let now = side.now;
         side.member(0).progress.compared(now, number, differ);
-        side.poll().into_iter().find_map(|(_, message)| match message {
-            Message::Contents { buckets, .. } => Some(buckets),
-            _ => None,
-        })
+        side.poll()
+            .into_iter()
+            .find_map(|(_, message)| match message {
+                Message::Contents { buckets, .. } => Some(buckets),
+                _ => None,
+            })
     };
-    assert_eq!(contents(&mut side, number - 1, &[bucket]), None, "of an older digest");
+    assert_eq!(
+        contents(&mut side, number - 1, &[bucket]),
+        None,
+        "of an older digest"
+    );
     let buckets = contents(&mut side, number, &[bucket]).expect("told");
     assert_eq!((buckets.len(), buckets[0].states.len()), (1, 1));
     assert_eq!(side.member(0).progress.verified, None);
@@ -90,11 +121,18 @@ fn the_answer_to_an_older_digest_is_ignored() {
     let again = digest_to(&mut side, 0).number;
     assert_eq!(contents(&mut side, again, &[]), None);
     let now = side.now;
-    assert_eq!(side.member(0).progress.verified, Some(now), "sooner than usual");
+    assert_eq!(
+        side.member(0).progress.verified,
+        Some(now),
+        "sooner than usual"
+    );
 }
 
 fn contents(states: Vec<(PublicationId, Version, u64)>) -> impl Fn(&str) -> BucketContents {
-    move |client| BucketContents { bucket: digest::bucket(&of(client)), states: states.clone() }
+    move |client| BucketContents {
+        bucket: digest::bucket(&of(client)),
+        states: states.clone(),
+    }
 }
 
 #[test]
@@ -116,11 +154,16 @@ fn a_replica_that_its_owner_lacks_is_requested_and_not_removed() {
     let mut wanted = side.differences(OTHER, HybridTime(5), &nothing);
     wanted.sort();
     let version = Some(state_of(address, 5, OTHER, 2).version);
-    assert_eq!(wanted, [(of(address), version), (of("a"), version)], "the sender knows what became of them");
+    assert_eq!(
+        wanted,
+        [(of(address), version), (of("a"), version)],
+        "the sender knows what became of them"
+    );
     assert_eq!(side.expire(), [], "they stay until it has said that");
 }
 
-/// Regression: the scan of an empty bucket ran on into the next bucket, so a repair removed correct publications.
+/// Regression: the scan of an empty bucket ran on into the next bucket, so a repair removed correct
+/// publications.
 #[test]
 fn a_bucket_has_its_own_clients_only() {
     let mut side = Side::linked();
@@ -129,9 +172,15 @@ fn a_bucket_has_its_own_clients_only() {
     }
     let mut found = 0;
     for bucket in 0..=255 {
-        let nothing = [BucketContents { bucket, states: Vec::new() }];
+        let nothing = [BucketContents {
+            bucket,
+            states: Vec::new(),
+        }];
         let gone = side.differences(OTHER, HybridTime(9), &nothing);
-        assert!(gone.iter().all(|(id, _)| digest::bucket(id) == bucket), "bucket {bucket}: {gone:?}");
+        assert!(
+            gone.iter().all(|(id, _)| digest::bucket(id) == bucket),
+            "bucket {bucket}: {gone:?}"
+        );
         found += gone.len();
     }
     assert_eq!(found, 20);
@@ -140,7 +189,11 @@ fn a_bucket_has_its_own_clients_only() {
 #[test]
 fn a_differing_state_is_requested_unless_the_local_one_is_newer() {
     let mut side = Side::linked();
-    let version = |time| Version { time: SteadyTime(time), heard: HybridTime(time), node: OTHER.node };
+    let version = |time| Version {
+        time: SteadyTime(time),
+        heard: HybridTime(time),
+        node: OTHER.node,
+    };
     side.learn(&state_of("a", 5, OTHER, 1));
     let hash = digest::fingerprint(&state_of("a", 5, OTHER, 1));
     let mut wanted = |reported: (u64, u64)| {
@@ -148,7 +201,11 @@ fn a_differing_state_is_requested_unless_the_local_one_is_newer() {
         side.differences(OTHER, HybridTime(9), &[contents])
     };
     assert_eq!(wanted((5, hash)), []);
-    assert_eq!(wanted((5, hash ^ 1)), [(of("a"), Some(version(5)))], "the same version, and something else");
+    assert_eq!(
+        wanted((5, hash ^ 1)),
+        [(of("a"), Some(version(5)))],
+        "the same version, and something else"
+    );
     assert_eq!(wanted((6, hash)), [(of("a"), Some(version(5)))]);
     assert_eq!(wanted((4, hash)), [], "this node knows better");
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[1])])], "and says so");
@@ -160,8 +217,21 @@ fn a_differing_state_is_requested_unless_the_local_one_is_newer() {
 #[test]
 fn a_request_for_a_forgotten_publication_gets_a_slightly_newer_tombstone() {
     let mut side = Side::linked();
-    let theirs = Version { time: SteadyTime(7), heard: HybridTime(7), node: OTHER.node };
-    side.distro.send_requested(side.now, &mut side.members, OTHER.node, vec![(of("a"), Some(theirs)), (of("b"), None)]);
+    let theirs = Version {
+        time: SteadyTime(7),
+        heard: HybridTime(7),
+        node: OTHER.node,
+    };
+    side.distro.send_requested(
+        side.now,
+        &mut side.members,
+        OTHER.node,
+        vec![(of("a"), Some(theirs)), (of("b"), None)],
+    );
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[])])]);
-    assert_eq!(side.learn(&state_of("a", 8, THIRD, 1)), StateComparison::Newer, "whoever heard it later wins");
+    assert_eq!(
+        side.learn(&state_of("a", 8, THIRD, 1)),
+        StateComparison::Newer,
+        "whoever heard it later wins"
+    );
 }

@@ -1,8 +1,10 @@
-//! Heartbeat timeouts (Nacos `ClientBeatCheckTaskV2` with `UnhealthyInstanceChecker` and `ExpiredInstanceChecker`).
+//! Heartbeat timeouts (Nacos `ClientBeatCheckTaskV2` with `UnhealthyInstanceChecker` and
+//! `ExpiredInstanceChecker`).
 //!
-//! This module knows when each instance beat last. How long an instance may be silent is read from the registry. An instance
-//! becomes unhealthy after its timeout and is removed after its delete timeout: exactly then, where Nacos is up to 5 s late.
-//! If this node itself did not run for a while, all silence begins anew. This module never changes the registry.
+//! This module knows when each instance beat last. How long an instance may be silent is read from
+//! the registry. An instance becomes unhealthy after its timeout and is removed after its delete
+//! timeout: exactly then, where Nacos is up to 5 s late. If this node itself did not run for a
+//! while, all silence begins anew. This module never changes the registry.
 
 #[cfg(test)]
 #[path = "beats_test.rs"]
@@ -18,7 +20,8 @@ use crate::{
 /// What happens to a silent instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
-    /// It stays as it is for so many more milliseconds, because its heartbeat may be waiting for a silent member.
+    /// It stays as it is for so many more milliseconds, because its heartbeat may be waiting for a
+    /// silent member.
     Held(Millis),
     /// It is shown as unhealthy until it beats.
     Unhealthy,
@@ -54,10 +57,11 @@ struct BeatState {
 /// The heartbeats of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Beats {
-    /// All instances that must send heartbeats, each due no later than its timeout. A heartbeat only stores its time,
-    /// and the poll reschedules the instance. That keeps heartbeats cheap.
+    /// All instances that must send heartbeats, each due no later than its timeout. A heartbeat
+    /// only stores its time, and the poll reschedules the instance. That keeps heartbeats cheap.
     beating: DelayedTasks<BeatKey, BeatState>,
-    /// When this node last began to run again after a pause, or joined others. All instances count as heard then.
+    /// When this node last began to run again after a pause, or joined others. All instances count
+    /// as heard then.
     restarted: Tick,
     /// When [`Beats::poll`] last ran. Only the check of the invariants reads this.
     last_poll: Tick,
@@ -73,35 +77,57 @@ pub(crate) struct Beats {
 impl Beats {
     /// The current gauges and counters, for metrics.
     pub(crate) fn counts(&self) -> HealthCounts {
-        HealthCounts { beating: self.beating.len(), ..self.counts }
+        HealthCounts {
+            beating: self.beating.len(),
+            ..self.counts
+        }
     }
 
-    /// When [`Beats::poll`] must next check an instance for a heartbeat timeout. `None` if no instance can time out.
+    /// When [`Beats::poll`] must next check an instance for a heartbeat timeout. `None` if no
+    /// instance can time out.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        self.beating.next_due().filter(|due| *due < Tick(Millis::MAX))
+        self.beating
+            .next_due()
+            .filter(|due| *due < Tick(Millis::MAX))
     }
 
-    /// Starts the heartbeat timeout of the instance that `client` publishes for `service`. Call it again when the
-    /// instance becomes healthy, because a healthy instance has an earlier deadline.
-    pub(crate) fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
+    /// Starts the heartbeat timeout of the instance that `client` publishes for `service`. Call it
+    /// again when the instance becomes healthy, because a healthy instance has an earlier deadline.
+    pub(crate) fn watch(
+        &mut self,
+        now: Tick,
+        service: ServiceNo,
+        client: ClientNo,
+        registry: &Registry,
+    ) {
         let key = (service, client);
         let due = deadline(&published(registry, key).instances()[0], now);
         let registered = self.beating.get(key).and_then(|beating| beating.registered);
-        self.beating.add(key, BeatState { last: now, registered, is_held: false }, due);
+        self.beating.add(
+            key,
+            BeatState {
+                last: now,
+                registered,
+                is_held: false,
+            },
+            due,
+        );
     }
 
-    /// Records that the client has just registered this instance at this node, so that `may_be_stale` is false for it
-    /// and its heartbeats no longer cause a new registration. Call it after `watch`.
+    /// Records that the client has just registered this instance at this node, so that
+    /// `may_be_stale` is false for it and its heartbeats no longer cause a new registration. Call
+    /// it after `watch`.
     pub(crate) fn confirm(&mut self, service: ServiceNo, client: ClientNo) {
         if let Some(beating) = self.beating.get_mut((service, client)) {
             beating.registered = Some(self.epoch);
         }
     }
 
-    /// Marks the content of all instances as possibly stale, so that each client registers again after its next
-    /// heartbeat.
+    /// Marks the content of all instances as possibly stale, so that each client registers again
+    /// after its next heartbeat.
     ///
-    /// This follows a change of the members: another node may have accepted a write that it could not forward.
+    /// This follows a change of the members: another node may have accepted a write that it could
+    /// not forward.
     pub(crate) fn mark_all_stale(&mut self) {
         self.epoch = self.epoch.wrapping_add(1);
     }
@@ -111,47 +137,58 @@ impl Beats {
         self.restarted = now;
     }
 
-    /// Records that a member is silent at `now`. Healthy instances with the default timeouts that have sent no
-    /// heartbeat since then stay healthy until `lease` milliseconds after their last one.
+    /// Records that a member is silent at `now`. Healthy instances with the default timeouts that
+    /// have sent no heartbeat since then stay healthy until `lease` milliseconds after their last
+    /// one.
     ///
-    /// Java 1.4.8 sends each heartbeat to a random node, and waits 50 s for the answer before it tries another.
+    /// Java 1.4.8 sends each heartbeat to a random node, and waits 50 s for the answer before it
+    /// tries another.
     pub(crate) fn hold(&mut self, now: Tick, lease: Millis) {
         self.hold = (now, lease);
     }
 
-    /// Whether another node may have accepted a newer registration of an instance, because the client has not
-    /// registered here since the takeover or since [`Beats::mark_all_stale`]. False if no heartbeats are expected of
-    /// it.
+    /// Whether another node may have accepted a newer registration of an instance, because the
+    /// client has not registered here since the takeover or since [`Beats::mark_all_stale`]. False
+    /// if no heartbeats are expected of it.
     pub(crate) fn may_be_stale(&self, service: ServiceNo, client: ClientNo) -> bool {
-        self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
+        self.beating
+            .get((service, client))
+            .is_some_and(|beating| beating.registered != Some(self.epoch))
     }
 
-    /// The milliseconds since this node received the last heartbeat of an instance, as proof that its client is alive
-    /// here. `None` if this node expects no heartbeats of it, if its timeout is over, or if the client has not
-    /// registered here since a takeover.
+    /// The milliseconds since this node received the last heartbeat of an instance, as proof that
+    /// its client is alive here. `None` if this node expects no heartbeats of it, if its timeout is
+    /// over, or if the client has not registered here since a takeover.
     pub(crate) fn silence(&self, now: Tick, key: BeatKey, registry: &Registry) -> Option<Millis> {
-        let silence = now.since(self.beating.get(key).filter(|beating| beating.registered.is_some())?.last);
+        let silence = now.since(
+            self.beating
+                .get(key)
+                .filter(|beating| beating.registered.is_some())?
+                .last,
+        );
         (silence < published(registry, key).instances()[0].heart_beat().timeout).then_some(silence)
     }
 
-    /// Stops the heartbeat timeout of an instance, because it was removed, needs no more heartbeats, or has another
-    /// owner now. Does not change the registry.
+    /// Stops the heartbeat timeout of an instance, because it was removed, needs no more
+    /// heartbeats, or has another owner now. Does not change the registry.
     pub(crate) fn forget(&mut self, service: ServiceNo, client: ClientNo) {
         self.beating.remove((service, client));
     }
 
-    /// Stores the time of a heartbeat, without changing the health of the instance. Returns false, and does nothing, if
-    /// this node expects no heartbeats of it.
+    /// Stores the time of a heartbeat, without changing the health of the instance. Returns false,
+    /// and does nothing, if this node expects no heartbeats of it.
     pub(crate) fn beat(&mut self, now: Tick, service: ServiceNo, client: ClientNo) -> bool {
-        let Some(beating) = self.beating.get_mut((service, client)) else { return false };
+        let Some(beating) = self.beating.get_mut((service, client)) else {
+            return false;
+        };
         beating.last = now;
         beating.is_held = false;
         true
     }
 
-    /// Checks one batch of due instances. Returns those whose timeout has a consequence, each with its silence in
-    /// milliseconds. The caller must apply the consequences before it calls again. `may_remove` lets self-preservation
-    /// delay a removal.
+    /// Checks one batch of due instances. Returns those whose timeout has a consequence, each with
+    /// its silence in milliseconds. The caller must apply the consequences before it calls again.
+    /// `may_remove` lets self-preservation delay a removal.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
@@ -162,7 +199,9 @@ impl Beats {
 
         self.last_poll = now;
         for _ in 0..limits::SILENT_PER_POLL {
-            let Some(((service, client), mut beating)) = self.beating.pop_due(now) else { break };
+            let Some(((service, client), mut beating)) = self.beating.pop_due(now) else {
+                break;
+            };
             let publisher = published(registry, (service, client));
             let instance = &publisher.instances()[0];
             let last = beating.last.max(self.restarted);
@@ -175,12 +214,18 @@ impl Beats {
             let timeout = deadline(instance, last);
             let due = if is_held {
                 if !std::mem::replace(&mut beating.is_held, true) {
-                    silent.push((service, client, now.since(last), Silence::Held(lease - now.since(last))));
+                    silent.push((
+                        service,
+                        client,
+                        now.since(last),
+                        Silence::Held(lease - now.since(last)),
+                    ));
                 }
                 // Not later than the timeout of a heartbeat that arrives now.
                 (last + lease).min(now + unhealthy_after)
             } else if (timeout..timeout + 2 * self.queue_delay).contains(&now) {
-                // Twice the delay: a heartbeat may need one turn for its connection, and one for itself.
+                // Twice the delay: a heartbeat may need one turn for its connection, and one for
+                // itself.
                 (timeout + 2 * self.queue_delay).min(now + unhealthy_after.min(removed_after))
             } else if now.since(last) >= removed_after {
                 if may_remove(service) {
@@ -204,10 +249,13 @@ impl Beats {
     /// Panics when an instance is watched that is not published, or would be found silent too late.
     pub(crate) fn assert_invariants(&self, registry: &Registry) {
         for (key, due) in self.beating.all() {
-            let last = self.beating.get(key).map_or(self.restarted, |beating| beating.last.max(self.restarted));
+            let last = self
+                .beating
+                .get(key)
+                .map_or(self.restarted, |beating| beating.last.max(self.restarted));
             let counts = deadline(&published(registry, key).instances()[0], last);
-            // A timeout that had ended by the last poll may be due later, because self-preservation or a lease delays
-            // it.
+            // A timeout that had ended by the last poll may be due later, because self-preservation
+            // or a lease delays it.
             assert!(
                 due <= counts || counts <= self.last_poll,
                 "the timer is due at {due:?}, after the timeout at {counts:?}"
@@ -217,18 +265,26 @@ impl Beats {
     }
 }
 
-/// The publication of an instance that sends heartbeats. It has exactly one instance. Panics if the registry lacks it.
+/// The publication of an instance that sends heartbeats. It has exactly one instance. Panics if the
+/// registry lacks it.
 fn published(registry: &Registry, (service, client): BeatKey) -> SharedPublisher {
-    registry.publisher(service, client).expect("an instance that beats is published")
+    registry
+        .publisher(service, client)
+        .expect("an instance that beats is published")
 }
 
-/// The milliseconds of silence after which an instance is unhealthy, and after which it is removed. Both are
-/// `Millis::MAX` if it never expires.
+/// The milliseconds of silence after which an instance is unhealthy, and after which it is removed.
+/// Both are `Millis::MAX` if it never expires.
 ///
-/// [`limits::LEAST_SILENCE_MILLIS`] is the minimum for a removal. It also replaces a health timeout below one second,
-/// which was probably meant in seconds.
+/// [`limits::LEAST_SILENCE_MILLIS`] is the minimum for a removal. It also replaces a health timeout
+/// below one second, which was probably meant in seconds.
 fn timeouts(instance: &Instance) -> (Millis, Millis) {
-    let HeartBeat { timeout, delete_timeout, expires, .. } = instance.heart_beat();
+    let HeartBeat {
+        timeout,
+        delete_timeout,
+        expires,
+        ..
+    } = instance.heart_beat();
     let least = limits::LEAST_SILENCE_MILLIS;
     if !expires {
         return (Millis::MAX, Millis::MAX);
@@ -237,8 +293,13 @@ fn timeouts(instance: &Instance) -> (Millis, Millis) {
     (unhealthy_after, delete_timeout.max(least))
 }
 
-/// When an instance whose last heartbeat came at `last` becomes unhealthy or is removed, whichever is next.
+/// When an instance whose last heartbeat came at `last` becomes unhealthy or is removed, whichever
+/// is next.
 fn deadline(instance: &Instance, last: Tick) -> Tick {
     let (unhealthy_after, removed_after) = timeouts(instance);
-    last + if instance.healthy { unhealthy_after.min(removed_after) } else { removed_after }
+    last + if instance.healthy {
+        unhealthy_after.min(removed_after)
+    } else {
+        removed_after
+    }
 }

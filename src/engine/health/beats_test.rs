@@ -1,4 +1,5 @@
-//! The timers of heartbeats: when they expire, and how many one poll handles. `node/beat_test.rs` tests a whole node.
+//! The timers of heartbeats: when they expire, and how many one poll handles. `node/beat_test.rs`
+//! tests a whole node.
 
 use roster_model::{ClientId, HybridTime, Publication, Published, ServiceKey};
 
@@ -13,12 +14,20 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let limits =
-            RegistryLimits { empty_service_expiry: 60_000, encodings: 0, client: 64 << 20, metadata: 64 << 10 };
-        Self { registry: Registry::new(limits), beats: Beats::default() }
+        let limits = RegistryLimits {
+            empty_service_expiry: 60_000,
+            encodings: 0,
+            client: 64 << 20,
+            metadata: 64 << 10,
+        };
+        Self {
+            registry: Registry::new(limits),
+            beats: Beats::default(),
+        }
     }
 
-    /// Changes the registry. Checks no invariants, because they hold only after all outcomes of a poll are applied.
+    /// Changes the registry. Checks no invariants, because they hold only after all outcomes of a
+    /// poll are applied.
     fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.registry.advance(Tick(0), HybridTime::default());
         let result = change(&mut self.registry);
@@ -30,11 +39,23 @@ impl Scene {
         result
     }
 
-    /// Registers an instance at tick 0, with the timeouts `times` in its metadata, and starts its heartbeat timer.
+    /// Registers an instance at tick 0, with the timeouts `times` in its metadata, and starts its
+    /// heartbeat timer.
     fn watch(&mut self, port: u16, times: &[(&str, &str)]) -> BeatKey {
-        let (client, service) = (ClientId::address("10.0.0.1", port), ServiceKey::new("", "", "s").expect("legal"));
-        let metadata = times.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        let instance = Instance { ip: "10.0.0.1".into(), port, metadata, ..Instance::default() };
+        let (client, service) = (
+            ClientId::address("10.0.0.1", port),
+            ServiceKey::new("", "", "s").expect("legal"),
+        );
+        let metadata = times
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        let instance = Instance {
+            ip: "10.0.0.1".into(),
+            port,
+            metadata,
+            ..Instance::default()
+        };
         let publication = Publication::newest(Published::One(instance));
         let registered = self.change(|registry| registry.register(&client, &service, publication));
         let (service, client) = registered.expect("not refused");
@@ -50,7 +71,9 @@ impl Scene {
             self.change(|registry| match outcome {
                 Silence::Held(_) => {}
                 Silence::Unhealthy => registry.set_healthy(*service, *client, false),
-                Silence::Removed => assert!(registry.deregister(*service, *client), "it was published"),
+                Silence::Removed => {
+                    assert!(registry.deregister(*service, *client), "it was published")
+                }
             });
         }
         self.beats.assert_invariants(&self.registry);
@@ -69,7 +92,14 @@ fn heartbeat_timeouts_end_exactly_on_time() {
     assert_eq!(scene.poll(29_999), []);
     assert_eq!(scene.poll(30_000), [Silence::Removed]);
     assert_eq!(scene.beats.next_due(), None);
-    assert_eq!(scene.beats.counts(), HealthCounts { beating: 0, unhealthy: 1, removed: 1 });
+    assert_eq!(
+        scene.beats.counts(),
+        HealthCounts {
+            beating: 0,
+            unhealthy: 1,
+            removed: 1
+        }
+    );
 }
 
 #[test]
@@ -131,7 +161,13 @@ fn timeouts_given_in_seconds_by_mistake_are_raised_to_the_minimum() {
 #[test]
 fn an_instance_may_be_unhealthy_but_not_gone_before_five_seconds() {
     let mut scene = Scene::new();
-    scene.watch(80, &[("preserved.heart.beat.timeout", "2000"), ("preserved.ip.delete.timeout", "2000")]);
+    scene.watch(
+        80,
+        &[
+            ("preserved.heart.beat.timeout", "2000"),
+            ("preserved.ip.delete.timeout", "2000"),
+        ],
+    );
     assert_eq!(scene.poll(2_000), [Silence::Unhealthy]);
     assert_eq!(scene.poll(4_999), []);
     assert_eq!(scene.poll(5_000), [Silence::Removed]);
@@ -141,7 +177,13 @@ fn an_instance_may_be_unhealthy_but_not_gone_before_five_seconds() {
 fn timeouts_that_overflow_never_end() {
     let mut scene = Scene::new();
     let never = "99999999999999999999999";
-    scene.watch(80, &[("preserved.heart.beat.timeout", never), ("preserved.ip.delete.timeout", never)]);
+    scene.watch(
+        80,
+        &[
+            ("preserved.heart.beat.timeout", never),
+            ("preserved.ip.delete.timeout", never),
+        ],
+    );
     assert_eq!(scene.poll(i64::MAX as u64 / 2), []);
 }
 
@@ -153,7 +195,11 @@ fn one_poll_handles_a_bounded_number_of_timeouts() {
         scene.watch(port, &[]);
     }
     assert_eq!(scene.poll(15_000).len(), limits::SILENT_PER_POLL);
-    assert_eq!(scene.beats.next_due(), Some(Tick(15_000)), "to be called again");
+    assert_eq!(
+        scene.beats.next_due(),
+        Some(Tick(15_000)),
+        "to be called again"
+    );
     assert_eq!(scene.poll(15_000).len(), 10);
     assert_eq!(scene.beats.counts().beating, usize::from(all));
 }
@@ -165,5 +211,8 @@ fn a_removed_instance_loses_its_timer() {
     scene.change(|registry| registry.disconnect(&ClientId::address("10.0.0.1", 80)));
     scene.beats.assert_invariants(&scene.registry);
     assert!(!scene.beats.beat(Tick(1), service, client));
-    assert_eq!((scene.beats.next_due(), scene.beats.counts().beating), (None, 0));
+    assert_eq!(
+        (scene.beats.next_due(), scene.beats.counts().beating),
+        (None, 0)
+    );
 }

@@ -1,16 +1,18 @@
 //! Schedules the probes of this node, and turns their results into health changes.
 //!
-//! Each probed instance has one *slot* in each interval: a time that follows from a hash of the instance and from the
-//! hybrid clock, which all nodes share. So probes are spread evenly, and a node that takes over an instance keeps its
-//! rhythm.
+//! Each probed instance has one *slot* in each interval: a time that follows from a hash of the
+//! instance and from the hybrid clock, which all nodes share. So probes are spread evenly, and a
+//! node that takes over an instance keeps its rhythm.
 //!
-//! A result that does not arrive in time is lost, and says nothing about the instance. It is the same when this node could not
-//! make the probe, or did not run meanwhile. A node that does not hear most of the others does not probe at all: its own network
-//! may be broken, and the others probe in its place.
+//! A result that does not arrive in time is lost, and says nothing about the instance. It is the
+//! same when this node could not make the probe, or did not run meanwhile. A node that does not
+//! hear most of the others does not probe at all: its own network may be broken, and the others
+//! probe in its place.
 
 use compact_str::{CompactString, format_compact};
 use roster_model::{
-    ClientId, Fingerprint, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches, Tick, limits,
+    ClientId, Fingerprint, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches,
+    Tick, limits,
 };
 use roster_wire::peer::{MemberState, Phase};
 
@@ -23,8 +25,8 @@ use crate::{
 /// An instance, by its place in what a client publishes for a service.
 type ProbeKey = (ServiceNo, ClientNo, u32);
 
-/// A node that counts as dead has made no probes for so long. Nodes send a heartbeat every 500 ms, and the others wait 2 s for the
-/// next one.
+/// A node that counts as dead has made no probes for so long. Nodes send a heartbeat every 500 ms,
+/// and the others wait 2 s for the next one.
 const DEAD: Millis = 1_500;
 
 /// Identifies a probe. The result must have the same.
@@ -107,7 +109,8 @@ struct OwnProbes {
 }
 
 impl ProbedInstance {
-    /// When to check the instance again: at its next probe, or earlier, because an operator may shorten the interval.
+    /// When to check the instance again: at its next probe, or earlier, because an operator may
+    /// shorten the interval.
     fn next_check(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
         let wait = match self.own.as_ref().and_then(|own| own.first) {
             Some(first) => first.since(now),
@@ -143,30 +146,46 @@ impl ProbeScheduler {
     /// A scheduler without instances, with the default switches.
     pub(crate) fn new() -> Self {
         let switches = Switches::default();
-        Self { is_enabled: switches.checks(), times: switches.check_times(), ..Self::default() }
+        Self {
+            is_enabled: switches.checks(),
+            times: switches.check_times(),
+            ..Self::default()
+        }
     }
 
     /// The current gauges and counters, for metrics.
     pub(crate) fn counts(&self) -> ProbeCounts {
-        ProbeCounts { instances: self.instances.len(), ..self.counts }
+        ProbeCounts {
+            instances: self.instances.len(),
+            ..self.counts
+        }
     }
 
-    /// Applies the cluster's switches: whether to probe at all, and how many results change the health.
+    /// Applies the cluster's switches: whether to probe at all, and how many results change the
+    /// health.
     pub(crate) fn switch(&mut self, switches: &Switches) {
         self.is_enabled = switches.checks();
         self.times = switches.check_times();
     }
 
-    /// When [`ProbeScheduler::poll`] must next check whether an instance is due for a probe. `None` if no instance can
-    /// be probed.
+    /// When [`ProbeScheduler::poll`] must next check whether an instance is due for a probe. `None`
+    /// if no instance can be probed.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         self.instances.next_due()
     }
 
-    /// Updates the schedule after a publication changed: adds its new instances, and drops those that are gone or not
-    /// probed. `time` is hybrid time.
-    pub(crate) fn follow(&mut self, now: Tick, time: Millis, location: (ServiceNo, ClientNo), registry: &Registry) {
-        let Some(publisher) = registry.publisher(location.0, location.1) else { return };
+    /// Updates the schedule after a publication changed: adds its new instances, and drops those
+    /// that are gone or not probed. `time` is hybrid time.
+    pub(crate) fn follow(
+        &mut self,
+        now: Tick,
+        time: Millis,
+        location: (ServiceNo, ClientNo),
+        registry: &Registry,
+    ) {
+        let Some(publisher) = registry.publisher(location.0, location.1) else {
+            return;
+        };
         let is_persistent = publisher.client.id.is_persistent();
         let can_be_probed = |instance: &Instance| instance.can_be_probed(is_persistent);
         if !publisher.instances().iter().any(can_be_probed) {
@@ -181,8 +200,16 @@ impl ProbeScheduler {
             }
             self.instances.remove(key(index));
             if let Some(hash) = hash {
-                let new = ProbedInstance { hash, handled_until: time + limits::PROBE_FIRST_MILLIS, own: None };
-                let due = new.next_check(now, time, &registry.probe(location.0, location.1, index as usize).1);
+                let new = ProbedInstance {
+                    hash,
+                    handled_until: time + limits::PROBE_FIRST_MILLIS,
+                    own: None,
+                };
+                let due = new.next_check(
+                    now,
+                    time,
+                    &registry.probe(location.0, location.1, index as usize).1,
+                );
                 self.instances.add(key(index), new, due);
             }
         }
@@ -196,22 +223,34 @@ impl ProbeScheduler {
 
     /// Stops probing the instances of a publication from the index `count` on.
     fn truncate(&mut self, (service, client): (ServiceNo, ClientNo), count: u32) {
-        while let Some(key) = self.instances.first_in((service, client, count)..=(service, client, u32::MAX)) {
+        while let Some(key) = self
+            .instances
+            .first_in((service, client, count)..=(service, client, u32::MAX))
+        {
             self.instances.remove(key);
         }
     }
 
-    /// Records when responsibilities changed, so that the first probe after a takeover keeps its distance from the last
-    /// probe of the previous node. Call it after each change of the members.
+    /// Records when responsibilities changed, so that the first probe after a takeover keeps its
+    /// distance from the last probe of the previous node. Call it after each change of the members.
     pub(crate) fn apply_member_changes(&mut self, now: Tick, before: &Cluster, cluster: &Cluster) {
         if !before.has_same_owners(cluster) {
             // A death does not shorten the wait after the change before it.
-            let waited = self.silence + now.since(std::mem::replace(&mut self.last_reassignment, now));
+            let waited =
+                self.silence + now.since(std::mem::replace(&mut self.last_reassignment, now));
             let died = |peer: &Peer| {
-                let before = before.peers.iter().find(|known| known.listed_address == peer.listed_address);
-                peer.state == MemberState::Down && before.is_some_and(|before| before.state != MemberState::Down)
+                let before = before
+                    .peers
+                    .iter()
+                    .find(|known| known.listed_address == peer.listed_address);
+                peer.state == MemberState::Down
+                    && before.is_some_and(|before| before.state != MemberState::Down)
             };
-            self.silence = if cluster.peers.iter().any(died) { DEAD.min(waited) } else { 0 };
+            self.silence = if cluster.peers.iter().any(died) {
+                DEAD.min(waited)
+            } else {
+                0
+            };
         }
         if is_cut_off(before) && !is_cut_off(cluster) {
             self.resumed = now;
@@ -220,8 +259,8 @@ impl ProbeScheduler {
         }
     }
 
-    /// Treats all instances as newly taken over after a pause of this node, because another node may have probed them
-    /// meanwhile.
+    /// Treats all instances as newly taken over after a pause of this node, because another node
+    /// may have probed them meanwhile.
     pub(crate) fn resume_after_pause(&mut self, now: Tick) {
         self.awake = now;
         self.resumed = now;
@@ -229,7 +268,8 @@ impl ProbeScheduler {
         self.silence = 0;
     }
 
-    /// Checks one batch of due instances, and returns the probes that this node must run. `time` is hybrid time.
+    /// Checks one batch of due instances, and returns the probes that this node must run. `time` is
+    /// hybrid time.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
@@ -240,19 +280,36 @@ impl ProbeScheduler {
         let may_probe = self.is_enabled && cluster.phase == Phase::Serving && !is_cut_off(cluster);
         let mut probes = Vec::new();
         for _ in 0..limits::PROBES_PER_POLL {
-            let Some((key, mut probed)) = self.instances.pop_due(now) else { break };
+            let Some((key, mut probed)) = self.instances.pop_due(now) else {
+                break;
+            };
             let (probe, pace, _) = registry.probe(key.0, key.1, key.2 as usize);
             let slot = last_slot(time, probed.hash, pace.interval());
             let mut own = probed.own.as_deref().cloned().unwrap_or_default();
             // A shorter interval may have been set meanwhile.
             own.first = own.first.map(|first| first.min(now + pace.interval()));
-            if own.first.map_or(slot > probed.handled_until, |first| first <= now) {
+            if own
+                .first
+                .map_or(slot > probed.handled_until, |first| first <= now)
+            {
                 let is_ours = |probe: &Probe| {
-                    may_probe && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
+                    may_probe
+                        && cluster.responsible(&ClientId::address(&probe.ip, probe.port))
+                            == cluster.this.node
                 };
-                let late = if own.first.take().is_some() { 0 } else { time - slot };
+                let late = if own.first.take().is_some() {
+                    0
+                } else {
+                    time - slot
+                };
                 let is_alone = cluster.peers.is_empty();
-                probes.extend(self.begin(now, (key, &mut own), probe.filter(is_ours), (&pace, late), is_alone));
+                probes.extend(self.begin(
+                    now,
+                    (key, &mut own),
+                    probe.filter(is_ours),
+                    (&pace, late),
+                    is_alone,
+                ));
             }
             if own.ours.is_some() || probed.own.is_some() {
                 **probed.own.get_or_insert_default() = own;
@@ -264,8 +321,9 @@ impl ProbeScheduler {
         probes
     }
 
-    /// Starts a due probe, which is `late` milliseconds behind its slot. Returns None if the probe is postponed after a
-    /// takeover, or skipped as too early or too late. `probe` is None if this node must not probe the instance.
+    /// Starts a due probe, which is `late` milliseconds behind its slot. Returns None if the probe
+    /// is postponed after a takeover, or skipped as too early or too late. `probe` is None if this
+    /// node must not probe the instance.
     fn begin(
         &mut self,
         now: Tick,
@@ -275,7 +333,10 @@ impl ProbeScheduler {
         is_alone: bool,
     ) -> Option<ScheduledProbe> {
         self.counts.lost += u64::from(own.running.take().is_some());
-        let since = own.ours.filter(|since| *since >= self.resumed).unwrap_or(now);
+        let since = own
+            .ours
+            .filter(|since| *since >= self.resumed)
+            .unwrap_or(now);
         own.ours = probe.is_some().then_some(since);
         let probe = probe?;
         // Another node may have probed it just before this one became responsible.
@@ -284,22 +345,34 @@ impl ProbeScheduler {
             own.first = Some(now + pause);
             return None;
         }
-        // What was due while this node did not run is not made up for, or all of it would come at once. If the clock jumps,
-        // moments follow each other faster.
-        let is_early = own.begun.is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
+        // What was due while this node did not run is not made up for, or all of it would come at
+        // once. If the clock jumps, moments follow each other faster.
+        let is_early = own
+            .begun
+            .is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
         if is_early || late > now.since(self.awake).min(pace.interval() / 2) {
             self.counts.skipped += 1;
             return None;
         }
         self.last_number += 1;
         own.begun = Some(now);
-        own.running = Some((self.last_number, now + probe.timeout + limits::MIN_PAUSE_MILLIS));
-        Some(ScheduledProbe { id: ProbeId { instance, number: self.last_number }, probe, late })
+        own.running = Some((
+            self.last_number,
+            now + probe.timeout + limits::MIN_PAUSE_MILLIS,
+        ));
+        Some(ScheduledProbe {
+            id: ProbeId {
+                instance,
+                number: self.last_number,
+            },
+            probe,
+            late,
+        })
     }
 
-    /// Counts the result of a probe. Returns the health change for the caller to apply, once enough results in a row
-    /// contradict the current health. Late, unknown and unexpected results change no health. `node` is the address of
-    /// this node, for the reason text.
+    /// Counts the result of a probe. Returns the health change for the caller to apply, once enough
+    /// results in a row contradict the current health. Late, unknown and unexpected results change
+    /// no health. `node` is the address of this node, for the reason text.
     pub(crate) fn record_result(
         &mut self,
         now: Tick,
@@ -324,12 +397,21 @@ impl ProbeScheduler {
         };
         self.counts.passed += u64::from(passed);
         self.counts.failed += u64::from(!passed);
-        probed.streak = (passed, if probed.streak.0 == passed { probed.streak.1.saturating_add(1) } else { 1 });
+        probed.streak = (
+            passed,
+            if probed.streak.0 == passed {
+                probed.streak.1.saturating_add(1)
+            } else {
+                1
+            },
+        );
         let (service, client, index) = id.instance;
         let (probe, pace, worked) = registry.probe(service, client, index as usize);
         let needed = match passed {
             true => pace.recoveries.unwrap_or(self.times),
-            false => pace.failures.unwrap_or(if certain { 1 } else { self.times }),
+            false => pace
+                .failures
+                .unwrap_or(if certain { 1 } else { self.times }),
         };
         if probe.is_none() || worked == passed || probed.streak.1 < needed {
             return None;
@@ -337,7 +419,12 @@ impl ProbeScheduler {
         self.counts.recovered += u64::from(passed);
         self.counts.unhealthy += u64::from(!passed);
         let reason = format_compact!("{found}, {needed} of {needed} from node {node}");
-        Some(HealthChange { location: (service, client), index: index as usize, healthy: passed, reason })
+        Some(HealthChange {
+            location: (service, client),
+            index: index as usize,
+            healthy: passed,
+            reason,
+        })
     }
 
     /// Panics when an instance is not probed although it should be, or the other way round.
@@ -347,9 +434,16 @@ impl ProbeScheduler {
             let number = registry.number_of(&service).expect("it was just found");
             for (client, publisher) in &service.view().publications {
                 for (index, instance) in (0..).zip(publisher.instances()) {
-                    let known = self.instances.get((number, *client, index)).map(|probed| probed.hash);
+                    let known = self
+                        .instances
+                        .get((number, *client, index))
+                        .map(|probed| probed.hash);
                     let can_be_probed = instance.can_be_probed(publisher.client.id.is_persistent());
-                    assert_eq!(known, can_be_probed.then(|| hash(&service.key, instance)), "{instance:?}");
+                    assert_eq!(
+                        known,
+                        can_be_probed.then(|| hash(&service.key, instance)),
+                        "{instance:?}"
+                    );
                     count += usize::from(can_be_probed);
                 }
             }
@@ -359,15 +453,19 @@ impl ProbeScheduler {
     }
 }
 
-/// Whether more than half of the other members are suspect. This node's own network may then be broken, so it must not
-/// probe. Members that are confirmed down are not suspect.
+/// Whether more than half of the other members are suspect. This node's own network may then be
+/// broken, so it must not probe. Members that are confirmed down are not suspect.
 fn is_cut_off(cluster: &Cluster) -> bool {
-    let silent = cluster.peers.iter().filter(|peer| peer.state == MemberState::Suspect).count();
+    let silent = cluster
+        .peers
+        .iter()
+        .filter(|peer| peer.state == MemberState::Suspect)
+        .count();
     silent * 2 > cluster.peers.len()
 }
 
-/// The hash of an instance's service and address. It decides at which moment in each interval the instance is probed.
-/// All nodes compute the same, so a node that takes over keeps the rhythm.
+/// The hash of an instance's service and address. It decides at which moment in each interval the
+/// instance is probed. All nodes compute the same, so a node that takes over keeps the rhythm.
 fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
     let mut hash = Fingerprint::default();
     hash.service(service);
@@ -377,8 +475,8 @@ fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
     hash.finish()
 }
 
-/// The latest scheduled probe time that is not after `time`, in hybrid time. Probes are `interval` apart, with an
-/// offset from the instance's `hash` that spreads them evenly.
+/// The latest scheduled probe time that is not after `time`, in hybrid time. Probes are `interval`
+/// apart, with an offset from the instance's `hash` that spreads them evenly.
 fn last_slot(time: Millis, hash: u64, interval: Millis) -> Millis {
     time.saturating_sub((time + interval - hash % interval) % interval)
 }

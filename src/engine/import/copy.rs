@@ -1,15 +1,16 @@
 //! Decides what a migration does with one persistent value, by a three-way comparison.
 //!
-//! The state machine has the digest that the value had when both sides were last equal. So any node can tell which side
-//! has changed it, and an interrupted copy goes on.
+//! The state machine has the digest that the value had when both sides were last equal. So any node
+//! can tell which side has changed it, and an interrupted copy goes on.
 
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessOperation, Amended, AmendedMetadata, Amendment, Audience, ChangedBy, ClusterMetadata,
-    CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, NamespaceOperation, PersistentOperation,
-    ProbePace, Proposal, RoleMember, ServiceMetadata, ValueCopy,
+    ADMIN_ROLE, AccessOperation, Amended, AmendedMetadata, Amendment, Audience, ChangedBy,
+    ClusterMetadata, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation,
+    NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember, ServiceMetadata,
+    ValueCopy,
 };
 use roster_wire::raft::encode;
 use thiserror::Error;
@@ -31,8 +32,8 @@ pub enum CopyConflict {
     Admin,
 }
 
-/// The hash of those parts of a value that both Nacos and Roster can store, to tell which side changed it. `None` for
-/// default settings of a service or cluster, which thus count as absent.
+/// The hash of those parts of a value that both Nacos and Roster can store, to tell which side
+/// changed it. `None` for default settings of a service or cluster, which thus count as absent.
 pub fn digest(value: &CommittedValue) -> Option<u64> {
     let text = |text: &Option<CompactString>| text.clone().unwrap_or_default();
     let encoded = match value {
@@ -40,25 +41,36 @@ pub fn digest(value: &CommittedValue) -> Option<u64> {
             encode(Some(metadata).filter(|set| **set != ServiceMetadata::default())?)
         }
         CommittedValue::Cluster { metadata, .. } => {
-            let metadata = ClusterMetadata { pace: ProbePace::default(), ..metadata.clone() };
+            let metadata = ClusterMetadata {
+                pace: ProbePace::default(),
+                ..metadata.clone()
+            };
             encode(&Some(metadata).filter(|set| *set != ClusterMetadata::default())?)
         }
         CommittedValue::Config(config) if config.audience == Audience::All => {
             let of = &config.attributes;
             let tags = config.attributes.each_tag().collect::<BTreeSet<_>>();
-            encode(&(&config.md5, of.format, text(&of.description), text(&of.app), tags))
+            encode(&(
+                &config.md5,
+                of.format,
+                text(&of.description),
+                text(&of.app),
+                tags,
+            ))
         }
         CommittedValue::Config(gray) => encode(&(&gray.md5, &gray.audience)),
-        CommittedValue::Namespace(namespace) => encode(&(&namespace.name, text(&namespace.description))),
+        CommittedValue::Namespace(namespace) => {
+            encode(&(&namespace.name, text(&namespace.description)))
+        }
         CommittedValue::User(user) => encode(&user.password),
         other => encode(other),
     };
     Some(xxh3_64(&encoded))
 }
 
-/// Plans how to make Roster's value for `key` equal to `theirs`, the value in Nacos. `None` if there is nothing to do.
-/// Fails if the value was changed in Roster, unless `overwrite` is set, or if an admin would change. `by` is the author
-/// of a removal.
+/// Plans how to make Roster's value for `key` equal to `theirs`, the value in Nacos. `None` if
+/// there is nothing to do. Fails if the value was changed in Roster, unless `overwrite` is set, or
+/// if an admin would change. `by` is the author of a removal.
 pub fn plan_copy(
     state: &State,
     key: &CommittedKey,
@@ -69,14 +81,25 @@ pub fn plan_copy(
     let ours = state.get(key);
     let base = state.copied(key);
     let [own, wanted] = [&ours, &theirs].map(|value| value.as_ref().and_then(digest));
-    let copy = |change| ValueCopy { key: key.clone(), expected: state.fingerprint(key), change, digest: wanted };
+    let copy = |change| ValueCopy {
+        key: key.clone(),
+        expected: state.fingerprint(key),
+        change,
+        digest: wanted,
+    };
     if own == wanted || (wanted, base) == (None, None) {
         return Ok((base != wanted).then(|| copy(None)));
     }
-    let admin =
-        |user: &CompactString| CommittedKey::RoleMember(RoleMember { role: ADMIN_ROLE.into(), user: user.clone() });
+    let admin = |user: &CompactString| {
+        CommittedKey::RoleMember(RoleMember {
+            role: ADMIN_ROLE.into(),
+            user: user.clone(),
+        })
+    };
     match key {
-        CommittedKey::User(user) if state.get(&admin(user)).is_some() => return Err(CopyConflict::Admin),
+        CommittedKey::User(user) if state.get(&admin(user)).is_some() => {
+            return Err(CopyConflict::Admin);
+        }
         CommittedKey::RoleMember(member) if member.role == ADMIN_ROLE && wanted.is_none() => {
             return Err(CopyConflict::Admin);
         }
@@ -93,38 +116,65 @@ pub fn plan_copy(
     Ok(change.map(|change| copy(Some(change))))
 }
 
-/// The proposal that stores a value, for a migration or for restoring a namespace from a backup. `exists` says whether
-/// the key already has a value, so that it is updated instead of created. `None` for the kinds that are never copied,
-/// such as switches and token keys.
+/// The proposal that stores a value, for a migration or for restoring a namespace from a backup.
+/// `exists` says whether the key already has a value, so that it is updated instead of created.
+/// `None` for the kinds that are never copied, such as switches and token keys.
 pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
     Some(match value {
-        CommittedValue::Service { service, metadata, .. } if exists => {
-            Proposal::Metadata(MetadataOperation::Update { service, metadata })
-        }
-        CommittedValue::Service { service, ephemeral, metadata } => {
-            Proposal::Metadata(MetadataOperation::Create { service, ephemeral, metadata })
-        }
-        CommittedValue::Cluster { service, cluster, metadata } => {
-            Proposal::Metadata(MetadataOperation::UpdateCluster { service, cluster, metadata })
-        }
+        CommittedValue::Service {
+            service, metadata, ..
+        } if exists => Proposal::Metadata(MetadataOperation::Update { service, metadata }),
+        CommittedValue::Service {
+            service,
+            ephemeral,
+            metadata,
+        } => Proposal::Metadata(MetadataOperation::Create {
+            service,
+            ephemeral,
+            metadata,
+        }),
+        CommittedValue::Cluster {
+            service,
+            cluster,
+            metadata,
+        } => Proposal::Metadata(MetadataOperation::UpdateCluster {
+            service,
+            cluster,
+            metadata,
+        }),
         CommittedValue::Instance { service, instance } => {
             Proposal::Instance(PersistentOperation::Register { service, instance })
         }
-        CommittedValue::Override { service, address, value } => {
+        CommittedValue::Override {
+            service,
+            address,
+            value,
+        } => {
             let amendment = Amendment {
                 weight: value.weight.map_or(Amended::Unset, Amended::Set),
                 enabled: value.enabled.map_or(Amended::Unset, Amended::Set),
                 metadata: AmendedMetadata::Replace(value.metadata),
                 ..Amendment::default()
             };
-            Proposal::Metadata(MetadataOperation::Override { service, amendments: vec![(address, amendment)] })
+            Proposal::Metadata(MetadataOperation::Override {
+                service,
+                amendments: vec![(address, amendment)],
+            })
         }
-        CommittedValue::Namespace(namespace) if exists => Proposal::Namespace(NamespaceOperation::Update(namespace)),
-        CommittedValue::Namespace(namespace) => Proposal::Namespace(NamespaceOperation::Create(namespace)),
-        CommittedValue::User(user) if exists => Proposal::Access(AccessOperation::SetPassword(user)),
+        CommittedValue::Namespace(namespace) if exists => {
+            Proposal::Namespace(NamespaceOperation::Update(namespace))
+        }
+        CommittedValue::Namespace(namespace) => {
+            Proposal::Namespace(NamespaceOperation::Create(namespace))
+        }
+        CommittedValue::User(user) if exists => {
+            Proposal::Access(AccessOperation::SetPassword(user))
+        }
         CommittedValue::User(user) => Proposal::Access(AccessOperation::CreateUser(user)),
         CommittedValue::RoleMember(member) => Proposal::Access(AccessOperation::AddRole(member)),
-        CommittedValue::Permission(permission) => Proposal::Access(AccessOperation::AddPermission(permission)),
+        CommittedValue::Permission(permission) => {
+            Proposal::Access(AccessOperation::AddPermission(permission))
+        }
         CommittedValue::Config(mut config) => {
             // Without a value, these two would stay as they were.
             config.attributes.app.get_or_insert_default();
@@ -135,8 +185,9 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
     })
 }
 
-/// The proposal that removes the value with this key. `by` is the author if it is a config. `None` for the kinds that a
-/// migration never removes, such as overrides and the settings of services, which expire by themselves.
+/// The proposal that removes the value with this key. `by` is the author if it is a config. `None`
+/// for the kinds that a migration never removes, such as overrides and the settings of services,
+/// which expire by themselves.
 fn removing(key: CommittedKey, by: ChangedBy) -> Option<Proposal> {
     Some(match key {
         CommittedKey::Instance(service, ip, port) => {
@@ -147,8 +198,12 @@ fn removing(key: CommittedKey, by: ChangedBy) -> Option<Proposal> {
         CommittedKey::RoleMember(RoleMember { role, user }) => {
             Proposal::Access(AccessOperation::RemoveRole(role, Some(user)))
         }
-        CommittedKey::Permission(permission) => Proposal::Access(AccessOperation::RemovePermission(permission)),
-        CommittedKey::Config(key, gray) => Proposal::Config(ConfigOperation::remove(key, &gray, by)),
+        CommittedKey::Permission(permission) => {
+            Proposal::Access(AccessOperation::RemovePermission(permission))
+        }
+        CommittedKey::Config(key, gray) => {
+            Proposal::Config(ConfigOperation::remove(key, &gray, by))
+        }
         _ => return None,
     })
 }

@@ -43,10 +43,15 @@ pub struct Peer {
 impl Peer {
     /// A member of which only the address in the list of members is known.
     pub fn unheard(listed_address: CompactString) -> Self {
-        Self { address: listed_address.clone(), listed_address, ..Self::default() }
+        Self {
+            address: listed_address.clone(),
+            listed_address,
+            ..Self::default()
+        }
     }
 
-    /// Whether the member can be responsible for HTTP clients. Dead, loading and leaving members cannot.
+    /// Whether the member can be responsible for HTTP clients. Dead, loading and leaving members
+    /// cannot.
     pub(super) fn takes_clients(&self) -> bool {
         self.state != MemberState::Down && self.phase == Phase::Serving
     }
@@ -58,47 +63,76 @@ impl Peer {
 }
 
 impl Cluster {
-    /// The node that should own the publications of an HTTP client, by rendezvous hashing over the serving nodes. This
-    /// node, if no node serves.
+    /// The node that should own the publications of an HTTP client, by rendezvous hashing over the
+    /// serving nodes. This node, if no node serves.
     pub fn responsible(&self, client: &ClientId) -> NodeId {
         let this = (self.phase == Phase::Serving).then_some(self.this.node);
-        let others = self.peers.iter().filter(|peer| peer.takes_clients()).filter_map(Peer::id);
+        let others = self
+            .peers
+            .iter()
+            .filter(|peer| peer.takes_clients())
+            .filter_map(Peer::id);
         responsible(client, others.chain(this)).unwrap_or(self.this.node)
     }
 
-    /// The position of this node in the order in which the reachable serving nodes take on the work for an origin. The
-    /// node with rank 0 imports from the origin. In a partition, each side has such a node. `None` unless this node
-    /// serves.
+    /// The position of this node in the order in which the reachable serving nodes take on the work
+    /// for an origin. The node with rank 0 imports from the origin. In a partition, each side has
+    /// such a node. `None` unless this node serves.
     pub fn rank_for(&self, origin: &str) -> Option<usize> {
         let client = ClientId::imported(origin, &Address::default());
-        let heard = self.peers.iter().filter(|peer| peer.state == MemberState::Up && peer.takes_clients());
-        let before = heard.filter_map(Peer::id).filter(|node| weight(&client, *node) > weight(&client, self.this.node));
+        let heard = self
+            .peers
+            .iter()
+            .filter(|peer| peer.state == MemberState::Up && peer.takes_clients());
+        let before = heard
+            .filter_map(Peer::id)
+            .filter(|node| weight(&client, *node) > weight(&client, self.this.node));
         (self.phase == Phase::Serving).then(|| before.count())
     }
 
-    /// Whether an incarnation still owns its publications: its node is neither down nor leaving, and has not restarted.
+    /// Whether an incarnation still owns its publications: its node is neither down nor leaving,
+    /// and has not restarted.
     pub(crate) fn is_alive(&self, incarnation: Incarnation) -> bool {
-        let is_up = |peer: &Peer| peer.incarnation == Some(incarnation) && peer.state != MemberState::Down;
-        incarnation == self.this || self.peers.iter().any(|peer| is_up(peer) && peer.phase != Phase::Leaving)
+        let is_up =
+            |peer: &Peer| peer.incarnation == Some(incarnation) && peer.state != MemberState::Down;
+        incarnation == self.this
+            || self
+                .peers
+                .iter()
+                .any(|peer| is_up(peer) && peer.phase != Phase::Leaving)
     }
 
-    /// Whether both views agree on which incarnations are alive and which nodes are responsible. If not, replicas need
-    /// leases or new owners.
+    /// Whether both views agree on which incarnations are alive and which nodes are responsible. If
+    /// not, replicas need leases or new owners.
     pub(crate) fn has_same_owners(&self, other: &Self) -> bool {
-        let of = |peer: &Peer| (peer.incarnation, peer.state == MemberState::Down, peer.phase);
+        let of = |peer: &Peer| {
+            (
+                peer.incarnation,
+                peer.state == MemberState::Down,
+                peer.phase,
+            )
+        };
         self.phase == other.phase && self.peers.iter().map(of).eq(other.peers.iter().map(of))
     }
 
-    /// Whether a member is up in this view that was not up in `before`. Until now that member and this node did not
-    /// forward writes to each other, so each may have accepted writes of the same HTTP client.
+    /// Whether a member is up in this view that was not up in `before`. Until now that member and
+    /// this node did not forward writes to each other, so each may have accepted writes of the same
+    /// HTTP client.
     pub(crate) fn has_regained_member(&self, before: &Self) -> bool {
         let is_up = |peer: &Peer| peer.state == MemberState::Up;
-        self.peers.iter().zip(&before.peers).any(|(now, before)| is_up(now) && !is_up(before))
+        self.peers
+            .iter()
+            .zip(&before.peers)
+            .any(|(now, before)| is_up(now) && !is_up(before))
     }
 
-    /// Whether a majority of the voters is up, as this node sees them. At most one side of a partition is.
+    /// Whether a majority of the voters is up, as this node sees them. At most one side of a
+    /// partition is.
     pub fn reaches_majority(&self) -> bool {
-        let others = self.peers.iter().map(|peer| (peer.suffrage, peer.state == MemberState::Up));
+        let others = self
+            .peers
+            .iter()
+            .map(|peer| (peer.suffrage, peer.state == MemberState::Up));
         is_majority(others.chain([(self.suffrage, true)]))
     }
 
@@ -107,9 +141,9 @@ impl Cluster {
         self.peers.iter().find(|peer| peer.id() == Some(id))
     }
 
-    /// The member to which a write of this HTTP client must be forwarded. `None` if this node handles the write,
-    /// because it is responsible itself or the responsible member is not up. The node that handles a write becomes the
-    /// owner.
+    /// The member to which a write of this HTTP client must be forwarded. `None` if this node
+    /// handles the write, because it is responsible itself or the responsible member is not up. The
+    /// node that handles a write becomes the owner.
     pub fn forward_to(&self, client: &ClientId) -> Option<NodeId> {
         if self.peers.is_empty() {
             return None;
@@ -120,7 +154,8 @@ impl Cluster {
     }
 }
 
-/// Whether more than half of the voters agree. `members` has the suffrage of each member, and whether it agrees.
+/// Whether more than half of the voters agree. `members` has the suffrage of each member, and
+/// whether it agrees.
 pub(super) fn is_majority(members: impl Iterator<Item = (Suffrage, bool)> + Clone) -> bool {
     let voters = members.filter(|(suffrage, _)| suffrage.is_voter());
     2 * voters.clone().filter(|(_, agrees)| *agrees).count() > voters.count()

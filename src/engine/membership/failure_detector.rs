@@ -6,7 +6,9 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Suffrage, Tick, limits};
+use roster_model::{
+    HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Suffrage, Tick, limits,
+};
 use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
 use crate::{
@@ -29,11 +31,16 @@ pub struct MemberSettings {
 
 impl MemberSettings {
     /// The recommended times. Nacos waits for a second before it sends changes.
-    pub const DEFAULT: Self = Self { heartbeat: 500, suspect: 2_000, skew: 60_000, sync_window: 50 };
+    pub const DEFAULT: Self = Self {
+        heartbeat: 500,
+        suspect: 2_000,
+        skew: 60_000,
+        sync_window: 50,
+    };
 }
 
-/// Silence after which a member is down although no majority misses it, in milliseconds. Nacos keeps the clients of a dead
-/// node for so long.
+/// Silence after which a member is down although no majority misses it, in milliseconds. Nacos
+/// keeps the clients of a dead node for so long.
 pub(crate) const ALONE_MILLIS: Millis = 180_000;
 
 /// A change in the liveness of a member's incarnation.
@@ -41,10 +48,11 @@ pub(crate) const ALONE_MILLIS: Millis = 180_000;
 pub(crate) enum Transition {
     /// The member was down, and its messages arrive again.
     Returned(Incarnation),
-    /// A majority of the voters reports the member as silent, or it was removed from the cluster. The leases of its clients begin.
+    /// A majority of the voters reports the member as silent, or it was removed from the cluster.
+    /// The leases of its clients begin.
     Confirmed(Incarnation),
-    /// The member has been silent here for [`ALONE_MILLIS`] without a majority to confirm it. Its clients get no
-    /// further lease.
+    /// The member has been silent here for [`ALONE_MILLIS`] without a majority to confirm it. Its
+    /// clients get no further lease.
     GivenUp(Incarnation),
     /// It said that it is about to stop.
     Leaving(Incarnation),
@@ -52,14 +60,17 @@ pub(crate) enum Transition {
     Replaced(Incarnation),
 }
 
-/// What this node itself receives from a member. Unlike [`MemberState`], it does not depend on the opinion of other members.
+/// What this node itself receives from a member. Unlike [`MemberState`], it does not depend on the
+/// opinion of other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Contact {
     /// Nothing has arrived from this incarnation yet.
     Unknown,
-    /// Nothing has arrived for longer than [`MemberSettings::suspect`]. Holds the time of the last message.
+    /// Nothing has arrived for longer than [`MemberSettings::suspect`]. Holds the time of the last
+    /// message.
     Silent(Tick),
-    /// Messages arrive again after a silence or a pause, but no digest has matched since. Replicas may be outdated.
+    /// Messages arrive again after a silence or a pause, but no digest has matched since. Replicas
+    /// may be outdated.
     Resyncing,
     /// Messages arrive, and no silence or pause has left a gap in the replicas.
     Current,
@@ -71,7 +82,8 @@ impl Contact {
         matches!(self, Self::Resyncing | Self::Current)
     }
 
-    /// Whether messages of the member have stopped arriving. False for a member that was never heard.
+    /// Whether messages of the member have stopped arriving. False for a member that was never
+    /// heard.
     pub(crate) fn is_silent(self) -> bool {
         matches!(self, Self::Silent(_))
     }
@@ -94,15 +106,18 @@ pub struct Member {
     peer_count: u32,
     /// Whether the member reports that it does not receive this node's messages.
     suspects_this_node: bool,
-    /// When a digest of the member last matched the replicas here. None if none has since the member was down.
+    /// When a digest of the member last matched the replicas here. None if none has since the
+    /// member was down.
     pub replicas_verified: Option<Tick>,
-    /// Since when replicas of the member's publications may be outdated: its last message before a silence or a pause.
-    /// Set while the member is [`Contact::Resyncing`], and kept if it falls silent again.
+    /// Since when replicas of the member's publications may be outdated: its last message before a
+    /// silence or a pause. Set while the member is [`Contact::Resyncing`], and kept if it falls
+    /// silent again.
     stale_since: Option<Tick>,
     /// When this node noticed that the contact is not [`Contact::Current`]. None while it is.
     absent_since: Option<Tick>,
-    /// When this node ran again after a pause. None once a heartbeat has come that the member sent after that. Until then its
-    /// messages may have waited in the socket, and say nothing of the present.
+    /// When this node ran again after a pause. None once a heartbeat has come that the member sent
+    /// after that. Until then its messages may have waited in the socket, and say nothing of the
+    /// present.
     backlog_until: Option<Tick>,
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
@@ -121,8 +136,8 @@ impl Member {
         }
     }
 
-    /// Records that a digest of the member matched the replicas here. That ends [`Contact::Resyncing`], unless the
-    /// digest may have waited in the socket during a pause.
+    /// Records that a digest of the member matched the replicas here. That ends
+    /// [`Contact::Resyncing`], unless the digest may have waited in the socket during a pause.
     pub(crate) fn verify(&mut self, now: Tick) {
         self.replicas_verified = Some(now);
         if self.backlog_until.is_none() {
@@ -130,13 +145,18 @@ impl Member {
         }
     }
 
-    /// Whether both directions are broken: the stream to the member cannot be opened, and no messages arrive from it.
+    /// Whether both directions are broken: the stream to the member cannot be opened, and no
+    /// messages arrive from it.
     pub(crate) fn is_unreachable(&self) -> bool {
-        matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.contact().is_receiving()
+        matches!(
+            self.progress.link,
+            StreamState::Refused | StreamState::Failed
+        ) && !self.contact().is_receiving()
     }
 
-    /// Whether nothing has arrived from the member for longer than a tombstone is kept. Such a member has missed removals
-    /// that are forgotten anyway, so waiting for it protects nothing. Anti-entropy repairs it if it returns.
+    /// Whether nothing has arrived from the member for longer than a tombstone is kept. Such a
+    /// member has missed removals that are forgotten anyway, so waiting for it protects nothing.
+    /// Anti-entropy repairs it if it returns.
     pub(crate) fn is_long_gone(&self, now: Tick) -> bool {
         let since = match self.contact() {
             Contact::Silent(since) => Some(since),
@@ -146,14 +166,14 @@ impl Member {
         since.is_some_and(|since| now.since(since) >= limits::TOMBSTONE_MILLIS)
     }
 
-    /// Whether this node should relay the changes of `node` to the member, because the member does not receive them
-    /// directly.
+    /// Whether this node should relay the changes of `node` to the member, because the member does
+    /// not receive them directly.
     pub(crate) fn needs_relay_of(&self, node: NodeId) -> bool {
         self.reports_silent.contains(&node) || self.progress.requests_relay_of(node)
     }
 
-    /// Queues the acknowledgement of the member's sync message `number`, to be sent once there is a stream to it. If
-    /// the queue is full, the oldest one is dropped.
+    /// Queues the acknowledgement of the member's sync message `number`, to be sent once there is a
+    /// stream to it. If the queue is full, the oldest one is dropped.
     pub(crate) fn acknowledge(&mut self, number: u64) {
         // It has no more than so many in flight, and has given up older ones.
         if self.owed_acks.len() == limits::SYNCS_IN_FLIGHT {
@@ -162,13 +182,16 @@ impl Member {
         self.owed_acks.push(number);
     }
 
-    /// Sets the state and the phase that readers will see. Returns [`Transition::Returned`] if the member is no longer
-    /// down.
+    /// Sets the state and the phase that readers will see. Returns [`Transition::Returned`] if the
+    /// member is no longer down.
     pub(super) fn set_status(&mut self, state: MemberState, phase: Phase) -> Option<Transition> {
         let returned = self.peer.state == MemberState::Down && state != MemberState::Down;
         self.peer.state = state;
         self.peer.phase = phase;
-        self.peer.incarnation.filter(|_| returned).map(Transition::Returned)
+        self.peer
+            .incarnation
+            .filter(|_| returned)
+            .map(Transition::Returned)
     }
 
     /// The earliest time at which the member becomes suspect or down, or must be sent something.
@@ -178,8 +201,12 @@ impl Member {
             Some(since) => Some(since + ALONE_MILLIS),
             None => self.heard.map(|at| at + settings.suspect),
         };
-        let ack = (self.progress.is_linked() && !self.owed_acks.is_empty()).then_some(Tick::default());
-        [silence, ack, self.progress.next_due()].into_iter().flatten().min()
+        let ack =
+            (self.progress.is_linked() && !self.owed_acks.is_empty()).then_some(Tick::default());
+        [silence, ack, self.progress.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
@@ -198,14 +225,14 @@ pub(crate) struct Members {
     pub all: Vec<Member>,
     /// The changes of liveness that Distro has not applied yet.
     pub(crate) transitions: Vec<Transition>,
-    /// Messages to new members have numbers above this one. A new member may have been one before, and a late answer to an old
-    /// message must not count for a new one.
+    /// Messages to new members have numbers above this one. A new member may have been one before,
+    /// and a late answer to an old message must not count for a new one.
     last_number: u64,
 }
 
 impl Members {
-    /// The members at the start of a node. A single node serves at once. A node that has `peers` or `joins` a cluster
-    /// begins by loading. All count as voters until [`Self::set`] says otherwise.
+    /// The members at the start of a node. A single node serves at once. A node that has `peers` or
+    /// `joins` a cluster begins by loading. All count as voters until [`Self::set`] says otherwise.
     pub(crate) fn new(
         settings: MemberSettings,
         this: Incarnation,
@@ -213,9 +240,19 @@ impl Members {
         peers: &[CompactString],
         joins: bool,
     ) -> Self {
-        let phase = if peers.is_empty() && !joins { Phase::Serving } else { Phase::Loading };
+        let phase = if peers.is_empty() && !joins {
+            Phase::Serving
+        } else {
+            Phase::Loading
+        };
         let suffrage = Suffrage::Voter;
-        let cluster = Arc::new(Cluster { this, address, phase, suffrage, peers: Vec::new() });
+        let cluster = Arc::new(Cluster {
+            this,
+            address,
+            phase,
+            suffrage,
+            peers: Vec::new(),
+        });
         let clock = SteadyClock::proposed(this.since);
         let mut members = Self {
             settings,
@@ -234,24 +271,42 @@ impl Members {
         members
     }
 
-    /// Appends a member that has not been heard yet. Does not check for duplicates, or publish the change.
+    /// Appends a member that has not been heard yet. Does not check for duplicates, or publish the
+    /// change.
     fn add(&mut self, address: CompactString, suffrage: Suffrage) {
         let progress = Progress::new(self.settings.sync_window, self.last_number);
-        self.all.push(Member { peer: Peer { suffrage, ..Peer::unheard(address) }, progress, ..Member::default() });
+        self.all.push(Member {
+            peer: Peer {
+                suffrage,
+                ..Peer::unheard(address)
+            },
+            progress,
+            ..Member::default()
+        });
     }
 
-    /// Replaces the list of members. `addresses` may include this node. A removed member counts as dead, and its recent
-    /// changes are relayed to the others. `time` is hybrid time.
+    /// Replaces the list of members. `addresses` may include this node. A removed member counts as
+    /// dead, and its recent changes are relayed to the others. `time` is hybrid time.
     pub(crate) fn set(&mut self, mut addresses: BTreeMap<CompactString, Suffrage>, time: Millis) {
-        self.suffrage = addresses.remove(&self.cluster.address).unwrap_or(self.suffrage);
-        let removed: Vec<Member> =
-            self.all.extract_if(.., |member| !addresses.contains_key(&member.peer.listed_address)).collect();
+        self.suffrage = addresses
+            .remove(&self.cluster.address)
+            .unwrap_or(self.suffrage);
+        let removed: Vec<Member> = self
+            .all
+            .extract_if(.., |member| {
+                !addresses.contains_key(&member.peer.listed_address)
+            })
+            .collect();
         for Member { peer, .. } in &mut self.all {
-            peer.suffrage = addresses.remove(&peer.listed_address).unwrap_or(peer.suffrage);
+            peer.suffrage = addresses
+                .remove(&peer.listed_address)
+                .unwrap_or(peer.suffrage);
         }
         for member in removed {
             self.last_number = self.last_number.max(member.progress.highest_number() + 1);
-            let Some(incarnation) = member.peer.incarnation else { continue };
+            let Some(incarnation) = member.peer.incarnation else {
+                continue;
+            };
             self.transitions.push(Transition::Confirmed(incarnation));
             // Its last changes may have reached only this node.
             for other in &mut self.all {
@@ -263,14 +318,16 @@ impl Members {
         }
     }
 
-    /// Whether another member has more members than this node. A node starts with the list from its settings, which
-    /// lacks the non-voters and all others that have joined later.
+    /// Whether another member has more members than this node. A node starts with the list from its
+    /// settings, which lacks the non-voters and all others that have joined later.
     pub(crate) fn is_list_incomplete(&self) -> bool {
-        self.all.iter().any(|member| member.contact().is_receiving() && member.peer_count as usize > self.all.len())
+        self.all.iter().any(|member| {
+            member.contact().is_receiving() && member.peer_count as usize > self.all.len()
+        })
     }
 
-    /// Whether this node has never had another member since its start. Then nobody has replicas, and it needs no
-    /// tombstones.
+    /// Whether this node has never had another member since its start. Then nobody has replicas,
+    /// and it needs no tombstones.
     pub(crate) fn is_alone(&self) -> bool {
         self.all.is_empty() && self.last_number == 0
     }
@@ -280,26 +337,36 @@ impl Members {
         &self.cluster
     }
 
-    /// Whether a client that lost `owner` may have registered again at another member whose changes have not reached
-    /// this node, because that member is silent or resyncing. The client's lease is then extended. Members that have
-    /// been suspect for longer than the `lease` of the client do not count.
+    /// Whether a client that lost `owner` may have registered again at another member whose changes
+    /// have not reached this node, because that member is silent or resyncing. The client's lease
+    /// is then extended. Members that have been suspect for longer than the `lease` of the client
+    /// do not count.
     pub(crate) fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
-        let others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
-        others.filter(|member| member.peer.phase == Phase::Serving).any(|member| match member.contact() {
-            Contact::Silent(since) => now.since(since) < self.settings.suspect.saturating_add(lease),
-            Contact::Resyncing => true,
-            Contact::Unknown | Contact::Current => false,
-        })
+        let others = self
+            .all
+            .iter()
+            .filter(|member| member.peer.incarnation != Some(owner));
+        others
+            .filter(|member| member.peer.phase == Phase::Serving)
+            .any(|member| match member.contact() {
+                Contact::Silent(since) => {
+                    now.since(since) < self.settings.suspect.saturating_add(lease)
+                }
+                Contact::Resyncing => true,
+                Contact::Unknown | Contact::Current => false,
+            })
     }
 
-    /// Whether the contact with all members is [`Contact::Current`]. Then this node has their changes and follows their
-    /// clocks.
+    /// Whether the contact with all members is [`Contact::Current`]. Then this node has their
+    /// changes and follows their clocks.
     pub(crate) fn are_all_current(&self) -> bool {
-        self.all.iter().all(|member| member.contact() == Contact::Current)
+        self.all
+            .iter()
+            .all(|member| member.contact() == Contact::Current)
     }
 
-    /// Whether a serving member has fallen silent without refusing connections. Heartbeats of HTTP clients may be stuck
-    /// at that member, so their instances get more time before they expire.
+    /// Whether a serving member has fallen silent without refusing connections. Heartbeats of HTTP
+    /// clients may be stuck at that member, so their instances get more time before they expire.
     pub(crate) fn has_silent_member(&self) -> bool {
         self.all.iter().any(|member| {
             member.contact().is_silent()
@@ -308,57 +375,80 @@ impl Members {
         })
     }
 
-    /// Whether all members serve, and each receives the messages of all others. Only then may tombstones be forgotten
-    /// early. Members that are long gone here, and that no other member hears, do not count.
+    /// Whether all members serve, and each receives the messages of all others. Only then may
+    /// tombstones be forgotten early. Members that are long gone here, and that no other member
+    /// hears, do not count.
     pub(crate) fn is_fully_connected(&self, now: Tick) -> bool {
         // The id of a member that nobody hears may be unknown here, although others remember it.
-        let gone: Vec<Option<NodeId>> =
-            self.all.iter().filter(|member| member.is_long_gone(now)).map(|member| member.peer.id()).collect();
+        let gone: Vec<Option<NodeId>> = self
+            .all
+            .iter()
+            .filter(|member| member.is_long_gone(now))
+            .map(|member| member.peer.id())
+            .collect();
         let is_unknown = |node: NodeId| {
-            node != self.cluster.this.node && self.all.iter().all(|member| member.peer.id() != Some(node))
+            node != self.cluster.this.node
+                && self.all.iter().all(|member| member.peer.id() != Some(node))
         };
-        let is_gone = |node: &NodeId| gone.contains(&Some(*node)) || (gone.contains(&None) && is_unknown(*node));
-        self.all.iter().filter(|member| !member.is_long_gone(now)).all(|member| {
-            member.contact() == Contact::Current
-                && member.peer.phase == Phase::Serving
-                && !member.suspects_this_node
-                && member.reports_silent.iter().all(is_gone)
-                && gone.iter().flatten().all(|node| member.needs_relay_of(*node))
-        })
+        let is_gone = |node: &NodeId| {
+            gone.contains(&Some(*node)) || (gone.contains(&None) && is_unknown(*node))
+        };
+        self.all
+            .iter()
+            .filter(|member| !member.is_long_gone(now))
+            .all(|member| {
+                member.contact() == Contact::Current
+                    && member.peer.phase == Phase::Serving
+                    && !member.suspects_this_node
+                    && member.reports_silent.iter().all(is_gone)
+                    && gone
+                        .iter()
+                        .flatten()
+                        .all(|node| member.needs_relay_of(*node))
+            })
     }
 
-    /// Whether a client that subscribed at `subscribed` may have come from a member that is still absent. This node does
-    /// not know how far the clock of such a member is ahead. Clients leave a lost member within [`ALONE_MILLIS`], so a
-    /// member that was lost longer before the subscription does not count.
+    /// Whether a client that subscribed at `subscribed` may have come from a member that is still
+    /// absent. This node does not know how far the clock of such a member is ahead. Clients leave a
+    /// lost member within [`ALONE_MILLIS`], so a member that was lost longer before the
+    /// subscription does not count.
     pub(crate) fn may_have_come_from_absent(&self, subscribed: Tick) -> bool {
         let mut absences = self.all.iter().filter_map(|member| member.absent_since);
         absences.any(|since| (since..since + ALONE_MILLIS).contains(&subscribed))
     }
 
-    /// Whether messages of an incarnation arrive here, and whether its replicas may be outdated. None if it is not the
-    /// current incarnation of another member.
+    /// Whether messages of an incarnation arrive here, and whether its replicas may be outdated.
+    /// None if it is not the current incarnation of another member.
     pub(crate) fn contact(&self, incarnation: Incarnation) -> Option<Contact> {
-        self.all.iter().find(|member| member.peer.incarnation == Some(incarnation)).map(Member::contact)
-    }
-
-    /// The incarnations that can be expected to send their publications to a starting node themselves, so that this
-    /// node need not relay them.
-    ///
-    /// If this node was itself cut off or paused, a missing stream says nothing about the member, and the replicas here
-    /// may be outdated.
-    pub(crate) fn direct_senders(&self) -> Vec<Incarnation> {
-        let was_away = |member: &Member| member.suspects_this_node || member.contact() == Contact::Resyncing;
-        let up = self
-            .all
+        self.all
             .iter()
-            .filter(|member| member.contact().is_receiving() && (member.progress.is_linked() || was_away(member)));
-        up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
+            .find(|member| member.peer.incarnation == Some(incarnation))
+            .map(Member::contact)
     }
 
-    /// Replaces the [`Cluster`] view if anything has changed. Returns the previous view in that case.
+    /// The incarnations that can be expected to send their publications to a starting node
+    /// themselves, so that this node need not relay them.
+    ///
+    /// If this node was itself cut off or paused, a missing stream says nothing about the member,
+    /// and the replicas here may be outdated.
+    pub(crate) fn direct_senders(&self) -> Vec<Incarnation> {
+        let was_away =
+            |member: &Member| member.suspects_this_node || member.contact() == Contact::Resyncing;
+        let up = self.all.iter().filter(|member| {
+            member.contact().is_receiving() && (member.progress.is_linked() || was_away(member))
+        });
+        up.filter(|member| member.peer.phase != Phase::Leaving)
+            .filter_map(|member| member.peer.incarnation)
+            .collect()
+    }
+
+    /// Replaces the [`Cluster`] view if anything has changed. Returns the previous view in that
+    /// case.
     pub(crate) fn publish(&mut self) -> Option<Arc<Cluster>> {
         let peers = || self.all.iter().map(|member| &member.peer);
-        if self.phase == self.cluster.phase && self.suffrage == self.cluster.suffrage && peers().eq(&self.cluster.peers)
+        if self.phase == self.cluster.phase
+            && self.suffrage == self.cluster.suffrage
+            && peers().eq(&self.cluster.peers)
         {
             return None;
         }
@@ -375,21 +465,31 @@ impl Members {
 
     /// The member with this node id.
     pub(crate) fn get_mut(&mut self, node: NodeId) -> Option<&mut Member> {
-        self.all.iter_mut().find(|member| member.peer.id() == Some(node))
+        self.all
+            .iter_mut()
+            .find(|member| member.peer.id() == Some(node))
     }
 
-    /// The index of the member that identifies itself as `from` at `address`. None if the sender is no member, has the
-    /// id of this node, or is an earlier incarnation of a member.
+    /// The index of the member that identifies itself as `from` at `address`. None if the sender is
+    /// no member, has the id of this node, or is an earlier incarnation of a member.
     pub(super) fn find(&self, address: &str, from: Incarnation) -> Option<usize> {
-        let known = self.all.iter().position(|member| member.peer.id() == Some(from.node));
-        let index = known.or_else(|| self.all.iter().position(|member| member.peer.listed_address == address))?;
+        let known = self
+            .all
+            .iter()
+            .position(|member| member.peer.id() == Some(from.node));
+        let index = known.or_else(|| {
+            self.all
+                .iter()
+                .position(|member| member.peer.listed_address == address)
+        })?;
         let known = self.all[index].peer.incarnation;
-        let is_earlier = known.is_some_and(|known| known.node == from.node && from.since < known.since);
+        let is_earlier =
+            known.is_some_and(|known| known.node == from.node && from.since < known.since);
         (from.node != self.cluster.this.node && !is_earlier).then_some(index)
     }
 
-    /// Finds the member that identifies itself as `from` at `address`, and stores both. A new incarnation resets what
-    /// is known of the member. None if [`Self::find`] rejects the sender.
+    /// Finds the member that identifies itself as `from` at `address`, and stores both. A new
+    /// incarnation resets what is known of the member. None if [`Self::find`] rejects the sender.
     pub(crate) fn identify(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
         let index = self.find(address, from)?;
         let is_taken = self.all.iter().any(|other| other.peer.address == address);
@@ -398,7 +498,8 @@ impl Members {
             member.peer.address = address.into();
         }
         if member.peer.incarnation != Some(from) {
-            self.transitions.extend(member.peer.incarnation.map(Transition::Replaced));
+            self.transitions
+                .extend(member.peer.incarnation.map(Transition::Replaced));
             let listed_address = member.peer.listed_address.clone();
             let address = member.peer.address.clone();
             let peer = Peer {
@@ -408,34 +509,56 @@ impl Members {
                 ..Peer::unheard(listed_address)
             };
             let progress = std::mem::take(&mut member.progress);
-            *member = Member { peer, progress, absent_since: member.absent_since, ..Member::default() };
+            *member = Member {
+                peer,
+                progress,
+                absent_since: member.absent_since,
+                ..Member::default()
+            };
         }
         Some(member)
     }
 
-    /// Records that a message of a member has arrived, which ends its silence. A `heartbeat` also updates the steady
-    /// clock, the member's phase and its reports about other nodes. `time` is hybrid time.
-    pub(crate) fn record_message(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
+    /// Records that a message of a member has arrived, which ends its silence. A `heartbeat` also
+    /// updates the steady clock, the member's phase and its reports about other nodes. `time` is
+    /// hybrid time.
+    pub(crate) fn record_message(
+        &mut self,
+        now: Now,
+        time: Millis,
+        from: NodeId,
+        heartbeat: Option<&Heartbeat>,
+    ) {
         if let Some(Heartbeat { steady, phase, .. }) = heartbeat {
             if self.phase != Phase::Loading {
                 self.clock.start_serving();
             }
-            self.clock.merge(now.tick, *steady, *phase == Phase::Serving);
+            self.clock
+                .merge(now.tick, *steady, *phase == Phase::Serving);
         }
         let lacks = heartbeat.map(|heartbeat| self.known_incarnations(&heartbeat.lacks));
-        let Some(member) = self.all.iter_mut().find(|member| member.peer.id() == Some(from)) else { return };
+        let Some(member) = self
+            .all
+            .iter_mut()
+            .find(|member| member.peer.id() == Some(from))
+        else {
+            return;
+        };
         member.stale_since = member.stale_since.or(member.silent_since);
         member.heard = Some(now.tick);
         member.silent_since = None;
         let before = member.peer.phase;
         let mut phase = before;
         if let Some(heartbeat) = heartbeat {
-            member
-                .backlog_until
-                .take_if(|resumed| heartbeat.steady + limits::STEADY_SKEW_MILLIS >= self.clock.at(*resumed));
+            member.backlog_until.take_if(|resumed| {
+                heartbeat.steady + limits::STEADY_SKEW_MILLIS >= self.clock.at(*resumed)
+            });
             let reports_silent: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
             for node in reports_silent.difference(&member.reports_silent) {
-                member.progress.scan(Some(*node), recent(time.saturating_sub(heartbeat.stale_for)));
+                member.progress.scan(
+                    Some(*node),
+                    recent(time.saturating_sub(heartbeat.stale_for)),
+                );
             }
             member.reports_silent = reports_silent;
             member.suspects_this_node = heartbeat.receiver_state != MemberState::Up;
@@ -444,30 +567,51 @@ impl Members {
             member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
             member.known = heartbeat.known.clone();
             member.peer_count = heartbeat.peer_count;
-            member.progress.set_relay_requests(now.tick, lacks.unwrap_or_default());
+            member
+                .progress
+                .set_relay_requests(now.tick, lacks.unwrap_or_default());
         }
-        // A member that does not receive this node's messages stays suspect, so that no writes are forwarded to it.
-        let state = if member.suspects_this_node { MemberState::Suspect } else { MemberState::Up };
+        // A member that does not receive this node's messages stays suspect, so that no writes are
+        // forwarded to it.
+        let state = if member.suspects_this_node {
+            MemberState::Suspect
+        } else {
+            MemberState::Up
+        };
         self.transitions.extend(member.set_status(state, phase));
         if phase == Phase::Leaving && before != phase {
-            self.transitions.extend(member.peer.incarnation.map(Transition::Leaving));
+            self.transitions
+                .extend(member.peer.incarnation.map(Transition::Leaving));
         }
-        self.apply_gossip(now.tick, heartbeat.map_or(&[], |heartbeat| &heartbeat.known));
+        self.apply_gossip(
+            now.tick,
+            heartbeat.map_or(&[], |heartbeat| &heartbeat.known),
+        );
     }
 
-    /// Marks members as suspect when they have been silent for too long. Marks them as down, and queues a
-    /// [`Transition`], when a majority of the voters finds them silent, or after [`ALONE_MILLIS`].
+    /// Marks members as suspect when they have been silent for too long. Marks them as down, and
+    /// queues a [`Transition`], when a majority of the voters finds them silent, or after
+    /// [`ALONE_MILLIS`].
     pub(crate) fn poll(&mut self, now: Tick) {
         // Find all silent members first, because their last reports must not count as votes.
         for member in &mut self.all {
-            if let Some(at) = member.heard.filter(|at| now.since(*at) >= self.settings.suspect) {
+            if let Some(at) = member
+                .heard
+                .filter(|at| now.since(*at) >= self.settings.suspect)
+            {
                 member.silent_since.get_or_insert(at);
             }
-            member.absent_since = (member.contact() != Contact::Current).then(|| member.absent_since.unwrap_or(now));
+            member.absent_since =
+                (member.contact() != Contact::Current).then(|| member.absent_since.unwrap_or(now));
         }
         for index in 0..self.all.len() {
             let member = &self.all[index];
-            let Some(since) = member.silent_since.filter(|_| member.peer.state != MemberState::Down) else { continue };
+            let Some(since) = member
+                .silent_since
+                .filter(|_| member.peer.state != MemberState::Down)
+            else {
+                continue;
+            };
             let is_silent_for_majority = self.is_silent_for_majority(member);
             let member = &mut self.all[index];
             if !is_silent_for_majority && now.since(since) < ALONE_MILLIS {
@@ -476,24 +620,40 @@ impl Members {
             }
             member.peer.state = MemberState::Down;
             member.replicas_verified = None;
-            let transition = if is_silent_for_majority { Transition::Confirmed } else { Transition::GivenUp };
-            self.transitions.extend(member.peer.incarnation.map(transition));
+            let transition = if is_silent_for_majority {
+                Transition::Confirmed
+            } else {
+                Transition::GivenUp
+            };
+            self.transitions
+                .extend(member.peer.incarnation.map(transition));
         }
     }
 
-    /// Whether a majority of the voters finds `member` silent, as this node does. It counts this node if that votes, and
-    /// the reports of voters that are not silent themselves. So non-voters neither help nor hinder a verdict.
+    /// Whether a majority of the voters finds `member` silent, as this node does. It counts this
+    /// node if that votes, and the reports of voters that are not silent themselves. So non-voters
+    /// neither help nor hinder a verdict.
     fn is_silent_for_majority(&self, member: &Member) -> bool {
         let reports_silent = |other: &Member| {
-            other.contact().is_receiving() && member.peer.id().is_some_and(|id| other.reports_silent.contains(&id))
+            other.contact().is_receiving()
+                && member
+                    .peer
+                    .id()
+                    .is_some_and(|id| other.reports_silent.contains(&id))
         };
-        let others = self.all.iter().map(|other| (other.peer.suffrage, reports_silent(other)));
+        let others = self
+            .all
+            .iter()
+            .map(|other| (other.peer.suffrage, reports_silent(other)));
         is_majority(others.chain([(self.suffrage, true)]))
     }
 
     /// The earliest time at which any member becomes suspect or down, or must be sent something.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        self.all.iter().filter_map(|member| member.next_due(&self.settings)).min()
+        self.all
+            .iter()
+            .filter_map(|member| member.next_due(&self.settings))
+            .min()
     }
 
     /// When this node must next send a heartbeat. `None` if no stream to a member is open.
@@ -502,8 +662,8 @@ impl Members {
         linked.map(|member| member.progress.next_heartbeat).min()
     }
 
-    /// Restarts the timeouts of all members after a pause of `by` milliseconds, and discards their outdated reports.
-    /// The members are [`Contact::Resyncing`] until their digests match.
+    /// Restarts the timeouts of all members after a pause of `by` milliseconds, and discards their
+    /// outdated reports. The members are [`Contact::Resyncing`] until their digests match.
     pub(crate) fn resume_after_pause(&mut self, now: Tick, by: Millis) {
         for member in &mut self.all {
             member.stale_since = member.stale_since.or(member.heard);
@@ -516,9 +676,9 @@ impl Members {
         }
     }
 
-    /// Takes the due heartbeats and the queued acknowledgements of all members with an open stream, each with its
-    /// receiver, and schedules the next heartbeats. `time` is hybrid time, and `status_digest` the digest of all health
-    /// statuses.
+    /// Takes the due heartbeats and the queued acknowledgements of all members with an open stream,
+    /// each with its receiver, and schedules the next heartbeats. `time` is hybrid time, and
+    /// `status_digest` the digest of all health statuses.
     pub(crate) fn due_heartbeats_and_acks(
         &mut self,
         now: Now,
@@ -528,25 +688,46 @@ impl Members {
         let mut due = Vec::new();
         for index in 0..self.all.len() {
             let member = &mut self.all[index];
-            let Some(to) = member.progress.receiver() else { continue };
+            let Some(to) = member.progress.receiver() else {
+                continue;
+            };
             if member.progress.next_heartbeat <= now.tick {
                 member.progress.next_heartbeat = now.tick + self.settings.heartbeat;
-                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, time, status_digest))));
+                due.push((
+                    to,
+                    Message::Heartbeat(self.heartbeat(&self.all[index], now, time, status_digest)),
+                ));
             }
-            // Behind the heartbeat: a starting node that hears this one must know whether it serves.
-            due.extend(self.all[index].owed_acks.drain(..).map(|number| (to, Message::SyncTaken { number })));
+            // Behind the heartbeat: a starting node that hears this one must know whether it
+            // serves.
+            due.extend(
+                self.all[index]
+                    .owed_acks
+                    .drain(..)
+                    .map(|number| (to, Message::SyncTaken { number })),
+            );
         }
         due
     }
 
-    /// Builds the heartbeat for one member: this node's clocks and phase, and its view of the other members.
-    pub(super) fn heartbeat(&self, to: &Member, now: Now, time: Millis, status_digest: u64) -> Heartbeat {
+    /// Builds the heartbeat for one member: this node's clocks and phase, and its view of the other
+    /// members.
+    pub(super) fn heartbeat(
+        &self,
+        to: &Member,
+        now: Now,
+        time: Millis,
+        status_digest: u64,
+    ) -> Heartbeat {
         let receiver_state = match to.peer.state {
             MemberState::Down => MemberState::Down,
             _ if to.contact().is_receiving() => MemberState::Up,
             _ => MemberState::Suspect,
         };
-        let silent = self.all.iter().filter(|member| member.contact().is_silent());
+        let silent = self
+            .all
+            .iter()
+            .filter(|member| member.contact().is_silent());
         let stale_since = silent.clone().filter_map(|member| member.stale_since).min();
         Heartbeat {
             time,
@@ -570,23 +751,24 @@ impl Members {
         }
     }
 
-    /// Schedules the current state of a publication or its tombstone to be sent to all members. A later poll sends it,
-    /// and further changes until then merge into the same task.
+    /// Schedules the current state of a publication or its tombstone to be sent to all members. A
+    /// later poll sends it, and further changes until then merge into the same task.
     pub(crate) fn schedule_sync(&mut self, now: Tick, record: RecordNo) {
         for member in &mut self.all {
             member.progress.schedule_sync(now, record);
         }
     }
 
-    /// Cancels the scheduled sending of a record to all members, because the record is forgotten or its owner sends a
-    /// newer state itself. Messages in flight are not affected.
+    /// Cancels the scheduled sending of a record to all members, because the record is forgotten or
+    /// its owner sends a newer state itself. Messages in flight are not affected.
     pub(crate) fn cancel_sync(&mut self, record: RecordNo) {
         for member in &mut self.all {
             member.progress.cancel_sync(record);
         }
     }
 
-    /// Whether this node may stop: all connected members have acknowledged its publications, and know that it leaves.
+    /// Whether this node may stop: all connected members have acknowledged its publications, and
+    /// know that it leaves.
     pub(crate) fn have_acknowledged_leave(&self) -> bool {
         self.all
             .iter()
@@ -594,22 +776,30 @@ impl Members {
             .all(|member| member.progress.has_acknowledged_leave())
     }
 
-    /// Panics if two members share an id or an address, if one has this node's id, or if its progress is inconsistent.
+    /// Panics if two members share an id or an address, if one has this node's id, or if its
+    /// progress is inconsistent.
     pub(crate) fn assert_invariants(&self) {
         for (index, Member { peer, progress, .. }) in self.all.iter().enumerate() {
             let is_other = |other: &Member| {
                 other.peer.listed_address != peer.listed_address
                     && (other.peer.id() != peer.id() || peer.id().is_none())
             };
-            assert!(self.all[..index].iter().all(is_other), "{peer:?} is one member");
-            assert_ne!(peer.id(), Some(self.cluster.this.node), "{peer:?} is another node");
+            assert!(
+                self.all[..index].iter().all(is_other),
+                "{peer:?} is one member"
+            );
+            assert_ne!(
+                peer.id(),
+                Some(self.cluster.this.node),
+                "{peer:?} is another node"
+            );
             progress.assert_invariants();
         }
     }
 }
 
-/// The time from which changes are relayed to a member that lost contact with their owner at `time`. It is a little
-/// earlier, because the last messages may be lost.
+/// The time from which changes are relayed to a member that lost contact with their owner at
+/// `time`. It is a little earlier, because the last messages may be lost.
 fn recent(time: Millis) -> HybridTime {
     HybridTime::at(time.saturating_sub(limits::RECENT_MILLIS))
 }

@@ -13,14 +13,18 @@ const SETTINGS: MemberSettings = MemberSettings::DEFAULT;
 const MINUTE: Millis = 60_000;
 
 fn incarnation(node: u128, since: Millis) -> Incarnation {
-    Incarnation { node: NodeId(node), since }
+    Incarnation {
+        node: NodeId(node),
+        since,
+    }
 }
 
 fn address(index: usize) -> CompactString {
     compact_str::format_compact!("n{index}:8848")
 }
 
-/// The failure detector of node 100. Its peers are the nodes 0, 1 and so on, at the addresses `n0`, `n1` and so on.
+/// The failure detector of node 100. Its peers are the nodes 0, 1 and so on, at the addresses `n0`,
+/// `n1` and so on.
 struct Watch {
     members: Members,
     now: Tick,
@@ -32,16 +36,27 @@ impl Watch {
     /// A detector that has received no message yet.
     fn new(peers: usize) -> Self {
         let addresses: Vec<CompactString> = (0..peers).map(address).collect();
-        let members = Members::new(SETTINGS, incarnation(100, 1), "own:8848".into(), &addresses, false);
-        Self { members, now: Tick(10_000), wall: 0 }
+        let members = Members::new(
+            SETTINGS,
+            incarnation(100, 1),
+            "own:8848".into(),
+            &addresses,
+            false,
+        );
+        Self {
+            members,
+            now: Tick(10_000),
+            wall: 0,
+        }
     }
 
     /// A detector whose peers are all up.
     fn up(peers: usize) -> Self {
         let mut watch = Self::new(peers);
         (0..peers).for_each(|index| watch.beat(index, &[]));
-        let returned: Vec<Transition> =
-            (0..peers).map(|index| Transition::Returned(incarnation(index as u128, 1))).collect();
+        let returned: Vec<Transition> = (0..peers)
+            .map(|index| Transition::Returned(incarnation(index as u128, 1)))
+            .collect();
         assert_eq!(watch.taken(), returned);
         watch
     }
@@ -51,17 +66,32 @@ impl Watch {
     }
 
     fn identify(&mut self, address: &str, from: Incarnation) -> Option<usize> {
-        let listed = self.members.identify(address, from)?.peer.listed_address.clone();
+        let listed = self
+            .members
+            .identify(address, from)?
+            .peer
+            .listed_address
+            .clone();
         self.members.publish();
-        self.members.all.iter().position(|member| member.peer.listed_address == listed)
+        self.members
+            .all
+            .iter()
+            .position(|member| member.peer.listed_address == listed)
     }
 
-    /// Receives a heartbeat from the first incarnation of a member, which reports the nodes `missed` as silent.
+    /// Receives a heartbeat from the first incarnation of a member, which reports the nodes
+    /// `missed` as silent.
     fn beat(&mut self, index: usize, missed: &[u128]) {
         self.beat_with(index, missed, MemberState::Up, Phase::Serving);
     }
 
-    fn beat_with(&mut self, index: usize, missed: &[u128], receiver_state: MemberState, phase: Phase) {
+    fn beat_with(
+        &mut self,
+        index: usize,
+        missed: &[u128],
+        receiver_state: MemberState,
+        phase: Phase,
+    ) {
         let missed = missed.iter().map(|node| NodeId(*node)).collect();
         let heartbeat = Heartbeat {
             time: 0,
@@ -83,7 +113,15 @@ impl Watch {
 
     fn hear(&mut self, index: usize, heartbeat: Option<&Heartbeat>) {
         let from = self.members.cluster().peers[index].id().expect("was met");
-        self.members.record_message(Now { tick: self.now, wall: self.wall }, 0, from, heartbeat);
+        self.members.record_message(
+            Now {
+                tick: self.now,
+                wall: self.wall,
+            },
+            0,
+            from,
+            heartbeat,
+        );
         self.members.publish();
     }
 
@@ -92,7 +130,8 @@ impl Watch {
         self.members.publish();
     }
 
-    /// Advances time. The members `alive` send a heartbeat every 500 ms, and report the nodes `missed` as silent.
+    /// Advances time. The members `alive` send a heartbeat every 500 ms, and report the nodes
+    /// `missed` as silent.
     fn pass(&mut self, millis: Millis, alive: &[usize], missed: &[u128]) {
         let end = self.now + millis;
         while self.now < end {
@@ -110,11 +149,23 @@ impl Watch {
 
     /// The heartbeat that this node would send to the first member.
     fn heartbeat(&self) -> Heartbeat {
-        self.members.heartbeat(self.members.all.first().expect("a member"), Now { tick: Tick(0), wall: 0 }, 0, 0)
+        self.members.heartbeat(
+            self.members.all.first().expect("a member"),
+            Now {
+                tick: Tick(0),
+                wall: 0,
+            },
+            0,
+            0,
+        )
     }
 
     fn missed(&self) -> Vec<u128> {
-        self.heartbeat().missed.into_iter().map(|node| node.0).collect()
+        self.heartbeat()
+            .missed
+            .into_iter()
+            .map(|node| node.0)
+            .collect()
     }
 }
 
@@ -124,9 +175,19 @@ fn a_member_is_down_until_its_first_message() {
     watch.pass(10 * MINUTE, &[], &[]);
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]));
     watch.identify("n0:8848", incarnation(0, 1));
-    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]), "who was met was not heard yet");
+    assert_eq!(
+        (watch.state(0), watch.taken()),
+        (MemberState::Down, vec![]),
+        "who was met was not heard yet"
+    );
     watch.beat(0, &[]);
-    assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![Transition::Returned(incarnation(0, 1))]));
+    assert_eq!(
+        (watch.state(0), watch.taken()),
+        (
+            MemberState::Up,
+            vec![Transition::Returned(incarnation(0, 1))]
+        )
+    );
 }
 
 #[test]
@@ -141,10 +202,21 @@ fn a_silent_member_is_suspect_until_its_next_message() {
     watch.pass(SETTINGS.suspect - 10, &[1], &[]);
     assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]));
     watch.pass(10, &[1], &[]);
-    assert_eq!((watch.state(0), watch.missed()), (MemberState::Suspect, vec![0]));
-    assert_eq!(watch.heartbeat().receiver_state, MemberState::Suspect, "it is told so");
+    assert_eq!(
+        (watch.state(0), watch.missed()),
+        (MemberState::Suspect, vec![0])
+    );
+    assert_eq!(
+        watch.heartbeat().receiver_state,
+        MemberState::Suspect,
+        "it is told so"
+    );
     watch.hear(0, None);
-    assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]), "any message is a sign of life");
+    assert_eq!(
+        (watch.state(0), watch.missed()),
+        (MemberState::Up, vec![]),
+        "any message is a sign of life"
+    );
     assert_eq!(watch.taken(), [], "nothing became of it");
 }
 
@@ -159,7 +231,11 @@ fn a_member_that_does_not_hear_this_node_is_suspect_but_not_down() {
             assert_eq!(watch.state(0), MemberState::Suspect);
         }
         assert_eq!(watch.taken(), [], "another misses it, this node does not");
-        assert_eq!(watch.heartbeat().receiver_state, MemberState::Up, "or both would wait for the other for ever");
+        assert_eq!(
+            watch.heartbeat().receiver_state,
+            MemberState::Up,
+            "or both would wait for the other for ever"
+        );
         watch.beat(0, &[]);
         assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![]));
     }
@@ -170,9 +246,19 @@ fn a_majority_confirms_a_death_within_five_seconds() {
     let mut watch = Watch::up(2);
     let died = watch.now;
     watch.pass(SETTINGS.suspect, &[1], &[]);
-    assert_eq!(watch.state(0), MemberState::Suspect, "this node alone misses it");
+    assert_eq!(
+        watch.state(0),
+        MemberState::Suspect,
+        "this node alone misses it"
+    );
     watch.pass(SETTINGS.heartbeat, &[1], &[0]);
-    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![Transition::Confirmed(incarnation(0, 1))]));
+    assert_eq!(
+        (watch.state(0), watch.taken()),
+        (
+            MemberState::Down,
+            vec![Transition::Confirmed(incarnation(0, 1))]
+        )
+    );
     assert!(watch.now.since(died) <= 5_000);
     assert_eq!(watch.heartbeat().receiver_state, MemberState::Down);
     watch.pass(10 * MINUTE, &[1], &[0]);
@@ -185,7 +271,11 @@ fn a_majority_confirms_a_death_within_five_seconds() {
 fn a_member_that_this_node_hears_is_not_down_whatever_others_report() {
     let mut watch = Watch::up(4);
     watch.pass(2 * ALONE_MILLIS, &[1, 2, 3], &[0]);
-    assert_eq!(watch.taken(), [Transition::Confirmed(incarnation(0, 1))], "with this node");
+    assert_eq!(
+        watch.taken(),
+        [Transition::Confirmed(incarnation(0, 1))],
+        "with this node"
+    );
     let mut watch = Watch::up(4);
     for _ in 0..1_000 {
         watch.pass(SETTINGS.heartbeat, &[1, 2, 3], &[0]);
@@ -200,9 +290,16 @@ fn reports_of_silent_members_do_not_count() {
     watch.beat(1, &[0]);
     watch.beat(2, &[0]);
     watch.pass(ALONE_MILLIS - 10, &[3], &[]);
-    assert_eq!(watch.taken(), [], "those who said that they miss it went silent with it");
+    assert_eq!(
+        watch.taken(),
+        [],
+        "those who said that they miss it went silent with it"
+    );
     watch.pass(10, &[3], &[]);
-    assert_eq!(watch.taken(), [0, 1, 2].map(|node| Transition::GivenUp(incarnation(node, 1))));
+    assert_eq!(
+        watch.taken(),
+        [0, 1, 2].map(|node| Transition::GivenUp(incarnation(node, 1)))
+    );
 }
 
 #[test]
@@ -211,7 +308,11 @@ fn confirming_a_death_needs_three_of_four_nodes() {
     watch.pass(10_000, &[1], &[0, 2]);
     assert_eq!(watch.taken(), [], "two of four");
     watch.pass(1_000, &[1, 2], &[0]);
-    assert_eq!(watch.taken(), [Transition::Confirmed(incarnation(0, 1))], "three of four");
+    assert_eq!(
+        watch.taken(),
+        [Transition::Confirmed(incarnation(0, 1))],
+        "three of four"
+    );
 }
 
 #[test]
@@ -219,9 +320,14 @@ fn without_a_majority_a_silent_member_is_down_after_three_minutes() {
     for peers in [1, 2] {
         let mut watch = Watch::up(peers);
         watch.pass(ALONE_MILLIS - 10, &[], &[]);
-        assert_eq!((watch.state(0), watch.taken()), (MemberState::Suspect, vec![]));
+        assert_eq!(
+            (watch.state(0), watch.taken()),
+            (MemberState::Suspect, vec![])
+        );
         watch.pass(10, &[], &[]);
-        let all: Vec<Transition> = (0..peers).map(|index| Transition::GivenUp(incarnation(index as u128, 1))).collect();
+        let all: Vec<Transition> = (0..peers)
+            .map(|index| Transition::GivenUp(incarnation(index as u128, 1)))
+            .collect();
         assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, all));
     }
 }
@@ -232,30 +338,68 @@ fn a_new_incarnation_takes_the_place_of_the_old_one() {
     assert_eq!(watch.identify("n0:8848", incarnation(0, 2)), Some(0));
     assert_eq!(watch.taken(), [Transition::Replaced(incarnation(0, 1))]);
     assert_eq!(watch.state(0), MemberState::Down);
-    assert_eq!(watch.members.cluster().peers[0].phase, Phase::Loading, "it says itself when it serves");
+    assert_eq!(
+        watch.members.cluster().peers[0].phase,
+        Phase::Loading,
+        "it says itself when it serves"
+    );
     watch.hear(0, None);
     assert_eq!(watch.taken(), [Transition::Returned(incarnation(0, 2))]);
 
-    assert_eq!(watch.identify("n0:8848", incarnation(0, 1)), None, "an older incarnation is nobody");
-    assert_eq!(watch.members.cluster().peers[0].incarnation, Some(incarnation(0, 2)));
+    assert_eq!(
+        watch.identify("n0:8848", incarnation(0, 1)),
+        None,
+        "an older incarnation is nobody"
+    );
+    assert_eq!(
+        watch.members.cluster().peers[0].incarnation,
+        Some(incarnation(0, 2))
+    );
 }
 
 #[test]
 fn a_member_may_change_its_address_and_a_new_node_may_reuse_one() {
     let mut watch = Watch::up(2);
-    assert_eq!(watch.identify("moved:8848", incarnation(0, 1)), Some(0), "known by its id");
+    assert_eq!(
+        watch.identify("moved:8848", incarnation(0, 1)),
+        Some(0),
+        "known by its id"
+    );
     let peer = &watch.members.cluster().peers[0];
-    assert_eq!((peer.address.as_str(), peer.state), ("moved:8848", MemberState::Up));
+    assert_eq!(
+        (peer.address.as_str(), peer.state),
+        ("moved:8848", MemberState::Up)
+    );
     assert_eq!(watch.taken(), []);
-    assert_eq!(watch.identify("n1:8848", incarnation(0, 1)), Some(0), "two may say the same for a while");
-    assert_eq!(watch.members.cluster().peers[0].address, "moved:8848", "and one is at each address");
+    assert_eq!(
+        watch.identify("n1:8848", incarnation(0, 1)),
+        Some(0),
+        "two may say the same for a while"
+    );
+    assert_eq!(
+        watch.members.cluster().peers[0].address,
+        "moved:8848",
+        "and one is at each address"
+    );
 
-    assert_eq!(watch.identify("n1:8848", incarnation(7, 1)), Some(1), "another node where one was");
+    assert_eq!(
+        watch.identify("n1:8848", incarnation(7, 1)),
+        Some(1),
+        "another node where one was"
+    );
     assert_eq!(watch.taken(), [Transition::Replaced(incarnation(1, 1))]);
     assert_eq!(watch.members.cluster().peers[1].id(), Some(NodeId(7)));
 
-    assert_eq!(watch.identify("elsewhere:8848", incarnation(8, 1)), None, "neither address nor id is known");
-    assert_eq!(watch.identify("n1:8848", incarnation(100, 9)), None, "this node is no other");
+    assert_eq!(
+        watch.identify("elsewhere:8848", incarnation(8, 1)),
+        None,
+        "neither address nor id is known"
+    );
+    assert_eq!(
+        watch.identify("n1:8848", incarnation(100, 9)),
+        None,
+        "this node is no other"
+    );
 }
 
 #[test]
@@ -282,9 +426,14 @@ fn a_pause_of_this_node_does_not_count_as_silence_of_members() {
     watch.beat(0, &[]);
     watch.taken();
     watch.now = watch.now + 10 * ALONE_MILLIS;
-    watch.members.resume_after_pause(watch.now, 10 * ALONE_MILLIS);
+    watch
+        .members
+        .resume_after_pause(watch.now, 10 * ALONE_MILLIS);
     watch.poll();
-    assert_eq!((watch.state(0), watch.state(1), watch.taken()), (MemberState::Up, MemberState::Up, vec![]));
+    assert_eq!(
+        (watch.state(0), watch.state(1), watch.taken()),
+        (MemberState::Up, MemberState::Up, vec![])
+    );
     watch.pass(ALONE_MILLIS - 10, &[], &[]);
     assert_eq!(watch.taken(), [], "and what they said before is no vote");
     watch.pass(10, &[], &[]);
@@ -296,7 +445,10 @@ fn a_new_incarnation_clears_the_clock_skew_flag() {
     let mut watch = Watch::up(1);
     let before = watch.members.cluster().clone();
     watch.beat(0, &[]);
-    assert!(Arc::ptr_eq(&before, watch.members.cluster()), "readers are told of changes only");
+    assert!(
+        Arc::ptr_eq(&before, watch.members.cluster()),
+        "readers are told of changes only"
+    );
     watch.wall = SETTINGS.skew + 1;
     watch.beat(0, &[]);
     assert!(watch.members.cluster().peers[0].skewed);
@@ -310,17 +462,29 @@ const GRAIN: Millis = 50;
 #[derive(Clone, Debug)]
 enum Step {
     Pass(Millis),
-    Beat { index: usize, missed: Vec<u128>, receiver_state: MemberState, phase: Phase },
+    Beat {
+        index: usize,
+        missed: Vec<u128>,
+        receiver_state: MemberState,
+        phase: Phase,
+    },
     Word(usize),
-    Meet { index: usize, since: Millis },
+    Meet {
+        index: usize,
+        since: Millis,
+    },
     Overslept,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let receiver_state =
-        prop_oneof![4 => Just(MemberState::Up), 1 => Just(MemberState::Suspect), 1 => Just(MemberState::Down)];
+    let receiver_state = prop_oneof![4 => Just(MemberState::Up), 1 => Just(MemberState::Suspect), 1 => Just(MemberState::Down)];
     let phase = prop_oneof![4 => Just(Phase::Serving), 1 => Just(Phase::Loading), 1 => Just(Phase::Leaving)];
-    let beat = (0..3usize, prop::collection::vec(0..3u128, 0..3), receiver_state, phase);
+    let beat = (
+        0..3usize,
+        prop::collection::vec(0..3u128, 0..3),
+        receiver_state,
+        phase,
+    );
     let step = prop_oneof![
         4 => (1..14u64).prop_map(|fifty| Step::Pass(fifty * GRAIN)),
         1 => (1..4_000u64).prop_map(|fifty| Step::Pass(fifty * GRAIN)),
@@ -340,12 +504,20 @@ struct TimedWatch {
 
 impl TimedWatch {
     fn new() -> Self {
-        Self { watch: Watch::new(3), log: Vec::new() }
+        Self {
+            watch: Watch::new(3),
+            log: Vec::new(),
+        }
     }
 
     fn note(&mut self) {
         let now = self.watch.now;
-        self.log.extend(self.watch.taken().into_iter().map(|transition| (now, transition)));
+        self.log.extend(
+            self.watch
+                .taken()
+                .into_iter()
+                .map(|transition| (now, transition)),
+        );
     }
 
     fn poll_at(&mut self, now: Tick) {
@@ -354,7 +526,8 @@ impl TimedWatch {
         self.note();
     }
 
-    /// Advances time, and polls at each deadline of the detector. With `each` it also polls between the deadlines.
+    /// Advances time, and polls at each deadline of the detector. With `each` it also polls between
+    /// the deadlines.
     fn pass(&mut self, millis: Millis, each: Option<Millis>) {
         let end = self.watch.now + millis;
         loop {
@@ -366,7 +539,10 @@ impl TimedWatch {
                 Some(next) => {
                     self.poll_at(next.max(self.watch.now));
                     let later = self.watch.members.next_due();
-                    assert!(later.is_none_or(|later| later > self.watch.now), "what is due is done");
+                    assert!(
+                        later.is_none_or(|later| later > self.watch.now),
+                        "what is due is done"
+                    );
                 }
                 None => break,
             }
@@ -377,7 +553,12 @@ impl TimedWatch {
     fn step(&mut self, step: &Step, each: Option<Millis>) {
         match step {
             Step::Pass(millis) => self.pass(*millis, each),
-            Step::Beat { index, missed, receiver_state, phase } => {
+            Step::Beat {
+                index,
+                missed,
+                receiver_state,
+                phase,
+            } => {
                 let known = self.watch.members.cluster().peers[*index].incarnation;
                 let missed = missed.iter().map(|node| NodeId(*node)).collect();
                 let heartbeat = Heartbeat {
@@ -393,18 +574,25 @@ impl TimedWatch {
                     stale_for: 0,
                     peer_count: 0,
                 };
-                self.watch.identify(&address(*index), known.unwrap_or(incarnation(*index as u128, 1)));
+                self.watch.identify(
+                    &address(*index),
+                    known.unwrap_or(incarnation(*index as u128, 1)),
+                );
                 self.watch.hear(*index, Some(&heartbeat));
                 self.watch.poll();
             }
             Step::Word(index) => {
-                if self.watch.members.cluster().peers[*index].incarnation.is_some() {
+                if self.watch.members.cluster().peers[*index]
+                    .incarnation
+                    .is_some()
+                {
                     self.watch.hear(*index, None);
                     self.watch.poll();
                 }
             }
             Step::Meet { index, since } => {
-                self.watch.identify(&address(*index), incarnation(*index as u128, *since));
+                self.watch
+                    .identify(&address(*index), incarnation(*index as u128, *since));
             }
             Step::Overslept => self.watch.members.resume_after_pause(self.watch.now, 0),
         }
@@ -413,7 +601,8 @@ impl TimedWatch {
 }
 
 proptest! {
-    /// Polling only at deadlines misses no transition, and the transitions of each incarnation have a legal order.
+    /// Polling only at deadlines misses no transition, and the transitions of each incarnation have
+    /// a legal order.
     #[test]
     fn polling_only_at_deadlines_misses_no_transition(steps in steps()) {
         let (mut due, mut always) = (TimedWatch::new(), TimedWatch::new());
@@ -423,7 +612,8 @@ proptest! {
             prop_assert_eq!(due.watch.members.cluster(), always.watch.members.cluster(), "after {:?}", step);
         }
         prop_assert_eq!(&due.log, &always.log);
-        // An incarnation must be confirmed dead or given up before it returns again. A replaced one never returns.
+        // An incarnation must be confirmed dead or given up before it returns again. A replaced one
+        // never returns.
         let mut up = std::collections::BTreeSet::new();
         let mut over = std::collections::BTreeSet::new();
         for (_, transition) in due.log {

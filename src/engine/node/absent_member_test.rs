@@ -27,12 +27,21 @@ fn subscribe(nodes: &mut Nodes, client: &str) {
 }
 
 fn pushes(nodes: &Nodes, client: &str) -> usize {
-    nodes.pushed.iter().flatten().filter(|pushed| **pushed == ClientId::from(client)).count()
+    nodes
+        .pushed
+        .iter()
+        .flatten()
+        .filter(|pushed| **pushed == ClientId::from(client))
+        .count()
 }
 
-/// Closes a connection to the first node, and returns how many tombstones the first two nodes have a while later.
+/// Closes a connection to the first node, and returns how many tombstones the first two nodes have
+/// a while later.
 fn tombstones_after_disconnect(nodes: &mut Nodes, client: &str) -> [usize; 2] {
-    nodes.handle(0, Input::Disconnect(client.into(), CloseReason::TransportEnded));
+    nodes.handle(
+        0,
+        Input::Disconnect(client.into(), CloseReason::TransportEnded),
+    );
     nodes.pass(SHORT_RETENTION);
     [0, 1].map(|index| nodes.stats(index).distro.tombstones)
 }
@@ -48,7 +57,13 @@ fn only_subscriptions_from_soon_after_the_loss_are_refreshed_more_than_once() {
     subscribe(&mut nodes, "late");
     nodes.pass(300_000);
     let first = pushes(&nodes, "before");
-    assert_eq!([pushes(&nodes, "soon") - first, pushes(&nodes, "late") - first], [4, 1]);
+    assert_eq!(
+        [
+            pushes(&nodes, "soon") - first,
+            pushes(&nodes, "late") - first
+        ],
+        [4, 1]
+    );
 }
 
 /// In a rolling restart of a large cluster, some member is always away.
@@ -74,7 +89,11 @@ fn a_member_that_is_long_gone_holds_no_tombstones_and_is_repaired_when_it_return
     nodes.pass(1_000);
     let paused = nodes.nodes[2].take();
     nodes.kill(2);
-    assert_eq!(tombstones_after_disconnect(&mut nodes, "early"), [1, 1], "the member may return soon");
+    assert_eq!(
+        tombstones_after_disconnect(&mut nodes, "early"),
+        [1, 1],
+        "the member may return soon"
+    );
     nodes.pass(limits::TOMBSTONE_MILLIS);
     assert_eq!(tombstones_after_disconnect(&mut nodes, "late"), [0, 0]);
     nodes.nodes[2] = paused;
@@ -98,5 +117,11 @@ fn the_removal_of_an_http_client_is_kept_for_a_member_that_is_long_gone() {
     nodes.pass(1_000);
     nodes.kill(2);
     nodes.pass(2 * limits::TOMBSTONE_MILLIS);
-    assert_eq!((nodes.count(0, "s"), nodes.stats(0).distro.tombstones + nodes.stats(1).distro.tombstones), (0, 9));
+    assert_eq!(
+        (
+            nodes.count(0, "s"),
+            nodes.stats(0).distro.tombstones + nodes.stats(1).distro.tombstones
+        ),
+        (0, 9)
+    );
 }

@@ -4,9 +4,16 @@ use roster_model::{Attributes, CloseReason};
 
 use super::{nodes_test::*, *};
 
-/// The subscribers `fast`, at the first node, and `slow`. Only `fast` has acknowledged the last `changes`, one per second.
+/// The subscribers `fast`, at the first node, and `slow`. Only `fast` has acknowledged the last
+/// `changes`, one per second.
 fn changed(node_of_slow: usize, changes: u16) -> Nodes {
-    let mut nodes = Nodes::start_with(2, NodeSettings { trace: true, ..SETTINGS });
+    let mut nodes = Nodes::start_with(
+        2,
+        NodeSettings {
+            trace: true,
+            ..SETTINGS
+        },
+    );
     for (index, client) in [(0, "fast"), (node_of_slow, "slow")] {
         nodes.handle(index, Input::Connect(client.into(), Attributes::default()));
         let (clusters, app) = Default::default();
@@ -32,12 +39,25 @@ fn changed(node_of_slow: usize, changes: u16) -> Nodes {
 }
 
 fn ack(nodes: &mut Nodes, index: usize, client: &str) {
-    nodes.handle(index, Input::Acked { client: client.into(), push: None, success: true });
+    nodes.handle(
+        index,
+        Input::Acked {
+            client: client.into(),
+            push: None,
+            success: true,
+        },
+    );
 }
 
 fn assert_first_change(nodes: &mut Nodes, end: &str) {
     let story = nodes.story();
-    let text = story.describe(story.moments.iter().find(|moment| moment.address.is_some()).expect("a change"));
+    let text = story.describe(
+        story
+            .moments
+            .iter()
+            .find(|moment| moment.address.is_some())
+            .expect("a change"),
+    );
     assert!(text.ends_with(end), "{text}");
 }
 
@@ -55,9 +75,15 @@ fn each_subscriber_counts_once_and_the_time_is_that_of_the_last_ack() {
 #[test]
 fn a_subscriber_without_an_ack_does_not_have_the_list() {
     for node in 0..2 {
-        assert_first_change(&mut changed(node, 1), "Some subscribers have not acknowledged the new list.");
+        assert_first_change(
+            &mut changed(node, 1),
+            "Some subscribers have not acknowledged the new list.",
+        );
         let mut nodes = changed(node, 1);
         nodes.handle(node, Input::Disconnect("slow".into(), CloseReason::Silent));
-        assert_first_change(&mut nodes, "1 of 2 subscribers left without an ack, or could not get the new list.");
+        assert_first_change(
+            &mut nodes,
+            "1 of 2 subscribers left without an ack, or could not get the new list.",
+        );
     }
 }

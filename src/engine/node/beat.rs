@@ -1,4 +1,5 @@
-//! Heartbeats of instances that were registered over HTTP, and their expiry (Nacos `InstanceOperatorClientImpl.handleBeat`).
+//! Heartbeats of instances that were registered over HTTP, and their expiry (Nacos
+//! `InstanceOperatorClientImpl.handleBeat`).
 
 use roster_model::{Cause, ClientId, Fingerprint, Instance, Millis, Now, Published, ServiceKey};
 
@@ -10,7 +11,8 @@ use crate::{
 /// How long a heartbeat may be on its way, in milliseconds.
 const LATE: Millis = 200;
 
-/// The key of a publication among the recent deregistrations. A hash is enough there, and saves memory.
+/// The key of a publication among the recent deregistrations. A hash is enough there, and saves
+/// memory.
 fn deregistration_key(client: &ClientId, service: &ServiceKey) -> u64 {
     let mut hash = Fingerprint::default();
     hash.service(service);
@@ -19,9 +21,10 @@ fn deregistration_key(client: &ClientId, service: &ServiceKey) -> u64 {
 }
 
 impl Node {
-    /// Handles a heartbeat: restarts the timeout and makes the instance healthy. If the instance is unknown or may be
-    /// stale, it is registered from `instance`, or the client is told to register again. A heartbeat just after a
-    /// deregistration registers nothing. Fails only if the registration is refused.
+    /// Handles a heartbeat: restarts the timeout and makes the instance healthy. If the instance is
+    /// unknown or may be stale, it is registered from `instance`, or the client is told to register
+    /// again. A heartbeat just after a deregistration registers nothing. Fails only if the
+    /// registration is refused.
     pub(super) fn beat(
         &mut self,
         now: Now,
@@ -30,8 +33,11 @@ impl Node {
         instance: Option<Box<Instance>>,
     ) -> Result<Reply, NodeError> {
         let numbers = self.registry.numbers(service, client);
-        let published = numbers.and_then(|(service, client)| self.registry.publisher(service, client));
-        let known = published.as_ref().and_then(|publisher| publisher.instances().first());
+        let published =
+            numbers.and_then(|(service, client)| self.registry.publisher(service, client));
+        let known = published
+            .as_ref()
+            .and_then(|publisher| publisher.instances().first());
         let Some(((service_no, client_no), known)) = numbers.zip(known) else {
             return match instance {
                 Some(instance)
@@ -40,7 +46,9 @@ impl Node {
                         .due(deregistration_key(client, service))
                         .is_some_and(|until| now.tick < until) =>
                 {
-                    Ok(Reply::Beat(Beat::Alive { interval: self.beat_interval(&instance) }))
+                    Ok(Reply::Beat(Beat::Alive {
+                        interval: self.beat_interval(&instance),
+                    }))
                 }
                 instance => self.beat_of_unknown(now, client, service, instance),
             };
@@ -49,9 +57,12 @@ impl Node {
         let interval = self.beat_interval(known);
         let beating = self.beats.beat(now.tick, service_no, client_no);
         if !healthy {
-            self.change(now, Cause::Heard, |registry| registry.set_healthy(service_no, client_no, true));
+            self.change(now, Cause::Heard, |registry| {
+                registry.set_healthy(service_no, client_no, true)
+            });
             if beating {
-                self.beats.watch(now.tick, service_no, client_no, &self.registry);
+                self.beats
+                    .watch(now.tick, service_no, client_no, &self.registry);
             }
         }
         if self.beats.may_be_stale(service_no, client_no) {
@@ -61,12 +72,17 @@ impl Node {
         Ok(Reply::Beat(Beat::Alive { interval }))
     }
 
-    /// Remembers a deregistration over HTTP for a moment. A heartbeat that was already on its way would otherwise
-    /// register the instance again.
-    pub(super) fn remember_deregistration(&mut self, now: Now, client: &ClientId, service: &ServiceKey) {
+    /// Remembers a deregistration over HTTP for a moment. A heartbeat that was already on its way
+    /// would otherwise register the instance again.
+    pub(super) fn remember_deregistration(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+    ) {
         let key = deregistration_key(client, service);
-        // Drop up to two expired entries for each new one. So the table shrinks without a timer, and each call is
-        // short.
+        // Drop up to two expired entries for each new one. So the table shrinks without a timer,
+        // and each call is short.
         for _ in 0..2 {
             self.recent_deregistrations.pop_due(now.tick);
         }
@@ -74,7 +90,8 @@ impl Node {
         self.recent_deregistrations.add(key, (), now.tick + LATE);
     }
 
-    /// Registers the `instance` that a heartbeat describes. Without a description, tells the client to register again.
+    /// Registers the `instance` that a heartbeat describes. Without a description, tells the client
+    /// to register again.
     fn beat_of_unknown(
         &mut self,
         now: Now,
@@ -82,26 +99,34 @@ impl Node {
         service: &ServiceKey,
         instance: Option<Box<Instance>>,
     ) -> Result<Reply, NodeError> {
-        let Some(instance) = instance else { return Ok(Reply::Beat(Beat::Unknown)) };
+        let Some(instance) = instance else {
+            return Ok(Reply::Beat(Beat::Unknown));
+        };
         let interval = self.beat_interval(&instance);
         self.register(now, client, service, Published::One(*instance), true)?;
         Ok(Reply::Beat(Beat::Alive { interval }))
     }
 
-    /// The milliseconds between heartbeats of an instance: from its own metadata, or else from the cluster's switch.
+    /// The milliseconds between heartbeats of an instance: from its own metadata, or else from the
+    /// cluster's switch.
     fn beat_interval(&self, instance: &Instance) -> Millis {
-        instance.own_beat_interval().unwrap_or_else(|| self.reader.switches().client_beat())
+        instance
+            .own_beat_interval()
+            .unwrap_or_else(|| self.reader.switches().client_beat())
     }
 
-    /// Handles one batch of heartbeat timeouts: marks silent instances as unhealthy, and removes those past their
-    /// delete timeout, unless self-preservation delays that.
+    /// Handles one batch of heartbeat timeouts: marks silent instances as unhealthy, and removes
+    /// those past their delete timeout, unless self-preservation delays that.
     pub(super) fn expire_silent(&mut self, now: Now) {
         let preservation = &mut self.preservation;
         let registry = &self.registry;
-        let may_remove = |service| preservation.allows(now.tick, service, registry.direct_instances(service), 1);
+        let may_remove =
+            |service| preservation.allows(now.tick, service, registry.direct_instances(service), 1);
         for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_remove) {
             self.change(now, Cause::Silence(silence), |registry| match outcome {
-                Silence::Held(lease) => registry.trace_hold((service, client), lease, Cause::Silence(silence)),
+                Silence::Held(lease) => {
+                    registry.trace_hold((service, client), lease, Cause::Silence(silence))
+                }
                 Silence::Unhealthy => registry.set_healthy(service, client, false),
                 Silence::Removed => {
                     registry.deregister(service, client);

@@ -1,4 +1,5 @@
-//! Instances with heartbeats: each rule, and random histories against a model that stores only the last heartbeat.
+//! Instances with heartbeats: each rule, and random histories against a model that stores only the
+//! last heartbeat.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ const INTERVAL: &str = "preserved.heart.beat.interval";
 const TIMEOUT: &str = "preserved.heart.beat.timeout";
 const DELETE_TIMEOUT: &str = "preserved.ip.delete.timeout";
 
-/// A node whose invariants are checked after each step. One subscriber of service `s` acknowledges every push.
+/// A node whose invariants are checked after each step. One subscriber of service `s` acknowledges
+/// every push.
 struct Scene {
     node: Node,
     now: Now,
@@ -26,10 +28,16 @@ impl Scene {
             node: Node::new(
                 SETTINGS,
                 Membership::alone(NodeId(1), "n1:8848"),
-                Now { tick: Tick(0), wall: 1_700_000_000_000 },
+                Now {
+                    tick: Tick(0),
+                    wall: 1_700_000_000_000,
+                },
                 0,
             ),
-            now: Now { tick: Tick(0), wall: 1_700_000_000_000 },
+            now: Now {
+                tick: Tick(0),
+                wall: 1_700_000_000_000,
+            },
         };
         scene.handle(Input::CeilingStored(u64::MAX / 2));
         scene.handle(Input::Connect("reader".into(), Attributes::default()));
@@ -51,28 +59,53 @@ impl Scene {
 
     fn register(&mut self, instance: Instance) {
         let (client, service) = (client(instance.port), key("s"));
-        self.handle(Input::write(client, service, WriteOperation::RegisterBeating(Box::new(instance))));
+        self.handle(Input::write(
+            client,
+            service,
+            WriteOperation::RegisterBeating(Box::new(instance)),
+        ));
     }
 
     fn lasting(&mut self, instance: &Instance) {
         let content = Published::One(instance.clone());
-        self.handle(Input::write(client(instance.port), key("s"), WriteOperation::Register(content)));
+        self.handle(Input::write(
+            client(instance.port),
+            key("s"),
+            WriteOperation::Register(content),
+        ));
     }
 
     fn beat(&mut self, port: u16, instance: Option<Instance>) -> Beat {
-        let input = Input::write(client(port), key("s"), WriteOperation::Beat(instance.map(Box::new)));
-        let Reply::Beat(beat) = self.handle(input) else { panic!("a beat is answered as one") };
+        let input = Input::write(
+            client(port),
+            key("s"),
+            WriteOperation::Beat(instance.map(Box::new)),
+        );
+        let Reply::Beat(beat) = self.handle(input) else {
+            panic!("a beat is answered as one")
+        };
         beat
     }
 
     /// The port and the health of each instance of service `s`.
     fn shown(&mut self) -> Vec<(u16, bool)> {
-        self.instances("s").into_iter().flatten().map(|(_, one)| (one.port, one.healthy)).collect()
+        self.instances("s")
+            .into_iter()
+            .flatten()
+            .map(|(_, one)| (one.port, one.healthy))
+            .collect()
     }
 
     fn instances(&mut self, service: &str) -> Option<Vec<(ClientId, Instance)>> {
-        let (_, view) = self.node.reader().service(&key(service)).expect("complete")?;
-        let all = view.visible().map(|(client, instance)| (client.clone(), instance.into_owned())).collect();
+        let (_, view) = self
+            .node
+            .reader()
+            .service(&key(service))
+            .expect("complete")?;
+        let all = view
+            .visible()
+            .map(|(client, instance)| (client.clone(), instance.into_owned()))
+            .collect();
         view.listed.then_some(all)
     }
 
@@ -80,24 +113,39 @@ impl Scene {
         let mut outputs = Vec::new();
         self.node.poll_and_encode(self.now, &mut outputs);
         self.node.assert_invariants();
-        let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
+        let push = |output| {
+            if let Output::Push(push) = output {
+                Some(push)
+            } else {
+                None
+            }
+        };
         let pushes: Vec<Push> = outputs.into_iter().filter_map(push).collect();
         for push in &pushes {
-            self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success: true });
+            self.handle(Input::Acked {
+                client: push.client.clone(),
+                push: Some(push.number),
+                success: true,
+            });
         }
         pushes
     }
 
-    /// Advances to `at`, and polls at each deadline. Returns the time of each push, with its numbers of healthy and
-    /// unhealthy instances.
+    /// Advances to `at`, and polls at each deadline. Returns the time of each push, with its
+    /// numbers of healthy and unhealthy instances.
     fn until(&mut self, at: Millis) -> Vec<(Millis, usize, usize)> {
         let mut pushed = Vec::new();
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= Tick(at)) {
             self.jump(due.0.max(self.now.tick.0));
             for push in self.poll() {
-                let hosts = String::from_utf8(push.listed().list.hosts.to_vec()).expect("JSON is UTF-8");
+                let hosts =
+                    String::from_utf8(push.listed().list.hosts.to_vec()).expect("JSON is UTF-8");
                 let count = |healthy: &str| hosts.matches(healthy).count();
-                pushed.push((self.now.tick.0, count(r#""healthy":true"#), count(r#""healthy":false"#)));
+                pushed.push((
+                    self.now.tick.0,
+                    count(r#""healthy":true"#),
+                    count(r#""healthy":false"#),
+                ));
             }
         }
         self.jump(at);
@@ -120,12 +168,22 @@ fn client(port: u16) -> ClientId {
 }
 
 fn instance(port: u16) -> Instance {
-    Instance { ip: "10.0.0.1".into(), port, ..Instance::default() }
+    Instance {
+        ip: "10.0.0.1".into(),
+        port,
+        ..Instance::default()
+    }
 }
 
 fn timed(port: u16, times: &[(&str, u64)]) -> Instance {
-    let metadata = times.iter().map(|(key, value)| ((*key).into(), value.to_string().as_str().into())).collect();
-    Instance { metadata, ..instance(port) }
+    let metadata = times
+        .iter()
+        .map(|(key, value)| ((*key).into(), value.to_string().as_str().into()))
+        .collect();
+    Instance {
+        metadata,
+        ..instance(port)
+    }
 }
 
 const ALIVE: Beat = Beat::Alive { interval: 5_000 };
@@ -134,10 +192,24 @@ const ALIVE: Beat = Beat::Alive { interval: 5_000 };
 fn a_silent_instance_turns_unhealthy_then_leaves_and_both_are_pushed_on_time() {
     let mut scene = Scene::new();
     scene.register(instance(80));
-    assert_eq!(scene.until(100_000), [(0, 1, 0), (15_000, 0, 1), (30_000, 0, 0)]);
+    assert_eq!(
+        scene.until(100_000),
+        [(0, 1, 0), (15_000, 0, 1), (30_000, 0, 0)]
+    );
     let stats = scene.node.stats();
-    assert_eq!((stats.size.clients, stats.size.instances), (1, 0), "only the reader is left");
-    assert_eq!(stats.health, HealthCounts { beating: 0, unhealthy: 1, removed: 1 });
+    assert_eq!(
+        (stats.size.clients, stats.size.instances),
+        (1, 0),
+        "only the reader is left"
+    );
+    assert_eq!(
+        stats.health,
+        HealthCounts {
+            beating: 0,
+            unhealthy: 1,
+            removed: 1
+        }
+    );
     assert_eq!(scene.beat(80, None), Beat::Unknown);
 }
 
@@ -150,7 +222,10 @@ fn beats_keep_an_instance_and_change_nothing() {
         assert_eq!(scene.until(beat * 14_999), [], "nothing to push");
         assert_eq!(scene.beat(80, None), ALIVE);
     }
-    assert_eq!(scene.until(39 * 14_999 + 15_000), [(39 * 14_999 + 15_000, 0, 1)]);
+    assert_eq!(
+        scene.until(39 * 14_999 + 15_000),
+        [(39 * 14_999 + 15_000, 0, 1)]
+    );
 }
 
 #[test]
@@ -160,33 +235,56 @@ fn a_heartbeat_restores_health_and_restarts_the_timeout() {
     scene.until(29_000);
     assert_eq!(scene.shown(), [(80, false)]);
     assert_eq!(scene.beat(80, None), ALIVE);
-    assert_eq!(scene.until(100_000), [(29_000, 1, 0), (44_000, 0, 1), (59_000, 0, 0)]);
+    assert_eq!(
+        scene.until(100_000),
+        [(29_000, 1, 0), (44_000, 0, 1), (59_000, 0, 0)]
+    );
 }
 
 #[test]
 fn an_instance_registered_unhealthy_stays_so_until_it_beats() {
     let mut scene = Scene::new();
-    scene.register(Instance { healthy: false, ..instance(80) });
+    scene.register(Instance {
+        healthy: false,
+        ..instance(80)
+    });
     assert_eq!(scene.until(10_000), [(0, 0, 1)]);
     scene.beat(80, None);
-    assert_eq!(scene.until(100_000), [(10_000, 1, 0), (25_000, 0, 1), (40_000, 0, 0)]);
+    assert_eq!(
+        scene.until(100_000),
+        [(10_000, 1, 0), (25_000, 0, 1), (40_000, 0, 0)]
+    );
 }
 
 #[test]
 fn metadata_shortens_and_lengthens_the_timeouts() {
     let mut scene = Scene::new();
-    scene.register(timed(1, &[(INTERVAL, 1_000), (TIMEOUT, 3_000), (DELETE_TIMEOUT, 6_000)]));
+    scene.register(timed(
+        1,
+        &[(INTERVAL, 1_000), (TIMEOUT, 3_000), (DELETE_TIMEOUT, 6_000)],
+    ));
     scene.register(timed(2, &[(TIMEOUT, 60_000), (DELETE_TIMEOUT, 90_000)]));
     assert_eq!(scene.beat(1, None), Beat::Alive { interval: 1_000 });
-    let expected = [(0, 2, 0), (3_000, 1, 1), (6_000, 1, 0), (60_000, 0, 1), (90_000, 0, 0)];
+    let expected = [
+        (0, 2, 0),
+        (3_000, 1, 1),
+        (6_000, 1, 0),
+        (60_000, 0, 1),
+        (90_000, 0, 0),
+    ];
     assert_eq!(scene.until(100_000), expected);
 }
 
 #[test]
 fn an_instance_with_its_client_beat_enabled_never_expires() {
     let mut scene = Scene::new();
-    let metadata = [("enableClientBeat".into(), "true".into())].into_iter().collect();
-    scene.register(Instance { metadata, ..instance(80) });
+    let metadata = [("enableClientBeat".into(), "true".into())]
+        .into_iter()
+        .collect();
+    scene.register(Instance {
+        metadata,
+        ..instance(80)
+    });
     scene.until(10_000_000);
     assert_eq!(scene.shown(), [(80, true)]);
     // After a registration without that metadata, the instance expires.
@@ -206,21 +304,41 @@ fn a_repeated_registration_counts_as_a_heartbeat_and_sets_timeouts_and_health() 
     assert_eq!(scene.shown(), [(80, false)]);
     scene.register(instance(80));
     assert_eq!(scene.shown(), [(80, true)]);
-    scene.register(timed(80, &[(INTERVAL, 1_000), (TIMEOUT, 2_000), (DELETE_TIMEOUT, 90_000)]));
+    scene.register(timed(
+        80,
+        &[
+            (INTERVAL, 1_000),
+            (TIMEOUT, 2_000),
+            (DELETE_TIMEOUT, 90_000),
+        ],
+    ));
     assert_eq!(scene.until(31_000).last(), Some(&(31_000, 0, 1)));
     scene.register(timed(80, &[(TIMEOUT, 60_000), (DELETE_TIMEOUT, 90_000)]));
     scene.until(90_999);
     assert_eq!(scene.shown(), [(80, true)]);
-    scene.register(Instance { healthy: false, ..timed(80, &[(TIMEOUT, 60_000), (DELETE_TIMEOUT, 90_000)]) });
+    scene.register(Instance {
+        healthy: false,
+        ..timed(80, &[(TIMEOUT, 60_000), (DELETE_TIMEOUT, 90_000)])
+    });
     assert_eq!(scene.shown(), [(80, false)]);
 }
 
 #[test]
 fn a_full_heartbeat_registers_an_unknown_instance_and_leaves_a_known_one_unchanged() {
     let mut scene = Scene::new();
-    let first = Instance { weight: 3.0, ..timed(80, &[(INTERVAL, 1_000)]) };
-    assert_eq!(scene.beat(80, Some(first.clone())), Beat::Alive { interval: 1_000 });
-    let other = Instance { weight: 7.0, healthy: false, ..timed(80, &[(INTERVAL, 2_000)]) };
+    let first = Instance {
+        weight: 3.0,
+        ..timed(80, &[(INTERVAL, 1_000)])
+    };
+    assert_eq!(
+        scene.beat(80, Some(first.clone())),
+        Beat::Alive { interval: 1_000 }
+    );
+    let other = Instance {
+        weight: 7.0,
+        healthy: false,
+        ..timed(80, &[(INTERVAL, 2_000)])
+    };
     assert_eq!(scene.beat(80, Some(other)), Beat::Alive { interval: 1_000 });
     assert_eq!(scene.instances("s"), Some(vec![(client(80), first)]));
     assert_eq!(scene.node.stats().health.beating, 1);
@@ -231,7 +349,10 @@ fn a_full_heartbeat_registers_an_unknown_instance_and_leaves_a_known_one_unchang
 #[test]
 fn an_instance_that_needs_no_heartbeats_never_expires_but_one_makes_it_healthy() {
     let mut scene = Scene::new();
-    scene.lasting(&Instance { healthy: false, ..instance(80) });
+    scene.lasting(&Instance {
+        healthy: false,
+        ..instance(80)
+    });
     assert_eq!(scene.beat(80, None), ALIVE);
     scene.until(1_000_000);
     assert_eq!(scene.shown(), [(80, true)]);
@@ -258,14 +379,25 @@ fn a_registration_without_heartbeats_cancels_the_timer_even_if_the_instance_is_e
 fn heartbeats_count_per_service_and_a_client_is_removed_with_its_last_instance() {
     let mut scene = Scene::new();
     scene.register(instance(80));
-    let other = Input::write(client(80), key("t"), WriteOperation::RegisterBeating(Box::new(instance(80))));
+    let other = Input::write(
+        client(80),
+        key("t"),
+        WriteOperation::RegisterBeating(Box::new(instance(80))),
+    );
     scene.handle(other);
     scene.until(14_000);
     scene.beat(80, None);
     scene.until(30_000);
-    assert_eq!((scene.shown(), scene.instances("t")), (vec![(80, false)], Some(vec![])));
+    assert_eq!(
+        (scene.shown(), scene.instances("t")),
+        (vec![(80, false)], Some(vec![]))
+    );
     assert!(matches!(
-        scene.handle(Input::write(client(80), key("s"), WriteOperation::Deregister)),
+        scene.handle(Input::write(
+            client(80),
+            key("s"),
+            WriteOperation::Deregister
+        )),
         Reply::Deregistered(true)
     ));
     let stats = scene.node.stats();
@@ -275,8 +407,19 @@ fn heartbeats_count_per_service_and_a_client_is_removed_with_its_last_instance()
 #[test]
 fn a_connection_that_is_gone_cannot_register_by_beating() {
     let mut scene = Scene::new();
-    let beat = Input::write("gone".into(), key("s"), WriteOperation::Beat(Some(Box::new(instance(80)))));
-    assert_eq!(scene.node.handle(scene.now, beat).expect_err("refused").code(), -401);
+    let beat = Input::write(
+        "gone".into(),
+        key("s"),
+        WriteOperation::Beat(Some(Box::new(instance(80)))),
+    );
+    assert_eq!(
+        scene
+            .node
+            .handle(scene.now, beat)
+            .expect_err("refused")
+            .code(),
+        -401
+    );
     scene.node.assert_invariants();
     assert_eq!(scene.node.stats().health.beating, 0);
 }
@@ -287,25 +430,59 @@ fn the_full_listing_includes_disabled_instances_but_not_hidden_ones() {
     assert_eq!(scene.instances("s"), None, "only subscribed to");
     assert_eq!(scene.instances("nobody"), None);
     scene.register(instance(90));
-    scene.register(Instance { enabled: false, ..instance(80) });
+    scene.register(Instance {
+        enabled: false,
+        ..instance(80)
+    });
     scene.handle(Input::Connect("a".into(), Attributes::default()));
-    let newer = Instance { weight: 2.0, ..instance(90) };
+    let newer = Instance {
+        weight: 2.0,
+        ..instance(90)
+    };
     let content = Published::One(newer.clone());
-    scene.handle(Input::write("a".into(), key("s"), WriteOperation::Register(content)));
-    let expected = vec![(client(80), Instance { enabled: false, ..instance(80) }), ("a".into(), newer)];
-    assert_eq!(scene.instances("s"), Some(expected), "in order, with the hidden left out");
+    scene.handle(Input::write(
+        "a".into(),
+        key("s"),
+        WriteOperation::Register(content),
+    ));
+    let expected = vec![
+        (
+            client(80),
+            Instance {
+                enabled: false,
+                ..instance(80)
+            },
+        ),
+        ("a".into(), newer),
+    ];
+    assert_eq!(
+        scene.instances("s"),
+        Some(expected),
+        "in order, with the hidden left out"
+    );
 }
 
 #[test]
 fn a_thousand_instances_that_fall_silent_together_expire_on_time() {
     let mut scene = Scene::new();
     for port in 1..=1_000 {
-        let input = Input::write(client(port), key("s"), WriteOperation::RegisterBeating(Box::new(instance(port))));
+        let input = Input::write(
+            client(port),
+            key("s"),
+            WriteOperation::RegisterBeating(Box::new(instance(port))),
+        );
         scene.node.handle(scene.now, input).expect("registers");
     }
     scene.until(30_000);
     assert_eq!(scene.shown(), []);
-    assert_eq!(scene.node.stats().health, HealthCounts { beating: 0, unhealthy: 1_000, removed: 1_000 });
+    assert_eq!(
+        scene.node.stats().health,
+        HealthCounts {
+            beating: 0,
+            unhealthy: 1_000,
+            removed: 1_000
+        }
+    );
 }
 
 #[derive(Clone, Debug)]
@@ -354,10 +531,23 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn of_times(port: u16, times: usize, healthy: bool) -> Instance {
     let (timeout, delete, expires) = TIMES[times];
-    let beat = [("enableClientBeat".into(), if expires { "false" } else { "true" }.into())];
-    let times = [(INTERVAL, 1_000), (TIMEOUT, timeout), (DELETE_TIMEOUT, delete)];
-    let times = times.iter().map(|(key, value)| ((*key).into(), value.to_string().as_str().into()));
-    Instance { healthy, metadata: times.chain(beat).collect(), ..instance(port) }
+    let beat = [(
+        "enableClientBeat".into(),
+        if expires { "false" } else { "true" }.into(),
+    )];
+    let times = [
+        (INTERVAL, 1_000),
+        (TIMEOUT, timeout),
+        (DELETE_TIMEOUT, delete),
+    ];
+    let times = times
+        .iter()
+        .map(|(key, value)| ((*key).into(), value.to_string().as_str().into()));
+    Instance {
+        healthy,
+        metadata: times.chain(beat).collect(),
+        ..instance(port)
+    }
 }
 
 /// What the model knows of an instance.
@@ -374,7 +564,13 @@ impl Known {
     fn next(&self) -> Option<Millis> {
         let (timeout, delete, expires) = counting(self.times);
         let last = self.last.filter(|_| expires)?;
-        Some(last + if self.healthy { timeout.min(delete) } else { delete })
+        Some(
+            last + if self.healthy {
+                timeout.min(delete)
+            } else {
+                delete
+            },
+        )
     }
 }
 
@@ -390,13 +586,25 @@ impl Model {
                 known.healthy = true;
                 true
             }
-            (None, Some(times)) => self.0.insert(at, Known { times, healthy: true, last: Some(now) }).is_none(),
+            (None, Some(times)) => self
+                .0
+                .insert(
+                    at,
+                    Known {
+                        times,
+                        healthy: true,
+                        last: Some(now),
+                    },
+                )
+                .is_none(),
             (None, None) => false,
         }
     }
 
     fn forgive(&mut self, now: Millis) {
-        self.0.values_mut().for_each(|known| known.last = known.last.map(|_| now));
+        self.0
+            .values_mut()
+            .for_each(|known| known.last = known.last.map(|_| now));
     }
 
     fn settle(&mut self, now: Millis) {
@@ -421,33 +629,76 @@ impl Pair {
         match *step {
             Step::Register(port, service, times, healthy) => {
                 let (client, instance) = (client(port), Box::new(of_times(port, times, healthy)));
-                self.scene.handle(Input::write(client, key(NAMES[service]), WriteOperation::RegisterBeating(instance)));
-                self.model.0.insert((service, port), Known { times, healthy, last: Some(now) });
+                self.scene.handle(Input::write(
+                    client,
+                    key(NAMES[service]),
+                    WriteOperation::RegisterBeating(instance),
+                ));
+                self.model.0.insert(
+                    (service, port),
+                    Known {
+                        times,
+                        healthy,
+                        last: Some(now),
+                    },
+                );
             }
             Step::Lasting(port, service, times, healthy) => {
-                let (client, content) = (client(port), Published::One(of_times(port, times, healthy)));
-                self.scene.handle(Input::write(client, key(NAMES[service]), WriteOperation::Register(content)));
-                self.model.0.insert((service, port), Known { times, healthy, last: None });
+                let (client, content) =
+                    (client(port), Published::One(of_times(port, times, healthy)));
+                self.scene.handle(Input::write(
+                    client,
+                    key(NAMES[service]),
+                    WriteOperation::Register(content),
+                ));
+                self.model.0.insert(
+                    (service, port),
+                    Known {
+                        times,
+                        healthy,
+                        last: None,
+                    },
+                );
             }
             Step::Beat(port, service, full) => {
                 let instance = full.map(|times| Box::new(of_times(port, times, true)));
-                let input = Input::write(client(port), key(NAMES[service]), WriteOperation::Beat(instance));
-                let Reply::Beat(beat) = self.scene.handle(input) else { panic!("a beat is answered as one") };
-                assert_eq!(beat != Beat::Unknown, self.model.beat(now, (service, port), full));
+                let input = Input::write(
+                    client(port),
+                    key(NAMES[service]),
+                    WriteOperation::Beat(instance),
+                );
+                let Reply::Beat(beat) = self.scene.handle(input) else {
+                    panic!("a beat is answered as one")
+                };
+                assert_eq!(
+                    beat != Beat::Unknown,
+                    self.model.beat(now, (service, port), full)
+                );
             }
             Step::Deregister(port, service) => {
-                self.scene.handle(Input::write(client(port), key(NAMES[service]), WriteOperation::Deregister));
+                self.scene.handle(Input::write(
+                    client(port),
+                    key(NAMES[service]),
+                    WriteOperation::Deregister,
+                ));
                 self.model.0.remove(&(service, port));
             }
             Step::Disconnect(port) => {
-                self.scene.handle(Input::Disconnect(client(port), CloseReason::TransportEnded));
+                self.scene
+                    .handle(Input::Disconnect(client(port), CloseReason::TransportEnded));
                 self.model.0.retain(|(_, known), _| *known != port);
             }
             Step::Pass(millis) => self.pass(now + millis),
             Step::Jump(millis) => {
                 self.scene.jump(now + millis);
                 self.compare();
-                if self.scene.node.pause.missed(self.scene.now.tick, self.scene.node.beats.next_due()).is_some() {
+                if self
+                    .scene
+                    .node
+                    .pause
+                    .missed(self.scene.now.tick, self.scene.node.beats.next_due())
+                    .is_some()
+                {
                     self.model.forgive(now + millis);
                 }
                 self.scene.poll();
@@ -471,16 +722,29 @@ impl Pair {
     fn compare(&mut self) {
         for (service, name) in NAMES.into_iter().enumerate() {
             let shown = self.scene.instances(name).unwrap_or_default();
-            let shown: Vec<_> = shown.into_iter().map(|(_, one)| (one.port, one.healthy)).collect();
+            let shown: Vec<_> = shown
+                .into_iter()
+                .map(|(_, one)| (one.port, one.healthy))
+                .collect();
             let known = self.model.0.iter().filter(|((of, _), _)| *of == service);
-            let known: Vec<_> = known.map(|((_, port), known)| (*port, known.healthy)).collect();
+            let known: Vec<_> = known
+                .map(|((_, port), known)| (*port, known.healthy))
+                .collect();
             assert_eq!(shown, known, "{name} at {:?}", self.scene.now.tick);
         }
-        let beating = self.model.0.values().filter(|known| known.last.is_some()).count();
+        let beating = self
+            .model
+            .0
+            .values()
+            .filter(|known| known.last.is_some())
+            .count();
         assert_eq!(self.scene.node.stats().health.beating, beating);
         let next = self.model.0.values().filter_map(Known::next).min();
         let deadline = self.scene.node.next_deadline().map(|at| at.0);
-        assert!(next.is_none_or(|next| deadline.is_some_and(|at| at <= next)), "{next:?} is not slept through");
+        assert!(
+            next.is_none_or(|next| deadline.is_some_and(|at| at <= next)),
+            "{next:?} is not slept through"
+        );
     }
 }
 

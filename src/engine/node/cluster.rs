@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime,
-    Suffrage, Tick, Version, limits,
+    ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId,
+    PublicationState, SteadyTime, Suffrage, Tick, Version, limits,
 };
 use roster_wire::peer::{Message, Phase};
 
@@ -16,49 +16,63 @@ use crate::{
 };
 
 impl Node {
-    /// The current view of this node and the other members. Each change makes a new `Arc`, so the runtime detects a
-    /// change by comparing pointers.
+    /// The current view of this node and the other members. Each change makes a new `Arc`, so the
+    /// runtime detects a change by comparing pointers.
     pub fn cluster(&self) -> &Arc<Cluster> {
         self.members.cluster()
     }
 
-    /// Replaces the list of members with `addresses`, which may include this node. A removed member counts as dead, so
-    /// the leases of its clients begin. For a joining node, this also starts the timeout of loading.
+    /// Replaces the list of members with `addresses`, which may include this node. A removed member
+    /// counts as dead, so the leases of its clients begin. For a joining node, this also starts the
+    /// timeout of loading.
     pub(super) fn membership(&mut self, now: Now, addresses: BTreeMap<CompactString, Suffrage>) {
         self.detect_pause(now);
         self.members.set(addresses, self.time(now));
         // One voter less may make a majority.
         self.members.poll(now.tick);
         self.apply_member_changes(now);
-        // A node that joins a cluster waits for the others from when they let it in. It may be the only one that is left.
+        // A node that joins a cluster waits for the others from when they let it in. It may be the
+        // only one that is left.
         if let Some(loading) = &mut self.loading {
             loading.until.get_or_insert(now.tick + self.loading_limit);
         }
     }
 
-    /// Passes membership transitions on to Distro and the probe scheduler, and publishes them to readers.
+    /// Passes membership transitions on to Distro and the probe scheduler, and publishes them to
+    /// readers.
     ///
-    /// If owners have changed or a member is back, HTTP clients are asked to register again, because their last write
-    /// may have gone to another node. If this node was alone until now, their heartbeat timeouts restart.
+    /// If owners have changed or a member is back, HTTP clients are asked to register again,
+    /// because their last write may have gone to another node. If this node was alone until now,
+    /// their heartbeat timeouts restart.
     pub(super) fn apply_member_changes(&mut self, now: Now) {
-        let Some(before) = self.distro.apply_transitions(now.tick, &self.registry, &mut self.members) else { return };
+        let Some(before) =
+            self.distro
+                .apply_transitions(now.tick, &self.registry, &mut self.members)
+        else {
+            return;
+        };
         self.trace_leases(now);
-        self.probes.apply_member_changes(now.tick, &before, self.members.cluster());
-        if !before.has_same_owners(self.members.cluster()) || self.members.cluster().has_regained_member(&before) {
+        self.probes
+            .apply_member_changes(now.tick, &before, self.members.cluster());
+        if !before.has_same_owners(self.members.cluster())
+            || self.members.cluster().has_regained_member(&before)
+        {
             self.beats.mark_all_stale();
         }
-        // While this node was alone it took over all HTTP clients, although their heartbeats may have gone to the
-        // others.
+        // While this node was alone it took over all HTTP clients, although their heartbeats may
+        // have gone to the others.
         if before.peers.is_empty() && !self.members.is_alone() {
             self.beats.restart_timeouts(now.tick);
         }
     }
 
-    /// Handles a newly opened stream to a member, which starts or resumes the replication of publications and health
-    /// statuses to it. If `peer` is a new incarnation, the previous one counts as ended. Ignores nodes that are not
-    /// members.
+    /// Handles a newly opened stream to a member, which starts or resumes the replication of
+    /// publications and health statuses to it. If `peer` is a new incarnation, the previous one
+    /// counts as ended. Ignores nodes that are not members.
     pub(super) fn linked(&mut self, now: Now, address: &str, peer: Incarnation) {
-        let Some(member) = self.members.identify(address, peer) else { return };
+        let Some(member) = self.members.identify(address, peer) else {
+            return;
+        };
         member.progress.stream_opened(now.tick, peer);
         if self.registry.status_digest() != 0 {
             self.status_sync.member_connected(now.tick, peer.node);
@@ -66,12 +80,18 @@ impl Node {
         self.apply_member_changes(now);
     }
 
-    /// Handles a stream to a member that ended or could not be opened. `refused` means that nobody listens there.
+    /// Handles a stream to a member that ended or could not be opened. `refused` means that nobody
+    /// listens there.
     ///
-    /// Unacknowledged states are scheduled again. A loading node also sends its heartbeats early, so that the others
-    /// relay the data of that member.
+    /// Unacknowledged states are scheduled again. A loading node also sends its heartbeats early,
+    /// so that the others relay the data of that member.
     pub(super) fn unlinked(&mut self, now: Now, address: &str, refused: bool) {
-        if let Some(member) = self.members.all.iter_mut().find(|member| member.peer.listed_address == address) {
+        if let Some(member) = self
+            .members
+            .all
+            .iter_mut()
+            .find(|member| member.peer.listed_address == address)
+        {
             member.progress.stream_closed(now.tick, refused);
             if self.loading.is_some() {
                 // The others must know whom this node lacks.
@@ -80,21 +100,37 @@ impl Node {
         }
     }
 
-    /// Handles a message from a member, and records that the member is alive. `None` means that only a part of a long
-    /// message has arrived. Ignores senders that are not members, and earlier incarnations.
-    pub(super) fn receive_message(&mut self, now: Now, address: &str, from: Incarnation, message: Option<Message>) {
+    /// Handles a message from a member, and records that the member is alive. `None` means that
+    /// only a part of a long message has arrived. Ignores senders that are not members, and earlier
+    /// incarnations.
+    pub(super) fn receive_message(
+        &mut self,
+        now: Now,
+        address: &str,
+        from: Incarnation,
+        message: Option<Message>,
+    ) {
         self.detect_pause(now);
         if self.members.identify(address, from).is_none() {
             return;
         }
-        let heartbeat = if let Some(Message::Heartbeat(heartbeat)) = &message { Some(heartbeat) } else { None };
-        self.members.record_message(now, self.time(now), from.node, heartbeat);
+        let heartbeat = if let Some(Message::Heartbeat(heartbeat)) = &message {
+            Some(heartbeat)
+        } else {
+            None
+        };
+        self.members
+            .record_message(now, self.time(now), from.node, heartbeat);
         self.members.poll(now.tick);
         self.apply_member_changes(now);
         let Some(message) = message else { return };
         #[cfg(feature = "failpoints")]
-        let Some(message) = with_failpoints(message) else { return };
-        let Some(member) = self.members.get_mut(from.node) else { return };
+        let Some(message) = with_failpoints(message) else {
+            return;
+        };
+        let Some(member) = self.members.get_mut(from.node) else {
+            return;
+        };
         match message {
             Message::Heartbeat(heartbeat) => {
                 self.follow_clock(now, heartbeat.time);
@@ -119,22 +155,34 @@ impl Node {
                 let compared = self.distro.compare(now.tick, member, from, &digest);
                 self.queue_message(from.node, compared);
             }
-            Message::Compared { number, differ } => member.progress.compared(now.tick, number, &differ),
+            Message::Compared { number, differ } => {
+                member.progress.compared(now.tick, number, &differ)
+            }
             Message::Contents { at, buckets } => {
-                let wanted = self.distro.differences(now.tick, member, from, at, &buckets);
+                let wanted = self
+                    .distro
+                    .differences(now.tick, member, from, at, &buckets);
                 for wanted in wanted.chunks(limits::WANTED) {
-                    self.queue_message(from.node, Message::Want { wanted: wanted.to_vec() });
+                    self.queue_message(
+                        from.node,
+                        Message::Want {
+                            wanted: wanted.to_vec(),
+                        },
+                    );
                 }
             }
-            Message::Want { wanted } => self.distro.send_requested(now.tick, &mut self.members, from.node, wanted),
+            Message::Want { wanted } => {
+                self.distro
+                    .send_requested(now.tick, &mut self.members, from.node, wanted)
+            }
             Message::ConnectionBroke(client) => self.connection_broke(now, &client, false),
             Message::LeaveTaken => member.progress.knows_leaving = true,
             Message::HealthStatuses(statuses) => self.receive_statuses(now, from.node, &statuses),
         }
     }
 
-    /// Advances the hybrid clock towards a member's `time`, if that is ahead. Queues [`Output::Ceiling`] if the ceiling
-    /// on disk holds the clock back.
+    /// Advances the hybrid clock towards a member's `time`, if that is ahead. Queues
+    /// [`Output::Ceiling`] if the ceiling on disk holds the clock back.
     fn follow_clock(&mut self, now: Now, time: Millis) {
         let merge = self.adjust_clock(now, |clock| clock.merge(now, time, limits::FOLLOWED_MILLIS));
         if let ClockMerge::NeedsCeiling(ceiling) = merge {
@@ -142,15 +190,15 @@ impl Node {
         }
     }
 
-    /// Lets the hybrid clock run up to a new ceiling, which is on disk now. If the clock is still behind, as after a
-    /// pause, asks for a higher ceiling.
+    /// Lets the hybrid clock run up to a new ceiling, which is on disk now. If the clock is still
+    /// behind, as after a pause, asks for a higher ceiling.
     pub(super) fn ceiling_stored(&mut self, now: Now, ceiling: Millis) {
         self.adjust_clock(now, |clock| clock.raise_ceiling(ceiling));
         self.follow_clock(now, 0);
     }
 
-    /// Runs `adjust` on the hybrid clock, and tells the push engine how far the clock jumped. Subscribers may have
-    /// ignored lists with the earlier timestamps.
+    /// Runs `adjust` on the hybrid clock, and tells the push engine how far the clock jumped.
+    /// Subscribers may have ignored lists with the earlier timestamps.
     fn adjust_clock<T>(&mut self, now: Now, adjust: impl FnOnce(&mut HybridClock) -> T) -> T {
         let mut clock = self.clock.lock();
         let before = clock.now(now);
@@ -159,31 +207,54 @@ impl Node {
         result
     }
 
-    /// Queues a message to the member `to`, for the next poll to return. If no stream to that member is open, the
-    /// message is dropped. That is safe, because all important messages are repeated.
+    /// Queues a message to the member `to`, for the next poll to return. If no stream to that
+    /// member is open, the message is dropped. That is safe, because all important messages are
+    /// repeated.
     pub(super) fn queue_message(&mut self, to: NodeId, message: Message) {
-        if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
+        if self
+            .members
+            .get_mut(to)
+            .is_some_and(|member| member.progress.is_linked())
+        {
             self.outputs.push(Output::Peer { to, message });
         }
     }
 
-    /// Schedules the state of a publication for the members that `to` selects, even if another node owns it.
-    pub(super) fn send_state(&mut self, now: Tick, id: &PublicationId, to: impl Fn(&Member) -> bool) {
+    /// Schedules the state of a publication for the members that `to` selects, even if another node
+    /// owns it.
+    pub(super) fn send_state(
+        &mut self,
+        now: Tick,
+        id: &PublicationId,
+        to: impl Fn(&Member) -> bool,
+    ) {
         for member in self.members.all.iter_mut().filter(|member| to(member)) {
             self.distro.send_state(now, member, id);
         }
     }
 
-    /// Applies a write that was delayed by forwarding. Its version gets the time at which the first node received it,
-    /// `valid.start`, so it loses against any later write.
+    /// Applies a write that was delayed by forwarding. Its version gets the time at which the first
+    /// node received it, `valid.start`, so it loses against any later write.
     ///
-    /// Fails with [`NodeError::Late`] after `valid.end` or, except for a heartbeat, if this node already knows a later
-    /// write.
-    pub(super) fn forwarded(&mut self, now: Now, valid: Range<SteadyTime>, write: Write) -> Result<Reply, NodeError> {
+    /// Fails with [`NodeError::Late`] after `valid.end` or, except for a heartbeat, if this node
+    /// already knows a later write.
+    pub(super) fn forwarded(
+        &mut self,
+        now: Now,
+        valid: Range<SteadyTime>,
+        write: Write,
+    ) -> Result<Reply, NodeError> {
         let steady = self.steady_time(now.tick);
-        let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
-        let meanwhile = valid.start + limits::STEADY_SKEW_MILLIS..steady + limits::STEADY_SKEW_MILLIS;
-        let is_overtaken = self.distro.version(&id).is_some_and(|version| meanwhile.contains(&version.time));
+        let id = PublicationId {
+            client: write.client.clone(),
+            service: Arc::new(write.service.clone()),
+        };
+        let meanwhile =
+            valid.start + limits::STEADY_SKEW_MILLIS..steady + limits::STEADY_SKEW_MILLIS;
+        let is_overtaken = self
+            .distro
+            .version(&id)
+            .is_some_and(|version| meanwhile.contains(&version.time));
         if steady > valid.end || (is_overtaken && !matches!(write.what, WriteOperation::Beat(_))) {
             return Err(NodeError::Late);
         }
@@ -193,11 +264,15 @@ impl Node {
         reply
     }
 
-    /// Applies the state with which the responsible node answered a forwarded write, so that the client can read its
-    /// write here. Fails with [`NodeError::Late`] if a write at another node has a newer version.
+    /// Applies the state with which the responsible node answered a forwarded write, so that the
+    /// client can read its write here. Fails with [`NodeError::Late`] if a write at another node
+    /// has a newer version.
     pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
         // A later write at the same node may have overtaken the answer.
-        let is_superseded = self.distro.version(&state.id).is_some_and(|known| known.node == state.version.node);
+        let is_superseded = self
+            .distro
+            .version(&state.id)
+            .is_some_and(|known| known.node == state.version.node);
         match self.distro.compare_state(state, true, &self.registry) {
             StateComparison::Newer => self.learn(now, state),
             StateComparison::Older if !is_superseded => return Err(NodeError::Late),
@@ -206,19 +281,19 @@ impl Node {
         Ok(())
     }
 
-    /// Begins a graceful shutdown: the other nodes take over this node's clients. [`Output::Left`] follows when they
-    /// have all its data.
+    /// Begins a graceful shutdown: the other nodes take over this node's clients. [`Output::Left`]
+    /// follows when they have all its data.
     pub(super) fn leave(&mut self, now: Now) {
         self.members.phase = Phase::Leaving;
         self.apply_member_changes(now);
         self.leaving = true;
     }
 
-    /// Runs the failure detector, loading, leases and takeovers, and appends the messages for members to `out`.
-    /// `elapsed` is the time since the last poll, without pauses.
+    /// Runs the failure detector, loading, leases and takeovers, and appends the messages for
+    /// members to `out`. `elapsed` is the time since the last poll, without pauses.
     ///
-    /// While a member is silent, it also gives HTTP clients more time, because their heartbeats may be going to that
-    /// member.
+    /// While a member is silent, it also gives HTTP clients more time, because their heartbeats may
+    /// be going to that member.
     pub(super) fn poll_cluster(&mut self, now: Now, elapsed: Millis, out: &mut Vec<Output>) {
         self.members.poll(now.tick);
         self.apply_member_changes(now);
@@ -230,13 +305,18 @@ impl Node {
         let preservation = &mut self.preservation;
         let registry = &self.registry;
         let may_remove = |(service, client)| {
-            let count = registry.publisher(service, client).map_or(0, |publisher| publisher.instances().len());
+            let count = registry
+                .publisher(service, client)
+                .map_or(0, |publisher| publisher.instances().len());
             preservation.allows(now.tick, service, registry.direct_instances(service), count)
         };
         let this = self.members.cluster().this.node;
-        // This node may not have heard the client that it takes over. If the client is silent, that shows soon.
+        // This node may not have heard the client that it takes over. If the client is silent, that
+        // shows soon.
         let next = |before: Version| before.heard(clock.lock().issue(now, before.heard), this);
-        let actions = self.distro.expire(now.tick, registry, &mut self.members, may_remove, next);
+        let actions = self
+            .distro
+            .expire(now.tick, registry, &mut self.members, may_remove, next);
         self.trace_leases(now);
         for due in actions {
             match due {
@@ -248,53 +328,96 @@ impl Node {
         self.send_messages(now, out);
     }
 
-    /// Appends all due messages for members to `out`: heartbeats, acknowledgements, health statuses, states and
-    /// digests, in this order.
+    /// Appends all due messages for members to `out`: heartbeats, acknowledgements, health
+    /// statuses, states and digests, in this order.
     ///
-    /// A loading member gets its digest only after the health statuses, because a matching digest lets it serve. A
-    /// leaving node appends [`Output::Left`] once all members have acknowledged that it leaves.
+    /// A loading member gets its digest only after the health statuses, because a matching digest
+    /// lets it serve. A leaving node appends [`Output::Left`] once all members have acknowledged
+    /// that it leaves.
     fn send_messages(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.time(now);
-        let mut messages = self.members.due_heartbeats_and_acks(now, time, self.registry.status_digest());
-        if self.status_sync.next_due().is_some_and(|due| due <= now.tick) {
-            let linked = self.members.all.iter().filter(|member| member.progress.is_linked());
-            let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
-            self.status_sync.poll(now.tick, &self.registry, &linked, &mut messages);
-        }
-        for Member { peer, progress, .. } in self.members.all.iter_mut().filter(|one| one.peer.phase == Phase::Loading)
+        let mut messages =
+            self.members
+                .due_heartbeats_and_acks(now, time, self.registry.status_digest());
+        if self
+            .status_sync
+            .next_due()
+            .is_some_and(|due| due <= now.tick)
         {
-            let held = peer.id().and_then(|member| self.status_sync.digest_not_before(member));
+            let linked = self
+                .members
+                .all
+                .iter()
+                .filter(|member| member.progress.is_linked());
+            let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
+            self.status_sync
+                .poll(now.tick, &self.registry, &linked, &mut messages);
+        }
+        for Member { peer, progress, .. } in self
+            .members
+            .all
+            .iter_mut()
+            .filter(|one| one.peer.phase == Phase::Loading)
+        {
+            let held = peer
+                .id()
+                .and_then(|member| self.status_sync.digest_not_before(member));
             progress.next_digest = progress.next_digest.max(held.unwrap_or_default());
         }
         let may_compare = self.has_replayed_journal();
         let time = || self.clock.lock().issue(now, HybridTime::default());
-        self.distro.poll(now.tick, &self.registry, &mut self.members, may_compare, time, &mut messages);
-        out.extend(messages.into_iter().map(|(to, message)| Output::Peer { to, message }));
+        self.distro.poll(
+            now.tick,
+            &self.registry,
+            &mut self.members,
+            may_compare,
+            time,
+            &mut messages,
+        );
+        out.extend(
+            messages
+                .into_iter()
+                .map(|(to, message)| Output::Peer { to, message }),
+        );
         if self.leaving && self.members.have_acknowledged_leave() {
             self.leaving = false;
             out.push(Output::Left);
         }
     }
 
-    /// When [`Self::poll_cluster`] must run next: at once if outputs are queued or a graceful shutdown can finish, and
-    /// otherwise at the earliest timer of the members, Distro, pause detection or loading.
+    /// When [`Self::poll_cluster`] must run next: at once if outputs are queued or a graceful
+    /// shutdown can finish, and otherwise at the earliest timer of the members, Distro, pause
+    /// detection or loading.
     pub(super) fn cluster_due(&self) -> Option<Tick> {
         if !self.outputs.is_empty() || (self.leaving && self.members.have_acknowledged_leave()) {
             return Some(Tick(0));
         }
-        [self.members.next_due(), self.distro.next_due(), self.next_pause_check(), self.loading_due()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.members.next_due(),
+            self.distro.next_due(),
+            self.next_pause_check(),
+            self.loading_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// The liveness and the replication progress of each member, for status pages.
     pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
-        let detail = |Member { peer, progress, heard, replicas_verified, .. }: &Member| MemberDetail {
+        let detail = |Member {
+                          peer,
+                          progress,
+                          heard,
+                          replicas_verified,
+                          ..
+                      }: &Member| MemberDetail {
             peer: peer.clone(),
             linked: progress.is_linked(),
             heard: heard.map(|at| now.since(at)),
-            owns: peer.incarnation.map_or(0, |incarnation| self.distro.owned_by(incarnation)),
+            owns: peer
+                .incarnation
+                .map_or(0, |incarnation| self.distro.owned_by(incarnation)),
             behind: progress.behind(),
             verified: progress.verified.map(|at| now.since(at)),
             replicas_verified: replicas_verified.map(|at| now.since(at)),
@@ -308,7 +431,10 @@ impl Node {
 fn with_failpoints(message: Message) -> Option<Message> {
     use crate::failpoints::Bug;
     match message {
-        Message::Sync { number, .. } if Bug::DropSync.shows() => Some(Message::Sync { number, states: Vec::new() }),
+        Message::Sync { number, .. } if Bug::DropSync.shows() => Some(Message::Sync {
+            number,
+            states: Vec::new(),
+        }),
         Message::Contents { .. } if Bug::DropSync.is_planted() => None,
         other => Some(other),
     }

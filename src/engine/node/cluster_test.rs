@@ -15,7 +15,10 @@ fn registrations_and_removals_reach_all_nodes() {
     nodes.publish(2, "b", "s", 2);
     nodes.pass(60);
     assert_eq!(nodes.counts("s"), [2, 2, 2]);
-    nodes.handle(0, Input::Disconnect("a".into(), CloseReason::TransportEnded));
+    nodes.handle(
+        0,
+        Input::Disconnect("a".into(), CloseReason::TransportEnded),
+    );
     nodes.pass(60);
     assert_eq!(nodes.counts("s"), [1, 1, 1]);
 }
@@ -41,10 +44,20 @@ fn a_restarted_node_loads_all_publications_before_it_serves() {
     nodes.kill(0);
     nodes.pass(500);
     nodes.run(0);
-    assert_eq!(nodes.nodes[0].as_ref().expect("runs").cluster().phase, Phase::Loading);
+    assert_eq!(
+        nodes.nodes[0].as_ref().expect("runs").cluster().phase,
+        Phase::Loading
+    );
     nodes.pass(200);
-    assert_eq!(nodes.nodes[0].as_ref().expect("runs").cluster().phase, Phase::Serving);
-    assert_eq!(nodes.counts("s"), [2, 2, 2], "those of its earlier incarnation too");
+    assert_eq!(
+        nodes.nodes[0].as_ref().expect("runs").cluster().phase,
+        Phase::Serving
+    );
+    assert_eq!(
+        nodes.counts("s"),
+        [2, 2, 2],
+        "those of its earlier incarnation too"
+    );
     nodes.pass(40_000);
     assert_eq!(nodes.counts("s"), [1, 1, 1]);
 }
@@ -54,8 +67,17 @@ fn an_http_client_gets_a_new_owner_when_its_node_dies() {
     let mut nodes = Nodes::start(3);
     for port in 0..30 {
         let client = ClientId::address("10.0.0.1", port);
-        let responsible = nodes.nodes[0].as_ref().expect("runs").cluster().responsible(&client).0 as usize - 1;
-        nodes.handle(responsible, Input::write(client, key("s"), WriteOperation::Register(one(port))));
+        let responsible = nodes.nodes[0]
+            .as_ref()
+            .expect("runs")
+            .cluster()
+            .responsible(&client)
+            .0 as usize
+            - 1;
+        nodes.handle(
+            responsible,
+            Input::write(client, key("s"), WriteOperation::Register(one(port))),
+        );
     }
     nodes.pass(100);
     assert_eq!(nodes.counts("s"), [30, 30, 30]);
@@ -65,12 +87,22 @@ fn an_http_client_gets_a_new_owner_when_its_node_dies() {
     assert_eq!(nodes.owned(1).len() + nodes.owned(2).len(), 30);
     nodes.run(0);
     nodes.pass(10_000);
-    assert!(!nodes.owned(0).is_empty(), "it takes back what it is responsible for");
-    assert_eq!((0..3).map(|index| nodes.owned(index).len()).sum::<usize>(), 30);
+    assert!(
+        !nodes.owned(0).is_empty(),
+        "it takes back what it is responsible for"
+    );
+    assert_eq!(
+        (0..3).map(|index| nodes.owned(index).len()).sum::<usize>(),
+        30
+    );
     assert_eq!(nodes.counts("s"), [30, 30, 30]);
     let claimed = nodes.sum(|counts| counts.claimed);
     nodes.pass(60_000);
-    assert_eq!(nodes.sum(|counts| counts.claimed), claimed, "and nobody takes any back again");
+    assert_eq!(
+        nodes.sum(|counts| counts.claimed),
+        claimed,
+        "and nobody takes any back again"
+    );
 }
 
 #[test]
@@ -79,7 +111,10 @@ fn the_clients_of_a_leaving_node_stay_for_their_lease() {
     nodes.publish(0, "a", "s", 1);
     nodes.handle(0, Input::Leave);
     nodes.pass(100);
-    nodes.handle(0, Input::Disconnect("a".into(), CloseReason::TransportEnded));
+    nodes.handle(
+        0,
+        Input::Disconnect("a".into(), CloseReason::TransportEnded),
+    );
     nodes.pass(1_000);
     assert_eq!(nodes.counts("s"), [1, 1, 1]);
     nodes.kill(0);
@@ -99,9 +134,18 @@ fn an_idle_cluster_sends_only_heartbeats_and_digests() {
     let before = nodes.said;
     nodes.pass(10_000);
     // On each of the six streams: a heartbeat every 500 ms, and a digest and its answer every 5 s.
-    assert!(nodes.said - before <= 6 * (20 + 4) + 12, "{}", nodes.said - before);
+    assert!(
+        nodes.said - before <= 6 * (20 + 4) + 12,
+        "{}",
+        nodes.said - before
+    );
     let cluster = nodes.nodes[0].as_ref().expect("runs").cluster().clone();
-    assert!(cluster.peers.iter().all(|peer| peer.state == MemberState::Up));
+    assert!(
+        cluster
+            .peers
+            .iter()
+            .all(|peer| peer.state == MemberState::Up)
+    );
 }
 
 #[test]
@@ -110,13 +154,19 @@ fn members_that_agree_find_no_difference_however_much_changes() {
     for step in 0..350u16 {
         let (index, client) = (usize::from(step % 3), format!("c{}", step % 90));
         if step % 7 == 6 {
-            nodes.handle(index, Input::Disconnect(client.as_str().into(), CloseReason::TransportEnded));
+            nodes.handle(
+                index,
+                Input::Disconnect(client.as_str().into(), CloseReason::TransportEnded),
+            );
         } else {
             nodes.publish(index, &client, "s", step);
         }
         nodes.pass(20);
     }
-    assert_eq!(nodes.sum(|counts| counts.differences + counts.stale + counts.timeouts), 0);
+    assert_eq!(
+        nodes.sum(|counts| counts.differences + counts.stale + counts.timeouts),
+        0
+    );
     assert!(nodes.sum(|counts| counts.sent) > 0);
 }
 
@@ -129,9 +179,21 @@ fn anti_entropy_repairs_damaged_replicas_in_one_round() {
     nodes.pass(6_000);
     // Damage node 0: remove some of its replicas without the knowledge of their owner.
     let owner = nodes.nodes[1].as_ref().expect("runs").cluster().this;
-    let removed = |state| Arc::new(roster_model::PublicationState { publication: None, ..state });
+    let removed = |state| {
+        Arc::new(roster_model::PublicationState {
+            publication: None,
+            ..state
+        })
+    };
     let states = nodes.owned(1).into_iter().take(8).map(removed).collect();
-    nodes.handle(0, Input::Peer { address: address(1), from: owner, message: Message::Sync { number: 0, states } });
+    nodes.handle(
+        0,
+        Input::Peer {
+            address: address(1),
+            from: owner,
+            message: Message::Sync { number: 0, states },
+        },
+    );
     nodes.pass(10);
     let left = nodes.count(0, "s");
     assert!((41..60).contains(&left), "{left}");
@@ -196,12 +258,24 @@ fn journals_restore_all_publications_after_a_restart_of_all_nodes() {
 fn a_publication_is_in_some_journal_during_a_takeover() {
     let mut nodes = Nodes::start(3);
     let client = ClientId::address("10.0.0.1", 3);
-    let after = nodes.nodes[0].as_ref().expect("runs").cluster().responsible(&client).0 as usize - 1;
+    let after = nodes.nodes[0]
+        .as_ref()
+        .expect("runs")
+        .cluster()
+        .responsible(&client)
+        .0 as usize
+        - 1;
     let before = (after + 1) % 3;
-    nodes.handle(before, Input::write(client, key("s"), WriteOperation::Register(one(3))));
+    nodes.handle(
+        before,
+        Input::write(client, key("s"), WriteOperation::Register(one(3))),
+    );
     nodes.save_journal(before);
     nodes.pass(1_000);
-    assert_eq!((nodes.owned(before).len(), nodes.owned(after).len()), (0, 1));
+    assert_eq!(
+        (nodes.owned(before).len(), nodes.owned(after).len()),
+        (0, 1)
+    );
     // The new owner has not saved it in its journal yet.
     nodes.save_journal(before);
     (0..3).for_each(|index| nodes.kill(index));
@@ -233,16 +307,30 @@ fn the_first_node_to_start_restores_its_journal_and_replicates_it() {
     (0..3).for_each(|index| nodes.kill(index));
     nodes.run(0);
     for other in [1, 2] {
-        nodes.handle(0, Input::Unlinked { address: address(other), vacant: true });
+        nodes.handle(
+            0,
+            Input::Unlinked {
+                address: address(other),
+                vacant: true,
+            },
+        );
     }
     for phase in [Phase::Loading, Phase::Serving] {
         nodes.pass(limits::TOGETHER_MILLIS - 100);
-        assert_eq!(nodes.nodes[0].as_ref().expect("runs").cluster().phase, phase, "the others may be about to start");
+        assert_eq!(
+            nodes.nodes[0].as_ref().expect("runs").cluster().phase,
+            phase,
+            "the others may be about to start"
+        );
     }
     assert_eq!(nodes.counts("s"), [1]);
     nodes.run(1);
     nodes.pass(1_000);
-    assert_eq!(nodes.counts("s"), [1, 1], "and whoever comes later hears of it");
+    assert_eq!(
+        nodes.counts("s"),
+        [1, 1],
+        "and whoever comes later hears of it"
+    );
     nodes.pass(LEASE);
     assert_eq!(nodes.counts("s"), [0, 0]);
 }
@@ -265,7 +353,10 @@ fn a_leaving_node_waits_for_the_acks_of_its_members() {
 }
 
 fn preserving(share: u8) -> NodeSettings {
-    NodeSettings { self_preservation: Some(share), ..SETTINGS }
+    NodeSettings {
+        self_preservation: Some(share),
+        ..SETTINGS
+    }
 }
 
 #[test]
@@ -293,7 +384,10 @@ fn self_preservation_delays_expiries_but_not_deregistrations() {
     assert_eq!(nodes.counts("s"), [7]);
     for port in 1..11 {
         let client = ClientId::address("10.0.0.1", port);
-        nodes.handle(0, Input::write(client, key("s"), WriteOperation::Deregister));
+        nodes.handle(
+            0,
+            Input::write(client, key("s"), WriteOperation::Deregister),
+        );
     }
     assert_eq!(nodes.counts("s"), [0], "a deregistration is no expiry");
 
@@ -305,19 +399,32 @@ fn self_preservation_delays_expiries_but_not_deregistrations() {
     assert_eq!(nodes.counts("s"), [0]);
 }
 
-/// Regression: the node that took over the client panicked when it looked up the instance for the heartbeat timer.
+/// Regression: the node that took over the client panicked when it looked up the instance for the
+/// heartbeat timer.
 #[test]
 fn taking_over_a_heartbeat_publication_without_instances_does_not_panic() {
     let mut nodes = Nodes::start(3);
     nodes.register_beating(1..2);
     nodes.pass(1_000);
-    let owner = (0..3).find(|index| !nodes.owned(*index).is_empty()).expect("one owns it");
+    let owner = (0..3)
+        .find(|index| !nodes.owned(*index).is_empty())
+        .expect("one owns it");
     let mut state = nodes.owned(owner).remove(0);
     state.version = state.version.silent(state.version.node);
     state.publication.as_mut().expect("published").content = Published::Batch([].into());
     let (to, from) = ((owner + 1) % 3, nodes.cluster(owner).this);
-    let message = Message::Sync { number: 9, states: vec![Arc::new(state)] };
-    nodes.handle(to, Input::Peer { address: address(owner), from, message });
+    let message = Message::Sync {
+        number: 9,
+        states: vec![Arc::new(state)],
+    };
+    nodes.handle(
+        to,
+        Input::Peer {
+            address: address(owner),
+            from,
+            message,
+        },
+    );
     nodes.kill(owner);
     nodes.kill((owner + 2) % 3);
     nodes.pass(200_000);
@@ -327,11 +434,20 @@ fn taking_over_a_heartbeat_publication_without_instances_does_not_panic() {
 #[test]
 fn acks_wait_until_there_is_a_stream_to_the_sender() {
     let mut nodes = Nodes::start(2);
-    nodes.handle(1, Input::Unlinked { address: address(0), vacant: false });
+    nodes.handle(
+        1,
+        Input::Unlinked {
+            address: address(0),
+            vacant: false,
+        },
+    );
     nodes.publish(0, "1_10.0.0.1_1", "orders", 1);
     nodes.pass(1_000);
     let behind = |nodes: &Nodes| {
-        let details = nodes.nodes[0].as_ref().expect("runs").member_details(nodes.tick);
+        let details = nodes.nodes[0]
+            .as_ref()
+            .expect("runs")
+            .member_details(nodes.tick);
         details[0].behind
     };
     assert_eq!(behind(&nodes), 1, "it was told, and cannot say so");
@@ -364,8 +480,8 @@ fn nodes_that_restart_together_merge_all_journals_before_they_serve() {
     }
 }
 
-/// The restarted node must save the ownerless publications of its former clients. The other nodes saved their journals
-/// while those had an owner, and so left them out.
+/// The restarted node must save the ownerless publications of its former clients. The other nodes
+/// saved their journals while those had an owner, and so left them out.
 #[test]
 fn clients_of_a_node_whose_disk_was_emptied_outlive_a_restart_of_all() {
     let mut nodes = Nodes::start(3);
@@ -393,22 +509,46 @@ fn the_journal_saves_only_changes_and_a_heartbeat_is_not_a_change() {
     let mut nodes = Nodes::start(1);
     nodes.register_beating(1..300);
     let written = |nodes: &mut Nodes| {
-        let Reply::JournalBatch(some) = nodes.handle(0, Input::ReadJournal { all: false }) else { panic!("entries") };
+        let Reply::JournalBatch(some) = nodes.handle(0, Input::ReadJournal { all: false }) else {
+            panic!("entries")
+        };
         some.entries.len()
     };
-    assert_eq!([written(&mut nodes), written(&mut nodes), written(&mut nodes)], [limits::JOURNAL_BATCH, 43, 0]);
+    assert_eq!(
+        [
+            written(&mut nodes),
+            written(&mut nodes),
+            written(&mut nodes)
+        ],
+        [limits::JOURNAL_BATCH, 43, 0]
+    );
     let client = ClientId::address("10.0.0.1", 7);
-    nodes.handle(0, Input::write(client.clone(), key("s"), WriteOperation::Beat(None)));
+    nodes.handle(
+        0,
+        Input::write(client.clone(), key("s"), WriteOperation::Beat(None)),
+    );
     assert_eq!(written(&mut nodes), 0);
-    nodes.handle(0, Input::write(client, key("s"), WriteOperation::Deregister));
+    nodes.handle(
+        0,
+        Input::write(client, key("s"), WriteOperation::Deregister),
+    );
     assert_eq!(written(&mut nodes), 1);
 }
 
 #[test]
 fn a_version_from_the_far_future_does_not_advance_other_timestamps() {
     let mut nodes = Nodes::start(2);
-    let (client, ahead) = (ClientId::address("10.0.0.1", 1), HybridTime::at(nodes.now().wall + 100_000_000_000));
-    let register = |port| Input::write(client.clone(), key("s"), WriteOperation::Register(one(port)));
+    let (client, ahead) = (
+        ClientId::address("10.0.0.1", 1),
+        HybridTime::at(nodes.now().wall + 100_000_000_000),
+    );
+    let register = |port| {
+        Input::write(
+            client.clone(),
+            key("s"),
+            WriteOperation::Register(one(port)),
+        )
+    };
     nodes.handle(0, register(1));
     let mut state = nodes.owned(0).remove(0);
     state.version.heard = ahead;
@@ -417,19 +557,35 @@ fn a_version_from_the_far_future_does_not_advance_other_timestamps() {
     nodes.publish(1, "other", "t", 1);
     let reader = nodes.nodes[1].as_ref().expect("runs").reader();
     let (_, view) = reader.service(&key("t")).expect("serves").expect("exists");
-    assert!(view.revision < ahead && view.publications.values().all(|one| one.publication.published < ahead));
+    assert!(
+        view.revision < ahead
+            && view
+                .publications
+                .values()
+                .all(|one| one.publication.published < ahead)
+    );
 }
 
-/// Returns the only node that hears a client. The others took the client over, and removed it with a newer version.
+/// Returns the only node that hears a client. The others took the client over, and removed it with
+/// a newer version.
 fn cut_off_with_a_client() -> (Nodes, usize) {
     let mut nodes = Nodes::start(3);
     nodes.register_beating(1..2);
     nodes.pass(1_000);
-    let owner = (0..3).find(|index| !nodes.owned(*index).is_empty()).expect("one owns it");
+    let owner = (0..3)
+        .find(|index| !nodes.owned(*index).is_empty())
+        .expect("one owns it");
     (1..3).for_each(|other| nodes.cut(owner, (owner + other) % 3));
     for _ in 0..16 {
         nodes.pass(5_000);
-        nodes.handle(owner, Input::write(ClientId::address("10.0.0.1", 1), key("s"), WriteOperation::Beat(None)));
+        nodes.handle(
+            owner,
+            Input::write(
+                ClientId::address("10.0.0.1", 1),
+                key("s"),
+                WriteOperation::Beat(None),
+            ),
+        );
     }
     assert_eq!(nodes.counts("s").iter().sum::<usize>(), 1);
     (nodes, owner)
@@ -461,7 +617,10 @@ fn a_removal_is_forgotten_early_only_if_all_members_hear_each_other() {
     nodes.publish(0, "a", "s", 1);
     nodes.pass(1_000);
     nodes.cut(0, 2);
-    nodes.handle(0, Input::Disconnect("a".into(), CloseReason::TransportEnded));
+    nodes.handle(
+        0,
+        Input::Disconnect("a".into(), CloseReason::TransportEnded),
+    );
     let tombstones = |nodes: &Nodes| nodes.sum(|counts| counts.tombstones as u64);
     nodes.pass(140_000);
     nodes.mend();

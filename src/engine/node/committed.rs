@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{
-    Cause, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now,
-    PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
+    Cause, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigOperation,
+    MetadataOperation, Now, PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
 };
 
 use crate::{
@@ -14,8 +14,9 @@ use crate::{
 };
 
 impl Node {
-    /// Applies changes that Raft committed, each to the part of the node that stores it: namespaces, switches, origins,
-    /// access rules, configs or the registry. Subscribers and config listeners are notified as for any other change.
+    /// Applies changes that Raft committed, each to the part of the node that stores it:
+    /// namespaces, switches, origins, access rules, configs or the registry. Subscribers and config
+    /// listeners are notified as for any other change.
     pub(super) fn committed(&mut self, now: Now, changes: Vec<CommittedChange>) {
         for change in changes {
             let (by, change) = match change {
@@ -24,47 +25,67 @@ impl Node {
             };
             match change {
                 CommittedChange::Put(CommittedValue::Namespace(namespace)) => {
-                    Arc::make_mut(&mut self.reader.namespaces.write()).insert(namespace.id.clone(), namespace);
+                    Arc::make_mut(&mut self.reader.namespaces.write())
+                        .insert(namespace.id.clone(), namespace);
                 }
                 CommittedChange::Gone(CommittedKey::Namespace(id)) => {
                     Arc::make_mut(&mut self.reader.namespaces.write()).remove(&id);
                 }
-                CommittedChange::Put(CommittedValue::Switch(switch)) => self.switch(|all| all.set(switch)),
-                CommittedChange::Gone(CommittedKey::Switch(name)) => self.switch(|all| all.reset(&name)),
-                CommittedChange::Put(CommittedValue::ClusterVersion(version)) => self.cluster_version = version,
+                CommittedChange::Put(CommittedValue::Switch(switch)) => {
+                    self.switch(|all| all.set(switch))
+                }
+                CommittedChange::Gone(CommittedKey::Switch(name)) => {
+                    self.switch(|all| all.reset(&name))
+                }
+                CommittedChange::Put(CommittedValue::ClusterVersion(version)) => {
+                    self.cluster_version = version
+                }
                 CommittedChange::Put(CommittedValue::Origin(mut origin)) => {
-                    origin.incarnation = self.reader.origins().get(&origin.name).map_or(0, |known| {
-                        known.incarnation + u64::from(known.settings.is_none() && origin.settings.is_some())
-                    });
-                    Arc::make_mut(&mut self.reader.origins.write()).insert(origin.name.clone(), *origin);
-                    self.registry.set_origins(now.tick, self.reader.origins().values());
+                    origin.incarnation =
+                        self.reader.origins().get(&origin.name).map_or(0, |known| {
+                            known.incarnation
+                                + u64::from(known.settings.is_none() && origin.settings.is_some())
+                        });
+                    Arc::make_mut(&mut self.reader.origins.write())
+                        .insert(origin.name.clone(), *origin);
+                    self.registry
+                        .set_origins(now.tick, self.reader.origins().values());
                 }
                 change if self.reader.access.write().change(&change) => {}
                 change if self.change_config(now, &change) => {}
                 change => {
-                    let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed(by) };
+                    let cause = if self.reader.is_recovering() {
+                        Cause::Loaded
+                    } else {
+                        Cause::Committed(by)
+                    };
                     self.change(now, cause, |registry| registry.apply_committed(change));
                 }
             }
         }
     }
 
-    /// Applies a committed change of a config, and notifies the listeners, fuzzy watchers and waiting HTTP requests
-    /// that it affects. Returns false, and does nothing, if the change is not about configs.
+    /// Applies a committed change of a config, and notifies the listeners, fuzzy watchers and
+    /// waiting HTTP requests that it affects. Returns false, and does nothing, if the change is not
+    /// about configs.
     fn change_config(&mut self, now: Now, change: &CommittedChange) -> bool {
-        let Some(change) = self.reader.configs.write().change(change) else { return false };
+        let Some(change) = self.reader.configs.write().change(change) else {
+            return false;
+        };
         if let ConfigChange::Existence(key) = &change {
             self.names.changed(|| key.clone().into());
         }
         if let ConfigChange::Content(key) | ConfigChange::Existence(key) = change {
-            self.change(now, Cause::Committed(None), |registry| registry.config_changed(&key));
+            self.change(now, Cause::Committed(None), |registry| {
+                registry.config_changed(&key)
+            });
             self.outputs.push(Output::ConfigChanged(key));
         }
         true
     }
 
-    /// Fails if the cluster version is below `needed`. Call it before a change that needs a newer data format, because
-    /// a member with an older release could not decode that change.
+    /// Fails if the cluster version is below `needed`. Call it before a change that needs a newer
+    /// data format, because a member with an older release could not decode that change.
     pub(super) fn require_version(&self, needed: ClusterVersion) -> Result<(), RegistryError> {
         if needed > self.cluster_version {
             Err(RegistryError::NeedsUpgrade(needed, self.cluster_version))
@@ -73,20 +94,34 @@ impl Node {
         }
     }
 
-    /// Checks a proposal against this node's data, limits and cluster version before it goes to Raft. Replies with the
-    /// proposal, completed with generated instance ids and the times of overrides, or with `None` if it would change
-    /// nothing.
-    pub(super) fn validate(&mut self, now: Now, mut proposal: Box<Proposal>) -> Result<Reply, NodeError> {
+    /// Checks a proposal against this node's data, limits and cluster version before it goes to
+    /// Raft. Replies with the proposal, completed with generated instance ids and the times of
+    /// overrides, or with `None` if it would change nothing.
+    pub(super) fn validate(
+        &mut self,
+        now: Now,
+        mut proposal: Box<Proposal>,
+    ) -> Result<Reply, NodeError> {
         if let Proposal::Requested(by, change) = *proposal {
-            let Reply::Validated(Some(change)) = self.validate(now, change)? else { return Ok(Reply::Validated(None)) };
-            return Ok(Reply::Validated(Some(Box::new(Proposal::Requested(by, change)))));
+            let Reply::Validated(Some(change)) = self.validate(now, change)? else {
+                return Ok(Reply::Validated(None));
+            };
+            return Ok(Reply::Validated(Some(Box::new(Proposal::Requested(
+                by, change,
+            )))));
         }
         self.require_version(proposal.since())?;
         if let AccessTarget::Services(path) = proposal.target() {
-            self.require_version(ClusterVersion::of_service(&path.namespace, &path.group, &path.name))?;
+            self.require_version(ClusterVersion::of_service(
+                &path.namespace,
+                &path.group,
+                &path.name,
+            ))?;
         }
         match &*proposal {
-            Proposal::Config(ConfigOperation::Publish { config, .. }) => self.reader.configs().check([&**config]),
+            Proposal::Config(ConfigOperation::Publish { config, .. }) => {
+                self.reader.configs().check([&**config])
+            }
             Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check(),
             _ => Ok(()),
         }
@@ -94,22 +129,31 @@ impl Node {
         if !self.registry.validate(&proposal)? {
             return Ok(Reply::Validated(None));
         }
-        if let Proposal::Instance(PersistentOperation::Register { service, instance }) = &mut *proposal {
+        if let Proposal::Instance(PersistentOperation::Register { service, instance }) =
+            &mut *proposal
+        {
             self.generate_ids(now, service, std::slice::from_mut(instance));
         }
-        if let Proposal::Metadata(MetadataOperation::Override { service, amendments }) = &mut *proposal {
-            self.registry.stamp_amendments(self.steady_time(now.tick), service, amendments);
+        if let Proposal::Metadata(MetadataOperation::Override {
+            service,
+            amendments,
+        }) = &mut *proposal
+        {
+            self.registry
+                .stamp_amendments(self.steady_time(now.tick), service, amendments);
         }
         Ok(Reply::Validated(Some(proposal)))
     }
 
-    /// The operators' overrides that a deregistration has ended on this node, but whose removal Raft has not committed
-    /// yet. Each comes with the time at which it was set. The runtime reads them so that their removal can be proposed.
+    /// The operators' overrides that a deregistration has ended on this node, but whose removal
+    /// Raft has not committed yet. Each comes with the time at which it was set. The runtime reads
+    /// them so that their removal can be proposed.
     pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         self.registry.ended_overrides()
     }
 
-    /// Applies `change` to this node's switches, and passes the result to the push engine and the probe scheduler.
+    /// Applies `change` to this node's switches, and passes the result to the push engine and the
+    /// probe scheduler.
     pub(super) fn switch(&mut self, change: impl FnOnce(&mut Switches)) {
         change(Arc::make_mut(&mut self.reader.switches.write()));
         let switches = self.reader.switches();
@@ -117,8 +161,9 @@ impl Node {
         self.probes.switch(&switches);
     }
 
-    /// Fails if `asked` is a subscription, a UDP poll or a proposal to validate, and this node may lack committed
-    /// changes that affect the answer. All other inputs pass, so ephemeral writes still work.
+    /// Fails if `asked` is a subscription, a UDP poll or a proposal to validate, and this node may
+    /// lack committed changes that affect the answer. All other inputs pass, so ephemeral writes
+    /// still work.
     pub(super) fn check_recovered(&self, asked: &Input) -> Result<(), NodeError> {
         match asked {
             _ if !self.reader.is_recovering() => Ok(()),

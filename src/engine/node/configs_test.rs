@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use roster_model::{Attributes, ChangedBy, ClientId, CloseReason, Config, ConfigKey, ConfigOperation, Proposal};
+use roster_model::{
+    Attributes, ChangedBy, ClientId, CloseReason, Config, ConfigKey, ConfigOperation, Proposal,
+};
 use roster_wire::ListenContext;
 
 use super::*;
@@ -25,7 +27,9 @@ fn client(number: usize) -> ClientId {
 
 /// The config and the namespace in a push.
 fn told(push: &Push) -> (&ConfigKey, &str) {
-    let PushContent::Config { key, namespace } = &push.content else { panic!("{push:?}") };
+    let PushContent::Config { key, namespace } = &push.content else {
+        panic!("{push:?}")
+    };
     (key, namespace)
 }
 
@@ -44,9 +48,22 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
-        let node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
-        Self { node, now, machine: StandaloneMachine::default(), versions: 0 }
+        let now = Now {
+            tick: Tick(0),
+            wall: 1_700_000_000_000,
+        };
+        let node = Node::new(
+            NodeSettings::DEFAULT,
+            Membership::alone(NodeId(1), "n1:8848"),
+            now,
+            0,
+        );
+        Self {
+            node,
+            now,
+            machine: StandaloneMachine::default(),
+            versions: 0,
+        }
     }
 
     fn handle(&mut self, input: Input) {
@@ -59,7 +76,11 @@ impl Scene {
         self.handle(Input::Listen {
             client: client(number),
             recipient: Default::default(),
-            configs: vec![ListenContext { key: key(config), namespace: "".into(), md5: "".into() }],
+            configs: vec![ListenContext {
+                key: key(config),
+                namespace: "".into(),
+                md5: "".into(),
+            }],
         });
     }
 
@@ -70,15 +91,26 @@ impl Scene {
         let operation = if removes {
             ConfigOperation::remove(key(config), "", by)
         } else {
-            ConfigOperation::publish(Config::new(key(config), &self.versions.to_string(), Default::default(), by))
+            ConfigOperation::publish(Config::new(
+                key(config),
+                &self.versions.to_string(),
+                Default::default(),
+                by,
+            ))
         };
         let (_, changes) = self.machine.propose(Proposal::Config(operation));
         self.handle(Input::Committed(changes));
     }
 
     fn text(&self, config: usize) -> Option<String> {
-        let configs = self.node.reader().committed_configs().expect("not recovering");
-        configs.get(&key(config), "").map(|config| config.content.text())
+        let configs = self
+            .node
+            .reader()
+            .committed_configs()
+            .expect("not recovering");
+        configs
+            .get(&key(config), "")
+            .map(|config| config.content.text())
     }
 
     /// Lets time pass until the next deadline, and returns the pushes.
@@ -88,12 +120,22 @@ impl Scene {
         let mut outputs = Vec::new();
         self.node.poll(self.now, &mut outputs);
         self.node.assert_invariants();
-        let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
+        let push = |output| {
+            if let Output::Push(push) = output {
+                Some(push)
+            } else {
+                None
+            }
+        };
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
     fn ack(&mut self, push: &Push, success: bool) {
-        self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
+        self.handle(Input::Acked {
+            client: push.client.clone(),
+            push: Some(push.number),
+            success,
+        });
     }
 }
 
@@ -102,20 +144,40 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
     let mut scene = Scene::new();
     scene.handle(Input::Connect(client(0), Attributes::default()));
     for (config, namespace) in [(0, ""), (1, "public")] {
-        let configs = vec![ListenContext { key: key(config), namespace: namespace.into(), md5: "".into() }];
-        scene.handle(Input::Listen { client: client(0), recipient: Default::default(), configs });
+        let configs = vec![ListenContext {
+            key: key(config),
+            namespace: namespace.into(),
+            md5: "".into(),
+        }];
+        scene.handle(Input::Listen {
+            client: client(0),
+            recipient: Default::default(),
+            configs,
+        });
     }
     for (config, namespace) in [(0, ""), (1, "public")] {
         scene.change(config, false);
         let pushes = scene.poll().expect("due");
-        assert_eq!(pushes.iter().map(told).collect::<Vec<_>>(), [(&key(config), namespace)]);
+        assert_eq!(
+            pushes.iter().map(told).collect::<Vec<_>>(),
+            [(&key(config), namespace)]
+        );
         scene.ack(&pushes[0], true);
     }
     scene.change(2, false);
-    assert!(scene.poll().is_none_or(|pushes| pushes.is_empty()), "nobody listens");
-    scene.handle(Input::Unlisten { client: client(0), configs: vec![key(0)] });
+    assert!(
+        scene.poll().is_none_or(|pushes| pushes.is_empty()),
+        "nobody listens"
+    );
+    scene.handle(Input::Unlisten {
+        client: client(0),
+        configs: vec![key(0)],
+    });
     scene.change(0, false);
-    assert!(scene.poll().is_none_or(|pushes| pushes.is_empty()), "nobody listens any more");
+    assert!(
+        scene.poll().is_none_or(|pushes| pushes.is_empty()),
+        "nobody listens any more"
+    );
     scene.handle(Input::Disconnect(client(0), CloseReason::TransportEnded));
     assert_eq!(scene.node.stats().size.listeners, 0);
 }
@@ -126,7 +188,13 @@ fn a_listener_that_never_acks_gets_six_attempts_and_then_the_next_change() {
     scene.listen(0, 0);
     for expected in [6, 1] {
         scene.change(0, false);
-        assert_eq!(std::iter::from_fn(|| scene.poll()).flatten().take(20).count(), expected);
+        assert_eq!(
+            std::iter::from_fn(|| scene.poll())
+                .flatten()
+                .take(20)
+                .count(),
+            expected
+        );
     }
 }
 
@@ -136,10 +204,16 @@ fn a_change_during_a_push_is_sent_however_often_the_client_has_refused() {
     scene.listen(0, 0);
     scene.change(0, false);
     for _ in 0..10 {
-        let push = std::iter::from_fn(|| scene.poll()).flatten().next().expect("the last change is pushed");
+        let push = std::iter::from_fn(|| scene.poll())
+            .flatten()
+            .next()
+            .expect("the last change is pushed");
         scene.now.tick = scene.now.tick + 1_000;
         scene.change(0, false);
-        assert!(scene.poll().expect("due").is_empty(), "it waits for the ack");
+        assert!(
+            scene.poll().expect("due").is_empty(),
+            "it waits for the ack"
+        );
         scene.ack(&push, false);
     }
 }
@@ -166,13 +240,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Each client reads a config when it is told of a change, as the SDKs do. When nothing changes any more, all clients
-    /// have the current text of whatever they listen to.
+    /// Each client reads a config when it is told of a change, as the SDKs do. When nothing changes
+    /// any more, all clients have the current text of whatever they listen to.
     #[test]
     fn listeners_have_the_newest_text_in_the_end(steps in steps()) {
         let mut scene = Scene::new();
         let mut seen: BTreeMap<(usize, usize), Option<String>> = BTreeMap::new();
-        // The node gives up on a listener after six refusals in a row, whatever other listeners answer.
+        // The node gives up on a listener after six refusals in a row, whatever other listeners
+        // answer.
         let mut refusals: BTreeMap<(usize, usize), usize> = BTreeMap::new();
         let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &Push| {
             let (number, config) = listener(push);

@@ -1,6 +1,10 @@
-//! The end of a connection: its instances are removed at once, or held for a lease if the client will come back (decision 60).
+//! The end of a connection: its instances are removed at once, or held for a lease if the client
+//! will come back (decision 60).
 
-use roster_model::{Cause, ClientId, CloseReason, HybridTime, Instance, Now, Publication, Published, ServiceKey, Tick};
+use roster_model::{
+    Cause, ClientId, CloseReason, HybridTime, Instance, Now, Publication, Published, ServiceKey,
+    Tick,
+};
 use roster_wire::peer::{Message, Phase};
 
 use crate::{
@@ -11,14 +15,17 @@ use crate::{
 };
 
 impl Node {
-    /// Handles the end of a connection. Usually the client is removed or held at once. If a provider's connection broke
-    /// behind a proxy, the decision waits until it is known whether the proxy failed.
+    /// Handles the end of a connection. Usually the client is removed or held at once. If a
+    /// provider's connection broke behind a proxy, the decision waits until it is known whether the
+    /// proxy failed.
     ///
-    /// In that case the members are told of the broken connection, because they may have lost clients of the same
-    /// proxy.
+    /// In that case the members are told of the broken connection, because they may have lost
+    /// clients of the same proxy.
     pub(super) fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         self.detect_pause(now);
-        let Ok(client) = self.registry.connected(id) else { return };
+        let Ok(client) = self.registry.connected(id) else {
+            return;
+        };
         if reason != CloseReason::ProxiedTransportBroke {
             return self.remove_client(now, id, reason);
         }
@@ -34,9 +41,9 @@ impl Node {
         }
     }
 
-    /// Records a connection that broke behind a proxy, at this node or at another one. `waits` is true for a provider
-    /// of this node, whose removal waits for the verdict. If the proxy turns out to have failed, all its waiting
-    /// providers get a lease.
+    /// Records a connection that broke behind a proxy, at this node or at another one. `waits` is
+    /// true for a provider of this node, whose removal waits for the verdict. If the proxy turns
+    /// out to have failed, all its waiting providers get a lease.
     pub(super) fn connection_broke(&mut self, now: Now, id: &ClientId, waits: bool) {
         let provider = Provider::of(id, &self.registry);
         for client in self.proxy_outages.record(now.tick, id, provider, waits) {
@@ -44,27 +51,37 @@ impl Node {
         }
     }
 
-    /// Removes the clients whose connections broke behind a proxy that turned out to be working. Such clients are dead.
+    /// Removes the clients whose connections broke behind a proxy that turned out to be working.
+    /// Such clients are dead.
     pub(super) fn remove_dead_proxied_clients(&mut self, now: Now) {
         for client in self.proxy_outages.pop_dead(now.tick) {
             self.remove_client(now, &client, CloseReason::TransportBroke);
         }
     }
 
-    /// Removes a disconnected client with its subscriptions. Its publications are removed too, unless [`Self::hold`]
-    /// gives them a lease.
+    /// Removes a disconnected client with its subscriptions. Its publications are removed too,
+    /// unless [`Self::hold`] gives them a lease.
     fn remove_client(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
-        let Ok(client) = self.registry.connected(id) else { return };
+        let Ok(client) = self.registry.connected(id) else {
+            return;
+        };
         self.names.forget(client);
         let hold = self.hold(now.tick, client, reason);
         self.holds.extend(hold.map(|hold| (client, hold)));
-        let disconnect = if hold.is_some() { Registry::orphan } else { Registry::disconnect };
-        self.change(now, Cause::Closed(reason), |registry| disconnect(registry, id));
+        let disconnect = if hold.is_some() {
+            Registry::orphan
+        } else {
+            Registry::disconnect
+        };
+        self.change(now, Cause::Closed(reason), |registry| {
+            disconnect(registry, id)
+        });
     }
 
-    /// Decides whether the publications of a disconnected client stay for a lease, and returns that lease without
-    /// starting it. They stay if the client is expected to reconnect, if this node is leaving, or if the client may
-    /// have moved during a pause of this node. `None` if they must be removed at once, or the client publishes nothing.
+    /// Decides whether the publications of a disconnected client stay for a lease, and returns that
+    /// lease without starting it. They stay if the client is expected to reconnect, if this node is
+    /// leaving, or if the client may have moved during a pause of this node. `None` if they must be
+    /// removed at once, or the client publishes nothing.
     fn hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
         self.registry.next_published(client, None)?;
         if self.is_in_doubt(client) {
@@ -73,36 +90,68 @@ impl Node {
         let leases = &self.distro.leases;
         let client = self.registry.client(client);
         let sdk = client.attributes().sdk();
-        // SDKs open their next connection before they close the last one, and a silent client may have left long ago.
-        let since = self.steady_time(client.since.max(Tick(now.0.saturating_sub(leases.node.of(sdk)))));
-        let hold = ClientHold { since, until: now + leases.reconnect.of(sdk), closed: Some(reason) };
+        // SDKs open their next connection before they close the last one, and a silent client may
+        // have left long ago.
+        let since = self.steady_time(
+            client
+                .since
+                .max(Tick(now.0.saturating_sub(leases.node.of(sdk)))),
+        );
+        let hold = ClientHold {
+            since,
+            until: now + leases.reconnect.of(sdk),
+            closed: Some(reason),
+        };
         (reason.expects_reconnect() || self.members.phase == Phase::Leaving).then_some(hold)
     }
 
-    /// Starts the leases of a held client, once the registry has removed its subscriptions. A leaving node skips this,
-    /// because the other nodes have started the leases themselves.
+    /// Starts the leases of a held client, once the registry has removed its subscriptions. A
+    /// leaving node skips this, because the other nodes have started the leases themselves.
     pub(super) fn detach(&mut self, client: ClientNo) {
         if let Some(hold) = self.holds.remove(&client)
             && self.members.phase != Phase::Leaving
         {
-            self.distro.detach(self.registry.client(client).id.clone(), hold);
+            self.distro
+                .detach(self.registry.client(client).id.clone(), hold);
         }
     }
 
-    /// Handles the deregistration of an instance that the client's current connection does not publish: removes the
-    /// publication with that address that is still held from the client's earlier connection, if there is one.
-    pub(super) fn deregister_held(&mut self, now: Now, client: &ClientId, service: &ServiceKey, instance: Instance) {
-        let Some((service, client)) = self.registry.numbers(service, client) else { return };
+    /// Handles the deregistration of an instance that the client's current connection does not
+    /// publish: removes the publication with that address that is still held from the client's
+    /// earlier connection, if there is one.
+    pub(super) fn deregister_held(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        instance: Instance,
+    ) {
+        let Some((service, client)) = self.registry.numbers(service, client) else {
+            return;
+        };
         let rank = self.steady_time(now.tick);
         let content = Published::One(instance);
-        let publication = Publication { published: HybridTime::default(), rank, beating: false, content };
-        self.end_predecessors(now, service, &Publisher { client: self.registry.shared_client(client), publication });
+        let publication = Publication {
+            published: HybridTime::default(),
+            rank,
+            beating: false,
+            content,
+        };
+        self.end_predecessors(
+            now,
+            service,
+            &Publisher {
+                client: self.registry.shared_client(client),
+                publication,
+            },
+        );
     }
 
     /// Gives the leases that have just begun to the flight recorder.
     pub(super) fn trace_leases(&mut self, now: Now) {
         for (location, lease, cause) in std::mem::take(&mut self.distro.begun_leases) {
-            self.registry.advance(now.tick, HybridTime::at(self.time(now)));
+            self.registry
+                .advance(now.tick, HybridTime::at(self.time(now)));
             self.registry.trace_hold(location, lease, cause);
         }
     }

@@ -15,12 +15,24 @@ fn proxied(port: u16) -> String {
 }
 
 fn connect(nodes: &mut Nodes, index: usize, port: u16) {
-    nodes.handle(index, Input::Connect(proxied(port).as_str().into(), Attributes::new("Nacos-Java-Client:v2.5.1", "")));
+    nodes.handle(
+        index,
+        Input::Connect(
+            proxied(port).as_str().into(),
+            Attributes::new("Nacos-Java-Client:v2.5.1", ""),
+        ),
+    );
 }
 
 /// Three nodes. Each entry is the node, the service and the port of a Java provider.
 fn with_providers(providers: &[(usize, &str, u16)]) -> Nodes {
-    let mut nodes = Nodes::start_with(3, NodeSettings { trace: true, ..SETTINGS });
+    let mut nodes = Nodes::start_with(
+        3,
+        NodeSettings {
+            trace: true,
+            ..SETTINGS
+        },
+    );
     for (index, service, port) in providers {
         connect(&mut nodes, *index, *port);
         nodes.publish(*index, &proxied(*port), service, *port);
@@ -30,17 +42,30 @@ fn with_providers(providers: &[(usize, &str, u16)]) -> Nodes {
 }
 
 fn close(nodes: &mut Nodes, index: usize, port: u16, reason: CloseReason) {
-    nodes.handle(index, Input::Disconnect(proxied(port).as_str().into(), reason));
+    nodes.handle(
+        index,
+        Input::Disconnect(proxied(port).as_str().into(), reason),
+    );
 }
 
 fn explanation(nodes: &mut Nodes) -> String {
     let timeline = nodes.story();
-    timeline.moments.iter().map(|moment| timeline.describe(moment)).collect::<Vec<_>>().join("\n")
+    timeline
+        .moments
+        .iter()
+        .map(|moment| timeline.describe(moment))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[test]
 fn a_connection_that_the_node_ended_leaves_one_lease() {
-    for reason in [CloseReason::Moved, CloseReason::Silent, CloseReason::TooSlow, CloseReason::Stalled] {
+    for reason in [
+        CloseReason::Moved,
+        CloseReason::Silent,
+        CloseReason::TooSlow,
+        CloseReason::Stalled,
+    ] {
         let mut nodes = with_providers(&[(0, "s", 1)]);
         close(&mut nodes, 0, 1, reason);
         nodes.pass(RECONNECT_LEASE - 100);
@@ -56,12 +81,22 @@ fn a_single_process_behind_a_proxy_leaves_within_half_a_second() {
     let mut nodes = with_providers(&[(0, "web", 8080), (1, "dubbo", 20880), (0, "web", 8081)]);
     let mut dubbo = one(20880);
     dubbo.instances_mut()[0].metadata = [("dubbo".into(), "2.0.2".into())].into_iter().collect();
-    nodes.handle(1, Input::write(proxied(20880).as_str().into(), key("dubbo"), WriteOperation::Register(dubbo)));
+    nodes.handle(
+        1,
+        Input::write(
+            proxied(20880).as_str().into(),
+            key("dubbo"),
+            WriteOperation::Register(dubbo),
+        ),
+    );
     nodes.pass(1_000);
     close(&mut nodes, 0, 8080, CloseReason::ProxiedTransportBroke);
     close(&mut nodes, 1, 20880, CloseReason::ProxiedTransportBroke);
     nodes.pass(500 - SETTINGS.push.window);
-    assert_eq!((nodes.counts("web"), nodes.counts("dubbo")), (vec![1; 3], vec![0; 3]));
+    assert_eq!(
+        (nodes.counts("web"), nodes.counts("dubbo")),
+        (vec![1; 3], vec![0; 3])
+    );
     close(&mut nodes, 0, 8081, CloseReason::ProxiedTransportBroke);
     nodes.pass(500 - SETTINGS.push.window);
     assert_eq!(nodes.counts("web"), [0; 3], "the next one also died alone");
@@ -88,8 +123,18 @@ fn providers_that_lose_their_proxy_together_are_held_whatever_their_nodes() {
         nodes.pass(200);
         assert_eq!(nodes.counts("s"), [0; 3], "both were dead after all");
         let text = explanation(&mut nodes);
-        assert_eq!(text.matches("behind the same proxy. It stays in the lists for 10 s").count(), 2, "{text}");
-        assert_eq!(text.matches("behind the same proxy. It was not registered again").count(), 2, "{text}");
+        assert_eq!(
+            text.matches("behind the same proxy. It stays in the lists for 10 s")
+                .count(),
+            2,
+            "{text}"
+        );
+        assert_eq!(
+            text.matches("behind the same proxy. It was not registered again")
+                .count(),
+            2,
+            "{text}"
+        );
     }
 }
 
@@ -159,17 +204,33 @@ fn a_deregistration_ends_a_hold_at_once() {
         // Java opens its next connection first.
         connect(&mut nodes, index, 9);
         nodes.pass(1_000);
-        [1, 2].into_iter().for_each(|port| close(&mut nodes, 0, port, CloseReason::Moved));
+        [1, 2]
+            .into_iter()
+            .for_each(|port| close(&mut nodes, 0, port, CloseReason::Moved));
         nodes.pass(100);
         let (client, service) = (proxied(9).as_str().into(), key("s"));
         if registers_first {
             nodes.publish(index, &proxied(9), "s", 1);
-            nodes.handle(index, Input::write(client, service, WriteOperation::Deregister));
+            nodes.handle(
+                index,
+                Input::write(client, service, WriteOperation::Deregister),
+            );
         } else {
             let instance = Box::new(one(1).instances()[0].clone());
-            nodes.handle(index, Input::DeregisterHeld { client, service, instance });
+            nodes.handle(
+                index,
+                Input::DeregisterHeld {
+                    client,
+                    service,
+                    instance,
+                },
+            );
         }
-        assert_eq!(nodes.count(index, "s"), 1, "at node {index}, registered: {registers_first}");
+        assert_eq!(
+            nodes.count(index, "s"),
+            1,
+            "at node {index}, registered: {registers_first}"
+        );
         nodes.pass(100);
         assert_eq!(nodes.counts("s"), [1; 3]);
     }
@@ -181,13 +242,24 @@ fn a_journal_does_not_revive_an_expired_instance() {
         let mut nodes = with_providers(&[(0, "s", 1)]);
         nodes.save_journal(0);
         nodes.kill(0);
-        nodes.pass(SETTINGS.member.suspect + SETTINGS.leases.node.of(Sdk::Java) + 100 + after_expiry);
+        nodes.pass(
+            SETTINGS.member.suspect + SETTINGS.leases.node.of(Sdk::Java) + 100 + after_expiry,
+        );
         assert_eq!(nodes.counts("s"), [0; 2]);
-        assert_eq!(explanation(&mut nodes).matches("It stays in the lists for 30 s").count(), 1);
+        assert_eq!(
+            explanation(&mut nodes)
+                .matches("It stays in the lists for 30 s")
+                .count(),
+            1
+        );
         nodes.run(0);
         for _ in 0..30 {
             nodes.pass(100);
-            assert_eq!(nodes.counts("s"), [0; 3], "{after_expiry} ms after the lease");
+            assert_eq!(
+                nodes.counts("s"),
+                [0; 3],
+                "{after_expiry} ms after the lease"
+            );
         }
     }
 }
@@ -232,7 +304,10 @@ fn the_instances_of_dead_clients_go_before_their_subscriptions() {
     for port in 1..=20 {
         nodes.publish(0, &proxied(port), "s", port);
         for service in 0..10 * limits::REMOVED_AT_ONCE {
-            let (client, service) = (proxied(port).as_str().into(), key(&format!("other-{service}")));
+            let (client, service) = (
+                proxied(port).as_str().into(),
+                key(&format!("other-{service}")),
+            );
             nodes.handle(
                 0,
                 Input::Subscribe {
@@ -247,7 +322,12 @@ fn the_instances_of_dead_clients_go_before_their_subscriptions() {
     }
     (1..=20).for_each(|port| close(&mut nodes, 0, port, CloseReason::TransportBroke));
     let now = nodes.now();
-    (0..20).for_each(|_| nodes.nodes[0].as_mut().expect("runs").poll(now, &mut Vec::new()));
+    (0..20).for_each(|_| {
+        nodes.nodes[0]
+            .as_mut()
+            .expect("runs")
+            .poll(now, &mut Vec::new())
+    });
     assert_eq!(nodes.count(0, "s"), 0, "one poll for each client");
     assert!(nodes.stats(0).size.subscribers > 0);
 }

@@ -1,8 +1,8 @@
 //! Drained instances: who sees them, and who has acknowledged that they are gone.
 
 use roster_model::{
-    Address, Attributes, ClientId, CloseReason, Instance, MetadataOperation, PersistentOperation, Proposal, Published,
-    ServiceKey,
+    Address, Attributes, ClientId, CloseReason, Instance, MetadataOperation, PersistentOperation,
+    Proposal, Published, ServiceKey,
 };
 
 use super::*;
@@ -19,7 +19,11 @@ fn orders() -> ServiceKey {
 }
 
 fn instance(port: u16) -> Instance {
-    Instance { ip: "10.0.0.9".into(), port, ..Instance::default() }
+    Instance {
+        ip: "10.0.0.9".into(),
+        port,
+        ..Instance::default()
+    }
 }
 
 fn address(port: u16) -> Address {
@@ -28,10 +32,23 @@ fn address(port: u16) -> Address {
 
 impl Scene {
     fn new() -> Self {
-        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
-        let mut node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
-        node.handle(now, Input::CeilingStored(now.wall * 2)).expect("never refused");
-        Self { node, now, machine: StandaloneMachine::default() }
+        let now = Now {
+            tick: Tick(0),
+            wall: 1_700_000_000_000,
+        };
+        let mut node = Node::new(
+            NodeSettings::DEFAULT,
+            Membership::alone(NodeId(1), "n1:8848"),
+            now,
+            0,
+        );
+        node.handle(now, Input::CeilingStored(now.wall * 2))
+            .expect("never refused");
+        Self {
+            node,
+            now,
+            machine: StandaloneMachine::default(),
+        }
     }
 
     fn handle(&mut self, input: Input) -> Reply {
@@ -56,19 +73,29 @@ impl Scene {
         self.pass(1);
         let at = Some(HybridTime::at(self.node.time(self.now)));
         let (service, address) = (orders(), address(port));
-        self.propose(Proposal::Metadata(MetadataOperation::Drain { service, address, at }));
+        self.propose(Proposal::Metadata(MetadataOperation::Drain {
+            service,
+            address,
+            at,
+        }));
         self.pass(1);
     }
 
     fn pass(&mut self, millis: Millis) {
-        self.now = Now { tick: self.now.tick + millis, wall: self.now.wall + millis };
+        self.now = Now {
+            tick: self.now.tick + millis,
+            wall: self.now.wall + millis,
+        };
     }
 
     /// The ports that clients see.
     fn shown(&self) -> Vec<u16> {
         let hosts = self.node.seen(self.now, &orders()).hosts;
         let hosts: Vec<serde_json::Value> = serde_json::from_slice(&hosts).expect("JSON");
-        hosts.iter().map(|host| host["port"].as_u64().expect("a port") as u16).collect()
+        hosts
+            .iter()
+            .map(|host| host["port"].as_u64().expect("a port") as u16)
+            .collect()
     }
 
     fn subscribe(&mut self, client: &str) {
@@ -91,21 +118,44 @@ impl Scene {
         }
         outputs
             .into_iter()
-            .filter_map(|output| if let Output::Push(push) = output { Some(push) } else { None })
+            .filter_map(|output| {
+                if let Output::Push(push) = output {
+                    Some(push)
+                } else {
+                    None
+                }
+            })
             .collect()
     }
 
     fn ack(&mut self, push: &Push) {
-        self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success: true });
+        self.handle(Input::Acked {
+            client: push.client.clone(),
+            push: Some(push.number),
+            success: true,
+        });
     }
 
     /// The clients that may still use a drained instance.
     fn unaware(&mut self, port: u16) -> Vec<String> {
-        let (_, view) = self.node.reader().service(&orders()).expect("certain").expect("exists");
+        let (_, view) = self
+            .node
+            .reader()
+            .service(&orders())
+            .expect("certain")
+            .expect("exists");
         let before = view.drained(&address(port)).expect("drained").before;
-        let reply = self.handle(Input::FindUnacked { service: orders(), before, after: None });
-        let Reply::Unacked(late, None) = reply else { panic!("one answer, not {reply:?}") };
-        late.iter().map(|(subscription, _)| subscription.client.id.to_string()).collect()
+        let reply = self.handle(Input::FindUnacked {
+            service: orders(),
+            before,
+            after: None,
+        });
+        let Reply::Unacked(late, None) = reply else {
+            panic!("one answer, not {reply:?}")
+        };
+        late.iter()
+            .map(|(subscription, _)| subscription.client.id.to_string())
+            .collect()
     }
 }
 
@@ -118,11 +168,16 @@ fn a_drained_instance_is_shown_again_when_it_starts_again() {
         scene.register(&"other".into(), 2);
         scene.drain(1);
         assert_eq!(scene.shown(), [2], "{client}");
-        // Over HTTP a client that starts again has the same id, and may not have deregistered its instance.
+        // Over HTTP a client that starts again has the same id, and may not have deregistered its
+        // instance.
         scene.register(client, 1);
         assert_eq!(scene.shown(), [1, 2], "{client}");
         scene.drain(1);
-        scene.handle(Input::write(client.clone(), orders(), WriteOperation::Deregister));
+        scene.handle(Input::write(
+            client.clone(),
+            orders(),
+            WriteOperation::Deregister,
+        ));
         scene.register(client, 1);
         assert_eq!(scene.shown(), [1, 2], "{client}");
     }
@@ -131,8 +186,12 @@ fn a_drained_instance_is_shown_again_when_it_starts_again() {
 #[test]
 fn a_drained_persistent_instance_is_shown_again_when_it_is_registered_again() {
     let mut scene = Scene::new();
-    let register =
-        || Proposal::Instance(PersistentOperation::Register { service: orders(), instance: Box::new(instance(1)) });
+    let register = || {
+        Proposal::Instance(PersistentOperation::Register {
+            service: orders(),
+            instance: Box::new(instance(1)),
+        })
+    };
     scene.propose(register());
     scene.drain(1);
     assert_eq!(scene.shown(), [0_u16; 0]);
@@ -140,7 +199,11 @@ fn a_drained_persistent_instance_is_shown_again_when_it_is_registered_again() {
     assert_eq!(scene.shown(), [1]);
     scene.drain(1);
     let (service, address) = (orders(), address(1));
-    scene.propose(Proposal::Metadata(MetadataOperation::Drain { service, address, at: None }));
+    scene.propose(Proposal::Metadata(MetadataOperation::Drain {
+        service,
+        address,
+        at: None,
+    }));
     assert_eq!(scene.shown(), [1], "the drain was taken back");
 }
 
@@ -158,7 +221,10 @@ fn subscribers_are_unaware_until_they_acknowledge_a_list_without_the_instance() 
     assert_eq!(scene.unaware(1), ["a", "b"], "sent, but not acknowledged");
     scene.ack(&pushes[0]);
     assert_eq!(scene.unaware(1), [pushes[1].client.to_string()]);
-    scene.handle(Input::Disconnect(pushes[1].client.clone(), CloseReason::TransportEnded));
+    scene.handle(Input::Disconnect(
+        pushes[1].client.clone(),
+        CloseReason::TransportEnded,
+    ));
     assert_eq!(scene.unaware(1), [""; 0]);
 }
 
@@ -173,10 +239,20 @@ fn a_drain_expires_a_minute_after_its_instance_is_gone() {
     };
     scene.pass(100_000);
     steps::take();
-    scene.node.handle(scene.now, Input::FindExpired { after: None }).expect("not refused");
-    assert_eq!(steps::take(), 1, "the service is looked at, but no override of a published instance");
+    scene
+        .node
+        .handle(scene.now, Input::FindExpired { after: None })
+        .expect("not refused");
+    assert_eq!(
+        steps::take(),
+        1,
+        "the service is looked at, but no override of a published instance"
+    );
     assert_eq!(forgettable(&mut scene), 0, "the instance is there");
-    scene.handle(Input::Disconnect("publisher".into(), CloseReason::TransportEnded));
+    scene.handle(Input::Disconnect(
+        "publisher".into(),
+        CloseReason::TransportEnded,
+    ));
     scene.pass(59_000);
     assert_eq!(forgettable(&mut scene), 0);
     scene.pass(1_000);
@@ -187,14 +263,25 @@ fn a_drain_expires_a_minute_after_its_instance_is_gone() {
 fn the_first_drain_of_a_large_service_takes_no_more_steps_than_that_of_a_small_one() {
     let [small, large] = [10, 40_000].map(|instances| {
         let mut scene = Scene::new();
-        let what = WriteOperation::Register(Published::Batch((0..instances).map(instance).collect()));
+        let what =
+            WriteOperation::Register(Published::Batch((0..instances).map(instance).collect()));
         scene.handle(Input::Connect("a".into(), Attributes::default()));
-        scene.node.handle(scene.now, Input::write("a".into(), orders(), what)).expect("not refused");
+        scene
+            .node
+            .handle(scene.now, Input::write("a".into(), orders(), what))
+            .expect("not refused");
         let at = Some(HybridTime::at(scene.now.wall + 1));
-        let proposal = Proposal::Metadata(MetadataOperation::Drain { service: orders(), address: address(9), at });
+        let proposal = Proposal::Metadata(MetadataOperation::Drain {
+            service: orders(),
+            address: address(9),
+            at,
+        });
         let (_, changes) = scene.machine.propose(proposal.clone());
         steps::take();
-        for input in [Input::Validate(Box::new(proposal)), Input::Committed(changes)] {
+        for input in [
+            Input::Validate(Box::new(proposal)),
+            Input::Committed(changes),
+        ] {
             scene.node.handle(scene.now, input).expect("not refused");
         }
         steps::take()

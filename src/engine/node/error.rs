@@ -13,10 +13,15 @@ pub enum NodeError {
     /// The registry refuses the change, here or on all nodes.
     #[error("errCode: {}, errMsg: {} ", .0.code(), .0)]
     Registry(#[from] RegistryError),
-    /// This node may lack changes that were committed while it was away, and they could change the answer.
-    #[error("server is STARTING now, please try again later! (this node is still catching up with the cluster)")]
+    /// This node may lack changes that were committed while it was away, and they could change the
+    /// answer.
+    #[error(
+        "server is STARTING now, please try again later! (this node is still catching up with the \
+         cluster)"
+    )]
     Recovering,
-    /// This node cannot vouch for its persistent data. The text says why, and what the operator can do.
+    /// This node cannot vouch for its persistent data. The text says why, and what the operator can
+    /// do.
     #[error("this node cannot serve persistent data: {0}")]
     Unavailable(Arc<str>),
     /// A write waited for so long that its client may have made a newer one at another node.
@@ -39,8 +44,8 @@ impl NodeError {
 }
 
 impl Reply {
-    /// Converts the outcome of a committed proposal into the reply for its proposer. Only a refusal becomes an error,
-    /// so the caller must handle `Outcome::Late` first.
+    /// Converts the outcome of a committed proposal into the reply for its proposer. Only a refusal
+    /// becomes an error, so the caller must handle `Outcome::Late` first.
     pub fn of(outcome: Outcome) -> Result<Self, NodeError> {
         match outcome {
             Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),

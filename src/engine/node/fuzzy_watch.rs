@@ -8,11 +8,20 @@ use crate::{
 };
 
 impl Node {
-    /// Handles a client's ack or refusal of a push: an instance list, a config notification or a fuzzy watch
-    /// notification. If `push` is `None`, the answer is for the client's oldest list or config push. Replies with the
-    /// milliseconds from the change to the ack, if a list or config push succeeded.
-    pub(super) fn acked(&mut self, now: Now, client: &ClientId, push: Option<PushNo>, success: bool) -> Reply {
-        let Some(client) = self.registry.client_no(client) else { return Reply::Acked(None) };
+    /// Handles a client's ack or refusal of a push: an instance list, a config notification or a
+    /// fuzzy watch notification. If `push` is `None`, the answer is for the client's oldest list or
+    /// config push. Replies with the milliseconds from the change to the ack, if a list or config
+    /// push succeeded.
+    pub(super) fn acked(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        push: Option<PushNo>,
+        success: bool,
+    ) -> Reply {
+        let Some(client) = self.registry.client_no(client) else {
+            return Reply::Acked(None);
+        };
         if let Some(push) = push {
             self.names.acked(now.tick, client, push, success);
         }
@@ -21,14 +30,19 @@ impl Node {
         Reply::Acked(delay)
     }
 
-    /// Appends one batch of the due fuzzy watch notifications to `out`. They tell clients which services or configs
-    /// matching their patterns exist, have appeared or have disappeared.
+    /// Appends one batch of the due fuzzy watch notifications to `out`. They tell clients which
+    /// services or configs matching their patterns exist, have appeared or have disappeared.
     pub(super) fn push_fuzzy_updates(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.names.next_due().is_some_and(|due| due <= now.tick) {
             let rules = self.reader.access();
             let configs = self.reader.configs();
-            let watched = WatchedSource { registry: &self.registry, configs: &configs, rules: &rules };
-            self.names.poll(now.tick, watched, || self.push.take_number(), out);
+            let watched = WatchedSource {
+                registry: &self.registry,
+                configs: &configs,
+                rules: &rules,
+            };
+            self.names
+                .poll(now.tick, watched, || self.push.take_number(), out);
         }
     }
 }

@@ -7,8 +7,9 @@ use std::{
 
 use proptest::prelude::*;
 use roster_model::{
-    Attributes, ClientId, CloseReason, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published,
-    RegistryError, Resource, ResourceKind, RoleMember, ServiceKey, User, limits,
+    Attributes, ClientId, CloseReason, CommittedChange, CommittedValue, Instance, NamePattern,
+    Permission, Published, RegistryError, Resource, ResourceKind, RoleMember, ServiceKey, User,
+    limits,
 };
 
 use super::*;
@@ -19,7 +20,11 @@ use crate::{
 
 const CLIENTS: usize = 3;
 const SERVICES: usize = 25;
-const PATTERNS: [&str; 3] = ["public>>*>>*", "public>>DEFAULT_GROUP>>s1*", "public>>DEFAULT_GROUP>>s7"];
+const PATTERNS: [&str; 3] = [
+    "public>>*>>*",
+    "public>>DEFAULT_GROUP>>s1*",
+    "public>>DEFAULT_GROUP>>s7",
+];
 
 fn client(number: usize) -> ClientId {
     format!("c{number}").as_str().into()
@@ -43,15 +48,29 @@ struct Scene {
 }
 
 fn news(push: &Push) -> &FuzzyUpdate {
-    let PushContent::Names(news) = &push.content else { panic!("{push:?}") };
+    let PushContent::Names(news) = &push.content else {
+        panic!("{push:?}")
+    };
     news
 }
 
 impl Scene {
     fn new() -> Self {
-        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
-        let node = Node::new(NodeSettings::DEFAULT, Membership::alone(NodeId(1), "n1:8848"), now, 0);
-        let mut scene = Self { node, now, seen: BTreeMap::new() };
+        let now = Now {
+            tick: Tick(0),
+            wall: 1_700_000_000_000,
+        };
+        let node = Node::new(
+            NodeSettings::DEFAULT,
+            Membership::alone(NodeId(1), "n1:8848"),
+            now,
+            0,
+        );
+        let mut scene = Self {
+            node,
+            now,
+            seen: BTreeMap::new(),
+        };
         scene.handle(Input::Connect(client(CLIENTS), Attributes::default()));
         scene
     }
@@ -69,25 +88,67 @@ impl Scene {
         self.handle(Input::write(client(CLIENTS), service(number), what));
     }
 
-    /// The steps of `api/nacos/grpc/fuzzy_watch.rs`. `late` happens between the comparison and its result.
-    fn watch(&mut self, number: usize, pattern: &Arc<NamePattern>, user: Option<&str>, late: impl FnOnce(&mut Self)) {
+    /// The steps of `api/nacos/grpc/fuzzy_watch.rs`. `late` happens between the comparison and its
+    /// result.
+    fn watch(
+        &mut self,
+        number: usize,
+        pattern: &Arc<NamePattern>,
+        user: Option<&str>,
+        late: impl FnOnce(&mut Self),
+    ) {
         let (client, pattern) = (client(number), pattern.clone());
         self.handle(Input::Connect(client.clone(), Attributes::default()));
-        let known = self.seen.entry(client.clone()).or_default().entry(pattern.clone()).or_default().clone();
+        let known = self
+            .seen
+            .entry(client.clone())
+            .or_default()
+            .entry(pattern.clone())
+            .or_default()
+            .clone();
         let (visibility, initial) = (
-            user.map_or(Visibility::Everything, |user| Visibility::User(Account::Local(user.into()))),
+            user.map_or(Visibility::Everything, |user| {
+                Visibility::User(Account::Local(user.into()))
+            }),
             known.is_empty(),
         );
-        self.handle(Input::FuzzyWatch { client: client.clone(), pattern: pattern.clone(), visibility, initial });
-        let all: BTreeSet<_> = self.node.reader().complete().expect("complete").matching(&pattern).collect();
-        let gone = known.iter().filter(|service| !all.contains(*service)).cloned();
-        let services = all.iter().filter(|service| !known.contains(*service)).cloned().chain(gone).collect();
+        self.handle(Input::FuzzyWatch {
+            client: client.clone(),
+            pattern: pattern.clone(),
+            visibility,
+            initial,
+        });
+        let all: BTreeSet<_> = self
+            .node
+            .reader()
+            .complete()
+            .expect("complete")
+            .matching(&pattern)
+            .collect();
+        let gone = known
+            .iter()
+            .filter(|service| !all.contains(*service))
+            .cloned();
+        let services = all
+            .iter()
+            .filter(|service| !known.contains(*service))
+            .cloned()
+            .chain(gone)
+            .collect();
         late(self);
-        self.handle(Input::FuzzySync { client, pattern, names: services, last: true });
+        self.handle(Input::FuzzySync {
+            client,
+            pattern,
+            names: services,
+            last: true,
+        });
     }
 
     fn disconnect(&mut self, number: usize) {
-        self.handle(Input::Disconnect(client(number), CloseReason::TransportEnded));
+        self.handle(Input::Disconnect(
+            client(number),
+            CloseReason::TransportEnded,
+        ));
         self.seen.remove(&client(number));
     }
 
@@ -98,7 +159,13 @@ impl Scene {
         let mut outputs = Vec::new();
         self.node.poll_and_encode(self.now, &mut outputs);
         self.node.assert_invariants();
-        let push = |output| if let Output::Push(push) = output { Some(push) } else { None };
+        let push = |output| {
+            if let Output::Push(push) = output {
+                Some(push)
+            } else {
+                None
+            }
+        };
         Some(outputs.into_iter().filter_map(push).collect())
     }
 
@@ -106,15 +173,25 @@ impl Scene {
     fn take(&mut self, push: &Push) {
         if let Some(seen) = self.seen.get_mut(&push.client) {
             match news(push) {
-                FuzzyUpdate::Exist { pattern, names: services, .. } => {
+                FuzzyUpdate::Exist {
+                    pattern,
+                    names: services,
+                    ..
+                } => {
                     assert!(services.len() <= 10, "as many as in Nacos");
                     if let Some(seen) = seen.get_mut(pattern) {
                         seen.extend(services.iter().cloned());
                     }
                 }
                 FuzzyUpdate::Complete(_) => {}
-                FuzzyUpdate::Changed { name: service, exists } => {
-                    for (_, seen) in seen.iter_mut().filter(|(pattern, _)| pattern.matches(service)) {
+                FuzzyUpdate::Changed {
+                    name: service,
+                    exists,
+                } => {
+                    for (_, seen) in seen
+                        .iter_mut()
+                        .filter(|(pattern, _)| pattern.matches(service))
+                    {
                         if *exists {
                             seen.insert(service.clone())
                         } else {
@@ -128,7 +205,11 @@ impl Scene {
     }
 
     fn ack(&mut self, push: &Push, success: bool) {
-        self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
+        self.handle(Input::Acked {
+            client: push.client.clone(),
+            push: Some(push.number),
+            success,
+        });
     }
 
     /// Runs until nothing is due. Returns all messages that clients received.
@@ -146,8 +227,16 @@ impl Scene {
 fn watchers_are_told_while_names_change_faster_than_all_patterns_are_compared() {
     let mut scene = Scene::new();
     for number in 0..limits::PUSHES_PER_POLL + 1 {
-        let other = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>g{number}>>*")));
-        scene.watch(10 + number / limits::PATTERNS_PER_CLIENT, &other, None, |_| {});
+        let other = Arc::new(NamePattern::new(
+            ResourceKind::Services,
+            &format!("public>>g{number}>>*"),
+        ));
+        scene.watch(
+            10 + number / limits::PATTERNS_PER_CLIENT,
+            &other,
+            None,
+            |_| {},
+        );
     }
     scene.watch(0, &pattern(0), None, |_| {});
     scene.settle();
@@ -170,7 +259,12 @@ fn the_initial_sync_ends_after_all_services_are_acknowledged() {
     let batches: Vec<_> = pushes
         .iter()
         .map(|push| match news(push) {
-            FuzzyUpdate::Exist { names: services, initial: true, batch, .. } => (services.len(), *batch),
+            FuzzyUpdate::Exist {
+                names: services,
+                initial: true,
+                batch,
+                ..
+            } => (services.len(), *batch),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -179,11 +273,17 @@ fn the_initial_sync_ends_after_all_services_are_acknowledged() {
     scene.ack(&pushes[0], false);
     let rest = scene.settle();
     let kinds = rest.iter().map(|push| match news(push) {
-        FuzzyUpdate::Exist { names: services, .. } => services.len(),
+        FuzzyUpdate::Exist {
+            names: services, ..
+        } => services.len(),
         FuzzyUpdate::Complete(_) => 0,
         FuzzyUpdate::Changed { .. } => panic!("nothing changed"),
     });
-    assert_eq!(kinds.collect::<Vec<_>>(), [10, 0], "the refused message again, and then the end");
+    assert_eq!(
+        kinds.collect::<Vec<_>>(),
+        [10, 0],
+        "the refused message again, and then the end"
+    );
 }
 
 #[test]
@@ -193,7 +293,10 @@ fn a_service_that_disappears_while_a_client_asks_is_not_announced() {
     scene.publish(2, true);
     scene.watch(0, &pattern(0), None, |scene| scene.publish(1, false));
     scene.settle();
-    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(2).into()].into());
+    assert_eq!(
+        scene.seen[&client(0)][&pattern(0)],
+        [service(2).into()].into()
+    );
 }
 
 #[test]
@@ -212,20 +315,41 @@ fn retries_to_a_watcher_that_never_answers_are_limited() {
 #[test]
 fn nobody_hears_of_services_that_the_user_may_not_read() {
     let mut scene = Scene::new();
-    let member = RoleMember { role: "r".into(), user: "ann".into() };
-    let resource: Resource = "public:DEFAULT_GROUP:naming/s1".parse().expect("a resource");
-    let permission = Permission { role: "r".into(), resource, action: "r".parse().expect("an action") };
+    let member = RoleMember {
+        role: "r".into(),
+        user: "ann".into(),
+    };
+    let resource: Resource = "public:DEFAULT_GROUP:naming/s1"
+        .parse()
+        .expect("a resource");
+    let permission = Permission {
+        role: "r".into(),
+        resource,
+        action: "r".parse().expect("an action"),
+    };
     let user = User::new("ann", "x");
-    let rules =
-        [CommittedValue::User(user), CommittedValue::RoleMember(member), CommittedValue::Permission(permission)];
+    let rules = [
+        CommittedValue::User(user),
+        CommittedValue::RoleMember(member),
+        CommittedValue::Permission(permission),
+    ];
     scene.handle(Input::Committed(rules.map(CommittedChange::Put).into()));
     scene.publish(3, true);
     // The client knows a name that its user may not read any more.
-    scene.seen.entry(client(0)).or_default().entry(pattern(0)).or_default().insert(service(4).into());
+    scene
+        .seen
+        .entry(client(0))
+        .or_default()
+        .entry(pattern(0))
+        .or_default()
+        .insert(service(4).into());
     scene.watch(0, &pattern(0), Some("ann"), |_| {});
     (0..3).for_each(|number| scene.publish(number, true));
     let told = scene.settle();
-    assert_eq!(scene.seen[&client(0)][&pattern(0)], [service(1).into()].into());
+    assert_eq!(
+        scene.seen[&client(0)][&pattern(0)],
+        [service(1).into()].into()
+    );
     scene.publish(2, false);
     assert!(scene.settle().is_empty() && told.len() <= 3, "{told:?}");
 }
@@ -236,10 +360,18 @@ fn a_client_has_a_limit_of_its_own() {
     scene.handle(Input::Connect(client(0), Attributes::default()));
     scene.handle(Input::Connect(client(1), Attributes::default()));
     let watch = |scene: &mut Scene, number: usize, text: usize| {
-        let pattern = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>*>>{text}")));
+        let pattern = Arc::new(NamePattern::new(
+            ResourceKind::Services,
+            &format!("public>>*>>{text}"),
+        ));
         scene.node.handle(
             scene.now,
-            Input::FuzzyWatch { client: client(number), pattern, visibility: Visibility::Everything, initial: true },
+            Input::FuzzyWatch {
+                client: client(number),
+                pattern,
+                visibility: Visibility::Everything,
+                initial: true,
+            },
         )
     };
     for text in 0..limits::PATTERNS_PER_CLIENT {
@@ -255,13 +387,33 @@ fn a_client_has_a_limit_of_its_own() {
 fn one_user_cannot_take_all_patterns() {
     let Scene { mut node, now, .. } = Scene::new();
     let mut watch = |user: &str, number: usize| {
-        let (client, visibility) =
-            (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(Account::Local(user.into())));
-        let pattern = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>*>>{number}")));
-        node.handle(now, Input::Connect(client.clone(), Attributes::default())).expect("never refused");
-        node.handle(now, Input::FuzzyWatch { client, pattern, visibility, initial: true }).is_ok()
+        let (client, visibility) = (
+            client(number / limits::PATTERNS_PER_CLIENT),
+            Visibility::User(Account::Local(user.into())),
+        );
+        let pattern = Arc::new(NamePattern::new(
+            ResourceKind::Services,
+            &format!("public>>*>>{number}"),
+        ));
+        node.handle(now, Input::Connect(client.clone(), Attributes::default()))
+            .expect("never refused");
+        node.handle(
+            now,
+            Input::FuzzyWatch {
+                client,
+                pattern,
+                visibility,
+                initial: true,
+            },
+        )
+        .is_ok()
     };
-    assert_eq!((0..limits::PATTERNS).filter(|number| watch("ann", *number)).count(), 7_500);
+    assert_eq!(
+        (0..limits::PATTERNS)
+            .filter(|number| watch("ann", *number))
+            .count(),
+        7_500
+    );
     assert!(watch("bob", limits::PATTERNS));
 }
 

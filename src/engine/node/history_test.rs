@@ -1,6 +1,6 @@
-//! Random histories of one node. Readers never get an older list, and in the end every subscriber has the list that a
-//! query returns. Subscribers behave like SDKs: they accept only a list with a later timestamp, also after a reconnect,
-//! and they acknowledge late, refuse, or never answer.
+//! Random histories of one node. Readers never get an older list, and in the end every subscriber
+//! has the list that a query returns. Subscribers behave like SDKs: they accept only a list with a
+//! later timestamp, also after a reconnect, and they acknowledge late, refuse, or never answer.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use super::*;
 mod watched;
 
 use roster_model::{
-    Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation, PersistentOperation,
-    ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
+    Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
+    PersistentOperation, ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
 };
 use roster_wire::EncodedList;
 use watched::Watched;
@@ -26,8 +26,16 @@ use crate::{
 
 const SETTINGS: NodeSettings = NodeSettings {
     // So few bytes that encodings are dropped, and so small a budget that windows grow.
-    registry: RegistryLimits { empty_service_expiry: 60_000, encodings: 3_000, client: 64 << 20, metadata: 64 << 10 },
-    push: PushSettings { storm_bytes: 1_000, ..PushSettings::DEFAULT },
+    registry: RegistryLimits {
+        empty_service_expiry: 60_000,
+        encodings: 3_000,
+        client: 64 << 20,
+        metadata: 64 << 10,
+    },
+    push: PushSettings {
+        storm_bytes: 1_000,
+        ..PushSettings::DEFAULT
+    },
     ..NodeSettings::DEFAULT
 };
 /// The longest pause before a retry, an ack that never comes, and a window.
@@ -39,7 +47,12 @@ const SERVICES: u8 = 3;
 const NUMBERLESS: u8 = 3;
 const FILTERS: [&str; 3] = ["", "c1", "c2,c1"];
 /// Namespace and name that watchers ask for.
-const SCOPES: [(&str, &str); 4] = [("*", "*"), ("public", "s*"), ("public", "s1"), ("public", "s2*")];
+const SCOPES: [(&str, &str); 4] = [
+    ("*", "*"),
+    ("public", "s*"),
+    ("public", "s1"),
+    ("public", "s2*"),
+];
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -73,30 +86,60 @@ enum Step {
 }
 
 fn operation(service: ServiceKey, which: u8) -> MetadataOperation {
-    let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
-    let amendment = |weight, enabled| Amendment { weight, enabled, ..Amendment::default() };
+    let metadata = ServiceMetadata {
+        protect_threshold: Some(0.5),
+        ..ServiceMetadata::default()
+    };
+    let amendment = |weight, enabled| Amendment {
+        weight,
+        enabled,
+        ..Amendment::default()
+    };
     let one = |amendment| vec![(crate::registry::address(&instance(3)), amendment)];
     match which {
-        0 | 1 => MetadataOperation::Create { service, ephemeral: which == 0, metadata },
+        0 | 1 => MetadataOperation::Create {
+            service,
+            ephemeral: which == 0,
+            metadata,
+        },
         2 => MetadataOperation::Update { service, metadata },
-        3 => MetadataOperation::Protect { service, threshold: None },
+        3 => MetadataOperation::Protect {
+            service,
+            threshold: None,
+        },
         4 => MetadataOperation::Remove { service },
         5 => {
             let (cluster, metadata) = ("c1".into(), ClusterMetadata::default());
-            MetadataOperation::UpdateCluster { service, cluster, metadata }
+            MetadataOperation::UpdateCluster {
+                service,
+                cluster,
+                metadata,
+            }
         }
         6 => {
             let amendments = one(amendment(Amended::Unchanged, Amended::Set(false)));
-            MetadataOperation::Override { service, amendments }
+            MetadataOperation::Override {
+                service,
+                amendments,
+            }
         }
         7 | 8 => {
-            let (address, at) =
-                (crate::registry::address(&instance(3)), (which == 7).then_some(HybridTime(u64::MAX / 2)));
-            MetadataOperation::Drain { service, address, at }
+            let (address, at) = (
+                crate::registry::address(&instance(3)),
+                (which == 7).then_some(HybridTime(u64::MAX / 2)),
+            );
+            MetadataOperation::Drain {
+                service,
+                address,
+                at,
+            }
         }
         _ => {
             let amendments = one(amendment(Amended::Set(3.0), Amended::Set(true)));
-            MetadataOperation::Override { service, amendments }
+            MetadataOperation::Override {
+                service,
+                amendments,
+            }
         }
     }
 }
@@ -173,12 +216,20 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
-        let subscribers = (0..CLIENTS).map(|client| (client, Subscriber::default())).collect();
+        let now = Now {
+            tick: Tick(0),
+            wall: 1_700_000_000_000,
+        };
+        let subscribers = (0..CLIENTS)
+            .map(|client| (client, Subscriber::default()))
+            .collect();
         let node = Node::new(
             SETTINGS,
             Membership::alone(NodeId(1), "n1:8848"),
-            Now { tick: Tick(0), wall: 1_700_000_000_000 },
+            Now {
+                tick: Tick(0),
+                wall: 1_700_000_000_000,
+            },
             0,
         );
         let mut world = Self {
@@ -186,7 +237,9 @@ impl World {
             machine: StandaloneMachine::default(),
             now,
             subscribers,
-            watchers: SCOPES.map(|(namespace, name)| Watched::new(scope(namespace, name))).into(),
+            watchers: SCOPES
+                .map(|(namespace, name)| Watched::new(scope(namespace, name)))
+                .into(),
             newest: BTreeMap::new(),
             pushes: BTreeMap::new(),
             trace: String::new(),
@@ -208,27 +261,52 @@ impl World {
 
     /// Nobody may be shown a list that is older than one that somebody was shown.
     fn show(&mut self, service: u8, filter: usize, healthy_only: bool, shown: &ReadList) {
-        if let Some(newest) = self.newest.insert((service, filter, healthy_only), shown.clone()) {
-            assert!(shown.0 > newest.0 || *shown == newest, "{shown:?} after {newest:?}");
+        if let Some(newest) = self
+            .newest
+            .insert((service, filter, healthy_only), shown.clone())
+        {
+            assert!(
+                shown.0 > newest.0 || *shown == newest,
+                "{shown:?} after {newest:?}"
+            );
         }
     }
 
-    fn view(&mut self, service: u8, filter: usize, healthy_only: bool, input: Input) -> Option<ReadList> {
+    fn view(
+        &mut self,
+        service: u8,
+        filter: usize,
+        healthy_only: bool,
+        input: Input,
+    ) -> Option<ReadList> {
         let reply = self.handle(input)?;
         let list = self.node.listed(self.now, reply);
         Some(self.shown(service, filter, healthy_only, &list))
     }
 
-    fn shown(&mut self, service: u8, filter: usize, healthy_only: bool, list: &EncodedList) -> ReadList {
+    fn shown(
+        &mut self,
+        service: u8,
+        filter: usize,
+        healthy_only: bool,
+        list: &EncodedList,
+    ) -> ReadList {
         let shown = (list.stamp, text(&list.hosts), list.protected);
         self.show(service, filter, healthy_only, &shown);
         shown
     }
 
     fn query(&mut self, service: u8, filter: usize, healthy_only: bool) -> ReadList {
-        let selection =
-            Selection { filter: ClusterFilter::parse(FILTERS[filter]), healthy_only, ..Selection::default() };
-        let list = self.node.reader().query(self.now, &key(service), selection, usize::MAX).expect("never refused");
+        let selection = Selection {
+            filter: ClusterFilter::parse(FILTERS[filter]),
+            healthy_only,
+            ..Selection::default()
+        };
+        let list = self
+            .node
+            .reader()
+            .query(self.now, &key(service), selection, usize::MAX)
+            .expect("never refused");
         self.shown(service, filter, healthy_only, &list)
     }
 
@@ -242,9 +320,19 @@ impl World {
                 Output::Push(push) => self.pushed(push),
                 Output::Probe(check) => {
                     let reason = "refused".into();
-                    let failed = ProbeResult::Failed { certain: true, reason };
-                    let result = if check.probe.port == 3 { failed } else { ProbeResult::Passed };
-                    self.handle(Input::Probed { probe: check.id, result });
+                    let failed = ProbeResult::Failed {
+                        certain: true,
+                        reason,
+                    };
+                    let result = if check.probe.port == 3 {
+                        failed
+                    } else {
+                        ProbeResult::Passed
+                    };
+                    self.handle(Input::Probed {
+                        probe: check.id,
+                        result,
+                    });
                 }
                 Output::HealthChanged(told) => assert_eq!(told.address.port, 3),
                 _ => panic!("small lists"),
@@ -253,14 +341,29 @@ impl World {
     }
 
     fn pushed(&mut self, push: Push) {
-        let client = (0..CLIENTS).find(|client| id(*client) == push.client).expect("one of ours");
-        let service = (0..SERVICES).find(|service| key(*service) == *push.listed().service).expect("one of ours");
-        let filter = FILTERS.iter().position(|filter| *filter == push.listed().clusters).expect("one of ours");
+        let client = (0..CLIENTS)
+            .find(|client| id(*client) == push.client)
+            .expect("one of ours");
+        let service = (0..SERVICES)
+            .find(|service| key(*service) == *push.listed().service)
+            .expect("one of ours");
+        let filter = FILTERS
+            .iter()
+            .position(|filter| *filter == push.listed().clusters)
+            .expect("one of ours");
         self.show(service, filter, false, &seen(&push));
         if let Some(before) = push.supersedes {
-            assert_eq!(self.pushes.get(&before), Some(&(client, service)), "of the same subscription");
+            assert_eq!(
+                self.pushes.get(&before),
+                Some(&(client, service)),
+                "of the same subscription"
+            );
         }
-        assert_eq!(self.pushes.insert(push.number, (client, service)), None, "numbers are not used again");
+        assert_eq!(
+            self.pushes.insert(push.number, (client, service)),
+            None,
+            "numbers are not used again"
+        );
         let subscriber = self.subscriber(client);
         assert_eq!(
             subscriber.wants.get(&service).map(|wants| wants.0),
@@ -270,7 +373,9 @@ impl World {
         subscriber.sent(service, filter, push.listed().list.stamp);
         // A slow connection drops a push that a newer one has superseded.
         if client.is_multiple_of(2) {
-            subscriber.holds.retain(|(held, ..)| Some(held.number) != push.supersedes);
+            subscriber
+                .holds
+                .retain(|(held, ..)| Some(held.number) != push.supersedes);
         }
         subscriber.holds.push((push, service, filter));
     }
@@ -280,16 +385,25 @@ impl World {
         if subscriber.holds.is_empty() {
             return;
         }
-        let (which, taken) = if client == NUMBERLESS { (0, true) } else { (which % subscriber.holds.len(), taken) };
+        let (which, taken) = if client == NUMBERLESS {
+            (0, true)
+        } else {
+            (which % subscriber.holds.len(), taken)
+        };
         let (push, service, filter) = subscriber.holds.remove(which);
         if taken {
             subscriber.apply(service, filter, seen(&push));
         }
         let number = (client != NUMBERLESS).then_some(push.number);
-        self.handle(Input::Acked { client: push.client, push: number, success: taken });
+        self.handle(Input::Acked {
+            client: push.client,
+            push: number,
+            success: taken,
+        });
     }
 
-    /// Advances time, and polls at each deadline. With `answering`, every push is acknowledged at once.
+    /// Advances time, and polls at each deadline. With `answering`, every push is acknowledged at
+    /// once.
     fn pass(&mut self, millis: Millis, answering: bool) {
         let end = self.now.tick + millis;
         let mut polls = 0;
@@ -309,15 +423,24 @@ impl World {
 
     fn persistent(&mut self, service: ServiceKey, port: u16, there: bool) {
         self.propose(Proposal::Instance(if there {
-            PersistentOperation::Register { service, instance: Box::new(instance(port)) }
+            PersistentOperation::Register {
+                service,
+                instance: Box::new(instance(port)),
+            }
         } else {
-            PersistentOperation::Deregister { service, ip: "10.0.0.1".into(), port }
+            PersistentOperation::Deregister {
+                service,
+                ip: "10.0.0.1".into(),
+                port,
+            }
         }));
     }
 
     /// Commits the proposal at once, without Raft.
     fn propose(&mut self, proposal: Proposal) {
-        let judged = self.node.handle(self.now, Input::Validate(Box::new(proposal)));
+        let judged = self
+            .node
+            .handle(self.now, Input::Validate(Box::new(proposal)));
         if let Ok(Reply::Validated(Some(proposal))) = judged {
             let (_, changes) = self.machine.propose(*proposal);
             self.handle(Input::Committed(changes));
@@ -340,7 +463,9 @@ impl World {
 
     fn step(&mut self, step: Step) {
         match step {
-            Step::Connect(client) => drop(self.handle(Input::Connect(id(client), Attributes::default()))),
+            Step::Connect(client) => {
+                drop(self.handle(Input::Connect(id(client), Attributes::default())))
+            }
             Step::Disconnect(client) => {
                 self.handle(Input::Disconnect(id(client), CloseReason::TransportEnded));
                 let subscriber = self.subscriber(client);
@@ -349,10 +474,18 @@ impl World {
             }
             Step::Register(client, service, ports) => {
                 let content = Published::Batch(ports.into_iter().map(instance).collect());
-                self.handle(Input::write(id(client), key(service), WriteOperation::Register(content)));
+                self.handle(Input::write(
+                    id(client),
+                    key(service),
+                    WriteOperation::Register(content),
+                ));
             }
             Step::Deregister(client, service) => {
-                self.handle(Input::write(id(client), key(service), WriteOperation::Deregister));
+                self.handle(Input::write(
+                    id(client),
+                    key(service),
+                    WriteOperation::Deregister,
+                ));
             }
             Step::Address(service, there) => {
                 let (client, service) = (ClientId::address("10.0.0.2", 80), key(service));
@@ -366,18 +499,28 @@ impl World {
             Step::Beat(service, full) => {
                 let (client, service) = (ClientId::address("10.0.0.2", 80), key(service));
                 let instance = full.then(|| Box::new(instance(80)));
-                self.handle(Input::write(client, service, WriteOperation::Beat(instance)));
+                self.handle(Input::write(
+                    client,
+                    service,
+                    WriteOperation::Beat(instance),
+                ));
             }
             Step::Operate(service, which) => {
                 self.propose(Proposal::Metadata(operation(key(service), which)));
             }
             Step::Subscribe(client, service, filter) => self.subscribe(client, service, filter),
             Step::Unsubscribe(client, service) => {
-                let input = Input::Unsubscribe { client: id(client), service: key(service), clusters: "".into() };
+                let input = Input::Unsubscribe {
+                    client: id(client),
+                    service: key(service),
+                    clusters: "".into(),
+                };
                 self.view(service, 0, false, input);
                 self.subscriber(client).wants.remove(&service);
             }
-            Step::Query(service, filter, healthy_only) => drop(self.query(service, filter, healthy_only)),
+            Step::Query(service, filter, healthy_only) => {
+                drop(self.query(service, filter, healthy_only))
+            }
             Step::Answer(client, which, taken) => self.answer(client, which, taken),
             Step::Lose(client) if client != NUMBERLESS => drop(self.subscriber(client).holds.pop()),
             Step::Lose(_) => {}
@@ -412,7 +555,8 @@ impl World {
         }
     }
 
-    /// From now on all subscribers answer. After the longest retry delay they must be up to date, with nothing due.
+    /// From now on all subscribers answer. After the longest retry delay they must be up to date,
+    /// with nothing due.
     fn come_to_rest(&mut self) {
         for client in 0..CLIENTS {
             while !self.subscriber(client).holds.is_empty() {
@@ -424,27 +568,49 @@ impl World {
         for (watched, (_, name)) in self.watchers.iter_mut().zip(SCOPES) {
             let views = self.node.reader().complete().expect("complete");
             while watched.read(views) {}
-            assert!(watched.state.is_some(), "a watcher knows the newest state in the end");
+            assert!(
+                watched.state.is_some(),
+                "a watcher knows the newest state in the end"
+            );
             // A service that was removed remembers nothing when it is back.
-            assert!(watched.resets == 0 || !name.contains('*'), "the history is long enough");
+            assert!(
+                watched.resets == 0 || !name.contains('*'),
+                "the history is long enough"
+            );
         }
         for client in 0..CLIENTS {
             for (service, (filter, _)) in self.subscriber(client).wants.clone() {
                 let (_, hosts, protected) = self.query(service, filter, false);
-                let held = self.subscriber(client).held.get(&(service, filter)).expect("was answered");
-                assert_eq!((&held.1, held.2), (&hosts, protected), "client {client} holds what a query shows");
+                let held = self
+                    .subscriber(client)
+                    .held
+                    .get(&(service, filter))
+                    .expect("was answered");
+                assert_eq!(
+                    (&held.1, held.2),
+                    (&hosts, protected),
+                    "client {client} holds what a query shows"
+                );
             }
         }
         let counts = self.node.stats().pushes;
         self.pass(SETTINGS.registry.empty_service_expiry * 2, true);
-        assert_eq!(self.node.stats().pushes, counts, "nothing is pushed without a change");
+        assert_eq!(
+            self.node.stats().pushes,
+            counts,
+            "nothing is pushed without a change"
+        );
         assert_eq!(self.node.push.next_due(), None, "and nothing waited for");
     }
 }
 
 fn scope(namespace: &str, name: &str) -> WatchScope {
     let [namespace, group, name] = [namespace, "DEFAULT_GROUP", name].map(NamePart::parse);
-    WatchScope { namespace, group, name }
+    WatchScope {
+        namespace,
+        group,
+        name,
+    }
 }
 
 fn id(client: u8) -> ClientId {
@@ -471,7 +637,11 @@ fn text(hosts: &[u8]) -> String {
 }
 
 fn seen(push: &Push) -> ReadList {
-    (push.listed().list.stamp, text(&push.listed().list.hosts), push.listed().list.protected)
+    (
+        push.listed().list.stamp,
+        text(&push.listed().list.hosts),
+        push.listed().list.protected,
+    )
 }
 
 fn run(steps: &[Step]) -> String {

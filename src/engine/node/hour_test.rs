@@ -1,4 +1,5 @@
-//! An hour of heartbeats in simulated time. The tables of the node must be no larger at the end than at the start.
+//! An hour of heartbeats in simulated time. The tables of the node must be no larger at the end
+//! than at the start.
 
 use roster_model::{Attributes, ClientId, Instance, ServiceKey};
 
@@ -13,11 +14,13 @@ const HOUR: Millis = 3_600_000;
 /// How long silence lasts until an instance is removed, in intervals, and a little more.
 const SILENCE: usize = 7;
 
-/// A node with heartbeat instances, of which a few are replaced in each interval. Subscribers acknowledge every push.
+/// A node with heartbeat instances, of which a few are replaced in each interval. Subscribers
+/// acknowledge every push.
 struct World {
     node: Node,
     now: Now,
-    /// The numbers of the instances that send heartbeats. The oldest leave, and as many new ones join.
+    /// The numbers of the instances that send heartbeats. The oldest leave, and as many new ones
+    /// join.
     beating: std::ops::Range<usize>,
     outputs: Vec<Output>,
     pushed: u64,
@@ -40,7 +43,11 @@ fn key(service: usize) -> ServiceKey {
 
 fn instance(number: usize) -> Instance {
     let [_, b, c, d] = u32::try_from(number).expect("few").to_be_bytes();
-    Instance { ip: compact_str::format_compact!("10.{b}.{c}.{d}"), port: 80, ..Instance::default() }
+    Instance {
+        ip: compact_str::format_compact!("10.{b}.{c}.{d}"),
+        port: 80,
+        ..Instance::default()
+    }
 }
 
 fn client(number: usize) -> ClientId {
@@ -53,10 +60,16 @@ impl World {
             node: Node::new(
                 SETTINGS,
                 Membership::alone(NodeId(1), "n1:8848"),
-                Now { tick: Tick(0), wall: 1_700_000_000_000 },
+                Now {
+                    tick: Tick(0),
+                    wall: 1_700_000_000_000,
+                },
                 0,
             ),
-            now: Now { tick: Tick(0), wall: 1_700_000_000_000 },
+            now: Now {
+                tick: Tick(0),
+                wall: 1_700_000_000_000,
+            },
             beating: 0..0,
             outputs: Vec::new(),
             pushed: 0,
@@ -84,7 +97,11 @@ impl World {
     fn join(&mut self, count: usize) {
         for number in self.beating.end..self.beating.end + count {
             let (client, service) = (client(number), key(number % SERVICES));
-            self.handle(Input::write(client, service, WriteOperation::RegisterBeating(Box::new(instance(number)))));
+            self.handle(Input::write(
+                client,
+                service,
+                WriteOperation::RegisterBeating(Box::new(instance(number))),
+            ));
         }
         self.beating.end += count;
     }
@@ -93,22 +110,33 @@ impl World {
     fn leave(&mut self, count: usize) {
         for number in self.beating.start..self.beating.start + count {
             if number % 2 == 0 {
-                self.handle(Input::write(client(number), key(number % SERVICES), WriteOperation::Deregister));
+                self.handle(Input::write(
+                    client(number),
+                    key(number % SERVICES),
+                    WriteOperation::Deregister,
+                ));
             }
         }
         self.beating.start += count;
     }
 
-    /// Runs one interval: some instances leave and join, each sends one heartbeat, and the node is polled at each
-    /// deadline.
+    /// Runs one interval: some instances leave and join, each sends one heartbeat, and the node is
+    /// polled at each deadline.
     fn interval(&mut self, replaced: usize) {
         self.leave(replaced);
         self.join(replaced);
         let (begin, count) = (self.now.tick.0, self.beating.len() as Millis);
         for (index, number) in self.beating.clone().enumerate() {
             self.until(begin + INTERVAL * index as Millis / count);
-            let input = Input::write(client(number), key(number % SERVICES), WriteOperation::Beat(None));
-            assert!(matches!(self.handle(input), Reply::Beat(Beat::Alive { .. })), "{number} is known");
+            let input = Input::write(
+                client(number),
+                key(number % SERVICES),
+                WriteOperation::Beat(None),
+            );
+            assert!(
+                matches!(self.handle(input), Reply::Beat(Beat::Alive { .. })),
+                "{number} is known"
+            );
         }
         self.until(begin + INTERVAL);
     }
@@ -121,7 +149,11 @@ impl World {
             for output in outputs.drain(..) {
                 if let Output::Push(push) = output {
                     self.pushed += 1;
-                    self.handle(Input::Acked { client: push.client, push: Some(push.number), success: true });
+                    self.handle(Input::Acked {
+                        client: push.client,
+                        push: Some(push.number),
+                        success: true,
+                    });
                 }
             }
             self.outputs = outputs;
@@ -160,15 +192,33 @@ fn an_hour(instances: usize, replaced: usize) {
     assert_eq!(world.sizes(), before);
     assert!(before.beating >= instances, "{before:?}");
     let kept = world.node.stats().size.encoded_bytes;
-    assert!(kept <= encoded + encoded / 4, "encoded lists grew from {encoded} to {kept} bytes");
+    assert!(
+        kept <= encoded + encoded / 4,
+        "encoded lists grew from {encoded} to {kept} bytes"
+    );
     assert!(world.pushed > 0, "readers saw the changes");
     // After all instances have left, the tables are empty.
     world.leave(instances);
     world.until(world.now.tick.0 + 2 * 60_000);
     let empty = world.sizes();
-    let nothing = Sizes { instances: 0, pending_pushes: 0, beating: 0, ..empty };
-    assert_eq!(empty, Sizes { clients: READERS, subscribers: READERS, ..nothing });
-    assert!(empty.services <= READERS, "only what is subscribed may stay: {empty:?}");
+    let nothing = Sizes {
+        instances: 0,
+        pending_pushes: 0,
+        beating: 0,
+        ..empty
+    };
+    assert_eq!(
+        empty,
+        Sizes {
+            clients: READERS,
+            subscribers: READERS,
+            ..nothing
+        }
+    );
+    assert!(
+        empty.services <= READERS,
+        "only what is subscribed may stay: {empty:?}"
+    );
 }
 
 #[test]
@@ -176,7 +226,8 @@ fn an_hour_of_beats_leaves_nothing_behind() {
     an_hour(300, 6);
 }
 
-/// Seven million beats: half a minute in a release build, `cargo test --release -p roster-engine an_hour -- --ignored`.
+/// Seven million beats: half a minute in a release build,
+/// `cargo test --release -p roster-engine an_hour -- --ignored`.
 #[test]
 #[ignore = "takes minutes without optimisation"]
 fn an_hour_of_beats_of_ten_thousand_leaves_nothing_behind() {

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Instance, Millis,
-    NamePattern, NamespaceQuotas, ProbeResult, Proposal, PublicationId, PublicationState, Recipient, ServiceKey,
-    SteadyTime, Suffrage, Switch, Tick, WatchedName,
+    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation,
+    Instance, Millis, NamePattern, NamespaceQuotas, ProbeResult, Proposal, PublicationId,
+    PublicationState, Recipient, ServiceKey, SteadyTime, Suffrage, Switch, Tick, WatchedName,
 };
 use roster_wire::{
     Compression, ListenContext,
@@ -21,9 +21,13 @@ use crate::{
     registry::{ClientNo, ServiceNo},
 };
 
-/// One event: a request, or a change of a connection or of the cluster. Addresses of members are main addresses.
+/// One event: a request, or a change of a connection or of the cluster. Addresses of members are
+/// main addresses.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "a field has a comment if its name and type do not explain it")]
+#[expect(
+    missing_docs,
+    reason = "a field has a comment if its name and type do not explain it"
+)]
 pub enum Input {
     /// A client connected.
     Connect(ClientId, Attributes),
@@ -31,12 +35,18 @@ pub enum Input {
     Encoded(Box<EncodedPushes>),
     /// The connection of a client ended.
     Disconnect(ClientId, CloseReason),
-    /// A client answered a detection request, see [`Output::Resumed`](crate::node::Output::Resumed).
+    /// A client answered a detection request, see
+    /// [`Output::Resumed`](crate::node::Output::Resumed).
     DetectionAnswered { client: ClientId, sent: Tick },
     /// A registration, heartbeat or deregistration.
     Write(Write),
-    /// A client deregisters an instance that its connection does not publish. It may be held from the connection before.
-    DeregisterHeld { client: ClientId, service: ServiceKey, instance: Box<Instance> },
+    /// A client deregisters an instance that its connection does not publish. It may be held from
+    /// the connection before.
+    DeregisterHeld {
+        client: ClientId,
+        service: ServiceKey,
+        instance: Box<Instance>,
+    },
     /// A client subscribes to a service, and asks for its list.
     Subscribe {
         client: ClientId,
@@ -47,22 +57,49 @@ pub enum Input {
         /// What the client accepts on its stream of pushes.
         compression: Compression,
     },
-    /// A client that is reached over UDP asks for a list, and subscribes for some time. The client is added with its first
-    /// poll, and removed with its last subscription if it publishes nothing.
+    /// A client that is reached over UDP asks for a list, and subscribes for some time. The client
+    /// is added with its first poll, and removed with its last subscription if it publishes
+    /// nothing.
     Poll(Poll),
     /// A client unsubscribes from a service, and asks for its list.
-    Unsubscribe { client: ClientId, service: ServiceKey, clusters: CompactString },
+    Unsubscribe {
+        client: ClientId,
+        service: ServiceKey,
+        clusters: CompactString,
+    },
     /// A client listens to configs from now on.
-    Listen { client: ClientId, recipient: Recipient, configs: Vec<ListenContext> },
+    Listen {
+        client: ClientId,
+        recipient: Recipient,
+        configs: Vec<ListenContext>,
+    },
     /// A client does not listen to configs any more.
-    Unlisten { client: ClientId, configs: Vec<ConfigKey> },
-    /// Starts a fuzzy watch. An `initial` request waits until the client has received all matching names.
-    FuzzyWatch { client: ClientId, pattern: Arc<NamePattern>, visibility: Visibility, initial: bool },
+    Unlisten {
+        client: ClientId,
+        configs: Vec<ConfigKey>,
+    },
+    /// Starts a fuzzy watch. An `initial` request waits until the client has received all matching
+    /// names.
+    FuzzyWatch {
+        client: ClientId,
+        pattern: Arc<NamePattern>,
+        visibility: Visibility,
+        initial: bool,
+    },
     /// A batch of names to send to the client of [`Input::FuzzyWatch`].
-    FuzzySync { client: ClientId, pattern: Arc<NamePattern>, names: Vec<WatchedName>, last: bool },
+    FuzzySync {
+        client: ClientId,
+        pattern: Arc<NamePattern>,
+        names: Vec<WatchedName>,
+        last: bool,
+    },
     /// Cancels a fuzzy watch.
-    CancelFuzzyWatch { client: ClientId, pattern: Arc<NamePattern> },
-    /// The node is saturated, and requests wait up to so many milliseconds before they become inputs. 0 when that is over.
+    CancelFuzzyWatch {
+        client: ClientId,
+        pattern: Arc<NamePattern>,
+    },
+    /// The node is saturated, and requests wait up to so many milliseconds before they become
+    /// inputs. 0 when that is over.
     QueueDelay(Millis),
     /// The quotas of namespaces. Comes before any instance is added.
     Quotas(Arc<NamespaceQuotas>),
@@ -76,39 +113,60 @@ pub enum Input {
     FindExpired { after: Option<ServiceNo> },
     /// Whether this node may lack changes that Raft committed while it was away.
     Recovering(bool),
-    /// Whether this node may connect to the other members. A starting node does that only when it has read them from its
-    /// store, and `loading_limit` counts from then.
+    /// Whether this node may connect to the other members. A starting node does that only when it
+    /// has read them from its store, and `loading_limit` counts from then.
     Dialing(bool),
-    /// This node cannot vouch for its persistent data, for this reason. It refuses to answer from it until the next `Recovering`.
+    /// This node cannot vouch for its persistent data, for this reason. It refuses to answer from
+    /// it until the next `Recovering`.
     Unavailable(Arc<str>),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
-    Acked { client: ClientId, push: Option<PushNo>, success: bool },
+    Acked {
+        client: ClientId,
+        push: Option<PushNo>,
+        success: bool,
+    },
     /// An ack over UDP. It counts only if the push was sent to this address.
     AckedByUdp { from: IpAddr, push: PushNo },
     /// The result of a probe that this node scheduled.
     Probed { probe: ProbeId, result: ProbeResult },
-    /// Asks which subscribers of a service have not acknowledged a revision later than `before`. It checks one batch,
-    /// beginning behind the subscriber `after`.
-    FindUnacked { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
+    /// Asks which subscribers of a service have not acknowledged a revision later than `before`. It
+    /// checks one batch, beginning behind the subscriber `after`.
+    FindUnacked {
+        service: ServiceKey,
+        before: HybridTime,
+        after: Option<ClientNo>,
+    },
     /// A ceiling of the clock is on disk. Stamps may go up to it.
     CeilingStored(Millis),
     /// A stream to a member has opened. Messages go to the incarnation `peer` from now on.
-    Linked { address: CompactString, peer: Incarnation },
+    Linked {
+        address: CompactString,
+        peer: Incarnation,
+    },
     /// The stream to a member ended, or could not be opened.
     Unlinked {
         address: CompactString,
-        /// Whether the connection was refused, so nobody is there. A member that does not answer may be alive.
+        /// Whether the connection was refused, so nobody is there. A member that does not answer
+        /// may be alive.
         vacant: bool,
     },
     /// A message from a member.
-    Peer { address: CompactString, from: Incarnation, message: Message },
+    Peer {
+        address: CompactString,
+        from: Incarnation,
+        message: Message,
+    },
     /// A part of a long message has arrived from a member. Its heartbeats wait behind that message.
-    Receiving { address: CompactString, from: Incarnation },
+    Receiving {
+        address: CompactString,
+        from: Incarnation,
+    },
     /// Asks for the state of a publication, as other nodes get it.
     State(PublicationId),
     /// A write that another member forwards to this node, or that this node could not forward.
     Forwarded {
-        /// From when the first node received it, which is its place in the order of writes, until its sender may try it elsewhere.
+        /// From when the first node received it, which is its place in the order of writes, until
+        /// its sender may try it elsewhere.
         valid: Range<SteadyTime>,
         write: Write,
     },
@@ -126,8 +184,11 @@ pub enum Input {
         /// Whether the disk is empty: begins again with all publications.
         all: bool,
     },
-    /// The members of the cluster changed: their main addresses, and whether they vote. This node may be among them.
-    Membership { members: BTreeMap<CompactString, Suffrage> },
+    /// The members of the cluster changed: their main addresses, and whether they vote. This node
+    /// may be among them.
+    Membership {
+        members: BTreeMap<CompactString, Suffrage>,
+    },
     /// The node is about to stop. Other nodes take over its clients.
     Leave,
 }

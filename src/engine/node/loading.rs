@@ -14,13 +14,15 @@ use crate::{
 pub(super) struct Loading {
     /// When the node serves at the latest. None while it waits to be admitted to a cluster.
     pub(super) until: Option<Tick>,
-    /// Until then the node also waits for unreachable members, because they may be starting at the same time.
+    /// Until then the node also waits for unreachable members, because they may be starting at the
+    /// same time.
     grace_until: Tick,
-    /// Whether the node may connect to the others. Until then it cannot ask for their data, so loading does not end.
+    /// Whether the node may connect to the others. Until then it cannot ask for their data, so
+    /// loading does not end.
     is_dialing: bool,
 
-    /// None once the journal is replayed. Digests wait for that, or a member would believe too early that it has all of
-    /// this node's data.
+    /// None once the journal is replayed. Digests wait for that, or a member would believe too
+    /// early that it has all of this node's data.
     journal: Option<LoadedJournal>,
 }
 
@@ -35,17 +37,25 @@ struct LoadedJournal {
 }
 
 impl Loading {
-    /// The state at the start of a node that serves at `until` at the latest. `None` sets no limit yet, for a node that
-    /// waits to be admitted to a cluster.
+    /// The state at the start of a node that serves at `until` at the latest. `None` sets no limit
+    /// yet, for a node that waits to be admitted to a cluster.
     pub(super) fn new(until: Option<Tick>, now: Tick) -> Self {
-        Self { until, grace_until: now, is_dialing: true, journal: None }
+        Self {
+            until,
+            grace_until: now,
+            is_dialing: true,
+            journal: None,
+        }
     }
 }
 
 impl Node {
-    /// Records whether the node may connect to the other members. When it begins to, its waits for them start anew.
+    /// Records whether the node may connect to the other members. When it begins to, its waits for
+    /// them start anew.
     pub(super) fn set_dialing(&mut self, now: Tick, is_dialing: bool) {
-        let Some(loading) = &mut self.loading else { return };
+        let Some(loading) = &mut self.loading else {
+            return;
+        };
         loading.is_dialing = is_dialing;
         if is_dialing {
             loading.until = loading.until.map(|_| now + self.loading_limit);
@@ -55,18 +65,22 @@ impl Node {
         }
     }
 
-    /// Takes a batch of states from the journal. A single node applies them at once. A member of a cluster keeps them
-    /// until it has the data of the others, which may be newer.
+    /// Takes a batch of states from the journal. A single node applies them at once. A member of a
+    /// cluster keeps them until it has the data of the others, which may be newer.
     ///
-    /// A member also waits a moment from now on for unreachable nodes, because they may be starting at the same time.
+    /// A member also waits a moment from now on for unreachable nodes, because they may be starting
+    /// at the same time.
     pub(super) fn restore(&mut self, now: Now, at: JournalTime, mut states: Vec<PublicationState>) {
         for lease in states.iter_mut().filter_map(|state| state.lease.as_mut()) {
             *lease = lease.saturating_sub(at.leases);
         }
         match &mut self.loading {
             Some(loading) => {
-                let journal =
-                    loading.journal.get_or_insert(LoadedJournal { at, states: Vec::new(), is_replaying: false });
+                let journal = loading.journal.get_or_insert(LoadedJournal {
+                    at,
+                    states: Vec::new(),
+                    is_replaying: false,
+                });
                 journal.states.extend(states);
                 loading.grace_until = now.tick + limits::TOGETHER_MILLIS;
             }
@@ -78,55 +92,70 @@ impl Node {
         }
     }
 
-    /// Takes the next batch of changed publications for the runtime to write to the journal. With `all` it begins again
-    /// with all publications. `None` while this node loads, even if it is stopping: it has not replayed the journal of
-    /// its last run, so that journal must stay.
+    /// Takes the next batch of changed publications for the runtime to write to the journal. With
+    /// `all` it begins again with all publications. `None` while this node loads, even if it is
+    /// stopping: it has not replayed the journal of its last run, so that journal must stay.
     pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
         let at = self.time(now);
         let is_loaded = self.loading.is_none();
-        is_loaded.then(|| self.distro.journal_batch(now.tick, at, all, &self.members, &self.registry))
+        is_loaded.then(|| {
+            self.distro
+                .journal_batch(now.tick, at, all, &self.members, &self.registry)
+        })
     }
 
-    /// Applies one state from the journal, unless a newer one is known, and sends the result to all members.
+    /// Applies one state from the journal, unless a newer one is known, and sends the result to all
+    /// members.
     ///
-    /// `downtime` is this node's downtime in milliseconds if other nodes served meanwhile. It counts against the lease,
-    /// because the client could have reconnected there. A state whose lease it uses up is dropped.
+    /// `downtime` is this node's downtime in milliseconds if other nodes served meanwhile. It
+    /// counts against the lease, because the client could have reconnected there. A state whose
+    /// lease it uses up is dropped.
     fn restore_state(&mut self, now: Now, mut state: PublicationState, downtime: Option<Millis>) {
-        // This node knows best until when its own clients were connected. The others may have lost it much earlier.
+        // This node knows best until when its own clients were connected. The others may have lost
+        // it much earlier.
         let was_connected = state.owner.node == self.cluster().this.node && state.lease.is_none();
         if let Some(downtime) = downtime {
             let lease = self.distro.node_lease(&state.attributes);
-            match state.lease.unwrap_or(lease + limits::JOURNAL_PERIOD_MILLIS).saturating_sub(downtime) {
+            match state
+                .lease
+                .unwrap_or(lease + limits::JOURNAL_PERIOD_MILLIS)
+                .saturating_sub(downtime)
+            {
                 0 => return,
                 left => state.lease = Some(left.min(lease)),
             }
         }
-        // A journal is not the owner. So it does not bring back what a member has removed after its lease.
+        // A journal is not the owner. So it does not bring back what a member has removed after its
+        // lease.
         match self.distro.compare_state(&state, false, &self.registry) {
             StateComparison::Newer => self.learn(now, &state),
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}
         }
-        // Send it even if a member had it too: that member may not reach another node that is starting now.
+        // Send it even if a member had it too: that member may not reach another node that is
+        // starting now.
         self.send_state(now.tick, &state.id, |_| true);
     }
 
-    /// Whether this node may still lack instances, because it is loading them from the members or may lack committed
-    /// changes.
+    /// Whether this node may still lack instances, because it is loading them from the members or
+    /// may lack committed changes.
     pub(super) fn is_starting(&self) -> bool {
         self.loading.is_some() || self.reader.is_recovering()
     }
 
     /// Whether no state from the journal is left to replay. Also true if there was no journal.
     pub(super) fn has_replayed_journal(&self) -> bool {
-        self.loading.as_ref().is_none_or(|loading| loading.journal.is_none())
+        self.loading
+            .as_ref()
+            .is_none_or(|loading| loading.journal.is_none())
     }
 
-    /// Advances the start of the node: replays the journal when it may, and begins to serve when all data is there or
-    /// `loading_limit` is over. `elapsed` is the time since the last poll, without pauses.
+    /// Advances the start of the node: replays the journal when it may, and begins to serve when
+    /// all data is there or `loading_limit` is over. `elapsed` is the time since the last poll,
+    /// without pauses.
     ///
-    /// While no other node serves, it also postpones all leases by `elapsed`, because clients have no node to return
-    /// to.
+    /// While no other node serves, it also postpones all leases by `elapsed`, because clients have
+    /// no node to return to.
     pub(super) fn advance_loading(&mut self, now: Now, elapsed: Millis) {
         if self.loading.is_none() {
             return;
@@ -152,26 +181,42 @@ impl Node {
 
     /// Whether any other member last reported that it accepts clients.
     fn others_serve(&self) -> bool {
-        self.members.all.iter().any(|member| member.peer.phase == Phase::Serving)
+        self.members
+            .all
+            .iter()
+            .any(|member| member.peer.phase == Phase::Serving)
     }
 
-    /// Whether the journal may be replayed: all serving members have sent their data, and the others were reached. So nodes that
-    /// start together serve with the data of all their journals.
+    /// Whether the journal may be replayed: all serving members have sent their data, and the
+    /// others were reached. So nodes that start together serve with the data of all their journals.
     ///
-    /// While no member is known to serve, a replay gives each publication a full lease. That is wrong if a silent member
-    /// did serve, and only the network of this node is late. So a silent member is awaited for the first half of
-    /// `loading_limit`. The second half is left for exchanging journals with the other starting nodes.
+    /// While no member is known to serve, a replay gives each publication a full lease. That is
+    /// wrong if a silent member did serve, and only the network of this node is late. So a silent
+    /// member is awaited for the first half of `loading_limit`. The second half is left for
+    /// exchanging journals with the other starting nodes.
     fn may_replay_journal(&self, now: Tick) -> bool {
-        let Some(Loading { until, grace_until, is_dialing: true, journal: Some(journal) }) = &self.loading else {
+        let Some(Loading {
+            until,
+            grace_until,
+            is_dialing: true,
+            journal: Some(journal),
+        }) = &self.loading
+        else {
             return false;
         };
-        let awaits_silent = !self.others_serve() && until.is_none_or(|until| now + self.loading_limit / 2 < until);
+        let awaits_silent =
+            !self.others_serve() && until.is_none_or(|until| now + self.loading_limit / 2 < until);
         let is_absent = |member: &Member| {
-            if awaits_silent { self.members.can_serve_without(member) } else { member.is_unreachable() }
+            if awaits_silent {
+                self.members.can_serve_without(member)
+            } else {
+                member.is_unreachable()
+            }
         };
         let is_met = |member: &Member| match member.peer.phase {
             Phase::Serving => {
-                member.replicas_verified.is_some() || now >= *grace_until && self.members.can_serve_without(member)
+                member.replicas_verified.is_some()
+                    || now >= *grace_until && self.members.can_serve_without(member)
             }
             Phase::Loading | Phase::Leaving => {
                 member.contact() != Contact::Unknown || now >= *grace_until && is_absent(member)
@@ -180,22 +225,32 @@ impl Node {
         journal.is_replaying || self.members.all.iter().all(is_met)
     }
 
-    /// Restores the next batch of publications from the journal of the previous run. After the last batch it drops the
-    /// loaded journal, and makes digests to all members due.
+    /// Restores the next batch of publications from the journal of the previous run. After the last
+    /// batch it drops the loaded journal, and makes digests to all members due.
     ///
-    /// It also resets ranks that lie in the future to the lowest rank. They come from an earlier steady clock, which a
-    /// node without a disk has since begun anew, and would hide the registrations of clients that connected later.
+    /// It also resets ranks that lie in the future to the lowest rank. They come from an earlier
+    /// steady clock, which a node without a disk has since begun anew, and would hide the
+    /// registrations of clients that connected later.
     fn replay_journal(&mut self, now: Now) {
-        let Some(journal) = self.loading.as_mut().and_then(|loading| loading.journal.as_mut()) else { return };
+        let Some(journal) = self
+            .loading
+            .as_mut()
+            .and_then(|loading| loading.journal.as_mut())
+        else {
+            return;
+        };
         journal.is_replaying = true;
         let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
         let at = journal.at;
         let mut batch = journal.states.split_off(left);
         let downtime = self.others_serve().then(|| self.time_since(now, at));
-        // A node without a disk may have begun the steady clock anew. What is stored must not outrank the clients that came since.
+        // A node without a disk may have begun the steady clock anew. What is stored must not
+        // outrank the clients that came since.
         let steady = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
-        for publication in
-            batch.iter_mut().filter_map(|state| state.publication.as_mut()).filter(|one| one.rank > steady)
+        for publication in batch
+            .iter_mut()
+            .filter_map(|state| state.publication.as_mut())
+            .filter(|one| one.rank > steady)
         {
             publication.rerank(SteadyTime::default());
         }
@@ -212,9 +267,9 @@ impl Node {
         }
     }
 
-    /// A lower bound for the age of the journal, in milliseconds. It comes from the steady clock, unless that has
-    /// jumped because all nodes restarted. Then it comes from the hybrid clock, less the jump that a restart causes
-    /// there.
+    /// A lower bound for the age of the journal, in milliseconds. It comes from the steady clock,
+    /// unless that has jumped because all nodes restarted. Then it comes from the hybrid clock,
+    /// less the jump that a restart causes there.
     fn time_since(&self, now: Now, at: JournalTime) -> Millis {
         let hybrid = self.time(now).saturating_sub(at.hybrid);
         let steady = self
@@ -224,23 +279,36 @@ impl Node {
         steady.unwrap_or(hybrid.saturating_sub(limits::CEILING_AHEAD_MILLIS))
     }
 
-    /// When loading can end if nothing else arrives: at once if the digests of all members have matched, after a short
-    /// wait if the remaining members can be left out, and otherwise at the limit. None if the node serves, waits to be
-    /// admitted, or may not connect to the others yet.
+    /// When loading can end if nothing else arrives: at once if the digests of all members have
+    /// matched, after a short wait if the remaining members can be left out, and otherwise at the
+    /// limit. None if the node serves, waits to be admitted, or may not connect to the others yet.
     pub(super) fn loading_due(&self) -> Option<Tick> {
         let loading = self.loading.as_ref()?;
-        if loading.journal.as_ref().is_some_and(|journal| journal.is_replaying) {
+        if loading
+            .journal
+            .as_ref()
+            .is_some_and(|journal| journal.is_replaying)
+        {
             return Some(Tick(0));
         }
         let until = loading.until.filter(|_| loading.is_dialing)?;
         if self.members.is_list_incomplete() {
-            // A member does not send the publications of another owner that is reachable. So this node still lacks the
-            // publications of the members that it does not know yet.
+            // A member does not send the publications of another owner that is reachable. So this
+            // node still lacks the publications of the members that it does not know yet.
             return Some(until);
         }
-        let lacking = self.members.all.iter().filter(|member| member.replicas_verified.is_none());
-        let due =
-            lacking.map(|member| if self.members.can_serve_without(member) { loading.grace_until } else { until });
+        let lacking = self
+            .members
+            .all
+            .iter()
+            .filter(|member| member.replicas_verified.is_none());
+        let due = lacking.map(|member| {
+            if self.members.can_serve_without(member) {
+                loading.grace_until
+            } else {
+                until
+            }
+        });
         Some(due.max().unwrap_or_default().min(until))
     }
 }

@@ -9,7 +9,8 @@ use crate::{
     node::nodes_test::{LEASE, Nodes, SETTINGS, address},
 };
 
-/// Three nodes, with gRPC clients at two of them and with HTTP clients. Also returns the number of instances.
+/// Three nodes, with gRPC clients at two of them and with HTTP clients. Also returns the number of
+/// instances.
 fn served() -> (Nodes, usize) {
     let mut nodes = Nodes::start(3);
     for index in 1..3 {
@@ -41,9 +42,16 @@ fn until_served(nodes: &mut Nodes) -> Millis {
 
 /// Sends a heartbeat for each HTTP client that the node `at` owns.
 fn beat(nodes: &mut Nodes, at: usize) {
-    for state in nodes.owned(at).into_iter().filter(|state| state.id.client.is_address()) {
+    for state in nodes
+        .owned(at)
+        .into_iter()
+        .filter(|state| state.id.client.is_address())
+    {
         let service = ServiceKey::clone(&state.id.service);
-        nodes.handle(at, Input::write(state.id.client, service, WriteOperation::Beat(None)));
+        nodes.handle(
+            at,
+            Input::write(state.id.client, service, WriteOperation::Beat(None)),
+        );
     }
 }
 
@@ -63,7 +71,10 @@ fn a_starting_node_loads_an_unreachable_member_through_a_relay() {
         nodes.pass(5_000);
         assert_eq!(nodes.counts("s"), [all + 1; 3]);
     }
-    nodes.handle(1, Input::Disconnect("later".into(), CloseReason::TransportEnded));
+    nodes.handle(
+        1,
+        Input::Disconnect("later".into(), CloseReason::TransportEnded),
+    );
     nodes.pass(100);
     assert_eq!(nodes.counts("s"), [all; 3]);
 
@@ -74,19 +85,27 @@ fn a_starting_node_loads_an_unreachable_member_through_a_relay() {
         assert_eq!(nodes.counts("s"), [all; 3]);
     }
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Up);
-    assert_eq!((0..3).map(|index| nodes.owned(index).len()).sum::<usize>(), all, "each has one owner");
+    assert_eq!(
+        (0..3).map(|index| nodes.owned(index).len()).sum::<usize>(),
+        all,
+        "each has one owner"
+    );
 }
 
 #[test]
 fn changes_of_an_unreachable_member_are_relayed_before_its_incarnation_is_known() {
     let (mut nodes, all) = served();
     // Drop the heartbeats in which node 2 reports the incarnation of node 1.
-    nodes.lost = |message| matches!(message, Message::Heartbeat(heartbeat) if !heartbeat.known.is_empty());
+    nodes.lost =
+        |message| matches!(message, Message::Heartbeat(heartbeat) if !heartbeat.known.is_empty());
     start_without(&mut nodes, &[1]);
     nodes.pass(1_000);
     nodes.publish(1, "later", "s", 90);
     nodes.pass(100);
-    assert_eq!((nodes.cluster(0).phase, nodes.count(0, "s")), (Phase::Loading, all + 1));
+    assert_eq!(
+        (nodes.cluster(0).phase, nodes.count(0, "s")),
+        (Phase::Loading, all + 1)
+    );
 }
 
 #[test]
@@ -100,12 +119,23 @@ fn a_starting_node_loads_the_leased_publications_of_a_dead_member() {
         nodes.miss(0, 1, away % 1_000 == 500);
         let took = until_served(&mut nodes);
         assert!(took < 2_000, "{took}");
-        assert_eq!(nodes.count(0, "s"), nodes.count(2, "s"), "dead for {away} ms");
+        assert_eq!(
+            nodes.count(0, "s"),
+            nodes.count(2, "s"),
+            "dead for {away} ms"
+        );
         assert_eq!(nodes.count(0, "s"), 32);
         nodes.pass(LEASE + 10_000);
-        assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down, "and its death is confirmed");
+        assert_eq!(
+            nodes.cluster(0).peers[0].state,
+            MemberState::Down,
+            "and its death is confirmed"
+        );
         let counts = nodes.counts("s");
-        assert!(counts[0] == counts[1] && counts[0] < 32, "{counts:?} when all leases are over");
+        assert!(
+            counts[0] == counts[1] && counts[0] < 32,
+            "{counts:?} when all leases are over"
+        );
     }
 }
 
@@ -117,9 +147,16 @@ fn a_starting_node_loads_the_publications_of_a_member_that_nobody_reaches() {
     until_served(&mut nodes);
     assert_eq!(nodes.count(0, "s"), all);
     nodes.pass(10_000);
-    assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down, "most miss it");
+    assert_eq!(
+        nodes.cluster(0).peers[0].state,
+        MemberState::Down,
+        "most miss it"
+    );
     nodes.pass(LEASE);
-    assert!(nodes.count(0, "s") < all, "and its clients are on their lease");
+    assert!(
+        nodes.count(0, "s") < all,
+        "and its clients are on their lease"
+    );
 }
 
 #[test]
@@ -127,7 +164,12 @@ fn a_member_known_only_by_gossip_is_down_after_the_usual_timeout() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1]);
     until_served(&mut nodes);
-    assert!(nodes.owned(1).iter().any(|state| state.id.client == "c1".into()));
+    assert!(
+        nodes
+            .owned(1)
+            .iter()
+            .any(|state| state.id.client == "c1".into())
+    );
     nodes.pass(ALONE_MILLIS - 5_000);
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
     // Wait until `ALONE_MILLIS` is over.
@@ -177,18 +219,27 @@ fn a_cut_off_node_does_not_serve_before_the_loading_limit() {
     let (mut cut_off, _) = served();
     start_without(&mut cut_off, &[1, 2]);
     let took = until_served(&mut cut_off);
-    assert!(took.abs_diff(SETTINGS.loading_limit) <= 20, "and then it does, after {took}");
+    assert!(
+        took.abs_diff(SETTINGS.loading_limit) <= 20,
+        "and then it does, after {took}"
+    );
 
     nodes.mend();
     nodes.pass(100);
     let counts = nodes.counts("s");
-    assert_eq!((nodes.cluster(0).phase, counts[0]), (Phase::Serving, counts[1]));
+    assert_eq!(
+        (nodes.cluster(0).phase, counts[0]),
+        (Phase::Serving, counts[1])
+    );
     assert!(counts[0] > 2, "{counts:?}");
 }
 
 #[test]
 fn a_starting_node_waits_for_silent_members_unless_they_refuse_connections() {
-    for (vacant, phase) in [([true, true], Phase::Serving), ([true, false], Phase::Loading)] {
+    for (vacant, phase) in [
+        ([true, true], Phase::Serving),
+        ([true, false], Phase::Loading),
+    ] {
         let (mut nodes, _) = served();
         (0..3).for_each(|index| nodes.kill(index));
         nodes.run(0);
@@ -198,7 +249,11 @@ fn a_starting_node_waits_for_silent_members_unless_they_refuse_connections() {
         assert_eq!(nodes.cluster(0).phase, phase, "{vacant:?}");
         nodes.miss(0, 2, true);
         nodes.pass(20);
-        assert_eq!(nodes.cluster(0).phase, Phase::Serving, "nobody is there now");
+        assert_eq!(
+            nodes.cluster(0).phase,
+            Phase::Serving,
+            "nobody is there now"
+        );
     }
 }
 
@@ -231,9 +286,25 @@ fn a_member_that_becomes_reachable_needs_no_relay() {
     nodes.mend();
     until_served(&mut nodes);
     assert_eq!(nodes.counts("s"), [all; 3]);
-    assert!(nodes.nodes[0].as_ref().expect("runs").members.relay_requests().is_empty());
+    assert!(
+        nodes.nodes[0]
+            .as_ref()
+            .expect("runs")
+            .members
+            .relay_requests()
+            .is_empty()
+    );
     nodes.miss(0, 1, false);
-    assert!(nodes.nodes[0].as_ref().expect("runs").members.relay_requests().is_empty(), "{} was there", address(1));
+    assert!(
+        nodes.nodes[0]
+            .as_ref()
+            .expect("runs")
+            .members
+            .relay_requests()
+            .is_empty(),
+        "{} was there",
+        address(1)
+    );
 }
 
 #[test]
@@ -243,7 +314,10 @@ fn a_pause_does_not_count_towards_the_loading_limit() {
     nodes.pass(5_000);
     nodes.tick = nodes.tick + SETTINGS.loading_limit;
     let took = until_served(&mut nodes);
-    assert!(took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::MIN_PAUSE_MILLIS, "{took}");
+    assert!(
+        took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::MIN_PAUSE_MILLIS,
+        "{took}"
+    );
 }
 
 /// Reading a large Raft store may take longer than `loading_limit`.

@@ -1,22 +1,30 @@
-//! The merge rule of Distro: what a node does with the state of a publication that another node has sent.
+//! The merge rule of Distro: what a node does with the state of a publication that another node has
+//! sent.
 //!
-//! The newer version wins, with seven exceptions. `docs/development/distro.md` numbers and explains them, and
-//! `merge_test.rs` has a scenario for each. Those that need only the record are in `Distro::compare_state`.
+//! The newer version wins, with seven exceptions. `docs/development/distro.md` numbers and explains
+//! them, and `merge_test.rs` has a scenario for each. Those that need only the record are in
+//! `Distro::compare_state`.
 
 use roster_model::{Incarnation, Now, PublicationState, limits};
 
 use crate::{distro::StateComparison, membership::Contact, node::Node};
 
 impl Node {
-    /// Merges a state that the member `from` has sent. A newer state is applied, and relayed to members that cannot
-    /// reach its owner. An older one is answered with the local state.
+    /// Merges a state that the member `from` has sent. A newer state is applied, and relayed to
+    /// members that cannot reach its owner. An older one is answered with the local state.
     pub(super) fn receive_state(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
-        match self.distro.compare_state(state, state.owner == from, &self.registry) {
+        match self
+            .distro
+            .compare_state(state, state.owner == from, &self.registry)
+        {
             StateComparison::Newer
-                if self.is_forgotten_removal(now, from, state) || self.keep_after_later_heartbeat(now, state) => {}
+                if self.is_forgotten_removal(now, from, state)
+                    || self.keep_after_later_heartbeat(now, state) => {}
             StateComparison::Newer => {
                 self.learn(now, state);
-                self.send_state(now.tick, &state.id, |member| member.needs_relay_of(state.owner.node));
+                self.send_state(now.tick, &state.id, |member| {
+                    member.needs_relay_of(state.owner.node)
+                });
             }
             StateComparison::Older => {
                 let sender = self.members.get_mut(from.node);
@@ -32,45 +40,69 @@ impl Node {
         }
     }
 
-    /// Whether a received state of the known version must be applied all the same, because it says that the client has
-    /// moved away from an owner that is silent here. If the owner returns and still has the client, it restores the
-    /// publication. This is exception 6 of the merge rule, for a publication whose lease has not begun.
+    /// Whether a received state of the known version must be applied all the same, because it says
+    /// that the client has moved away from an owner that is silent here. If the owner returns and
+    /// still has the client, it restores the publication. This is exception 6 of the merge rule,
+    /// for a publication whose lease has not begun.
     fn is_replaced_elsewhere(&self, state: &PublicationState) -> bool {
         state.is_replaced()
             && self.distro.end_cause(&state.id).is_none()
-            && self.members.contact(state.owner).is_some_and(Contact::is_silent)
+            && self
+                .members
+                .contact(state.owner)
+                .is_some_and(Contact::is_silent)
     }
 
-    /// Whether a relayed state must be ignored, because it would bring back a removed publication whose tombstone this
-    /// node has already forgotten (exception 3 of the merge rule). The sign is that the state is far older than the
-    /// owner's last matching digest, which did not include it.
-    fn is_forgotten_removal(&mut self, now: Now, from: Incarnation, state: &PublicationState) -> bool {
+    /// Whether a relayed state must be ignored, because it would bring back a removed publication
+    /// whose tombstone this node has already forgotten (exception 3 of the merge rule). The sign is
+    /// that the state is far older than the owner's last matching digest, which did not include it.
+    fn is_forgotten_removal(
+        &mut self,
+        now: Now,
+        from: Incarnation,
+        state: &PublicationState,
+    ) -> bool {
         if state.owner == from || self.distro.version(&state.id).is_some() {
             return false;
         }
         let age = self.time(now).saturating_sub(state.version.heard.millis());
-        let owner = self.members.all.iter().find(|member| member.peer.incarnation == Some(state.owner));
+        let owner = self
+            .members
+            .all
+            .iter()
+            .find(|member| member.peer.incarnation == Some(state.owner));
         owner
             .and_then(|owner| owner.replicas_verified)
             .is_some_and(|at| age > now.tick.since(at) + limits::TOMBSTONE_MILLIS)
     }
 
-    /// Exception 2: keeps the local state of an HTTP client against a newer version, if this node has received a later
-    /// heartbeat. The local state then gets a still newer version. Returns whether that happened.
+    /// Exception 2: keeps the local state of an HTTP client against a newer version, if this node
+    /// has received a later heartbeat. The local state then gets a still newer version. Returns
+    /// whether that happened.
     ///
     /// Heartbeats make no versions, so a node that did not get them may have the newest version.
     fn keep_after_later_heartbeat(&mut self, now: Now, state: &PublicationState) -> bool {
         let theirs = state.version;
         let this = self.cluster().this.node;
-        if !state.id.client.is_address() || self.distro.version(&state.id).is_none_or(|own| own.time != theirs.time) {
+        if !state.id.client.is_address()
+            || self
+                .distro
+                .version(&state.id)
+                .is_none_or(|own| own.time != theirs.time)
+        {
             return false;
         }
-        let Some(location) = self.registry.numbers(&state.id.service, &state.id.client) else { return false };
-        let Some(silence) = self.beats.silence(now.tick, location, &self.registry) else { return false };
+        let Some(location) = self.registry.numbers(&state.id.service, &state.id.client) else {
+            return false;
+        };
+        let Some(silence) = self.beats.silence(now.tick, location, &self.registry) else {
+            return false;
+        };
         let is_later = self.time(now).saturating_sub(silence) > theirs.heard.millis();
         if is_later {
             let next = |_| theirs.heard(self.clock.lock().issue(now, theirs.heard), this);
-            self.distro.record_write(now.tick, location, &self.registry, &mut self.members, next);
+            self.distro
+                .record_write(now.tick, location, &self.registry, &mut self.members, next);
         }
         is_later
     }

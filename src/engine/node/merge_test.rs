@@ -15,13 +15,23 @@ pub(super) const REPLICA: usize = 1;
 pub(super) const THIRD: usize = 2;
 
 /// The state that a node has of what `client` publishes.
-pub(super) fn state_at(nodes: &mut Nodes, index: usize, client: ClientId) -> Option<PublicationState> {
-    let id = PublicationId { client, service: Arc::new(key("s")) };
-    let Reply::State(state) = nodes.handle(index, Input::State(id)) else { panic!("a state") };
+pub(super) fn state_at(
+    nodes: &mut Nodes,
+    index: usize,
+    client: ClientId,
+) -> Option<PublicationState> {
+    let id = PublicationId {
+        client,
+        service: Arc::new(key("s")),
+    };
+    let Reply::State(state) = nodes.handle(index, Input::State(id)) else {
+        panic!("a state")
+    };
     state.map(Arc::unwrap_or_clone)
 }
 
-/// Three nodes that list one instance of a gRPC client of `OWNER`, and the state of that publication.
+/// Three nodes that list one instance of a gRPC client of `OWNER`, and the state of that
+/// publication.
 pub(super) fn replicated() -> (Nodes, PublicationState) {
     let mut nodes = Nodes::start(3);
     nodes.publish(OWNER, "client", "s", 80);
@@ -31,19 +41,38 @@ pub(super) fn replicated() -> (Nodes, PublicationState) {
 }
 
 pub(super) fn deliver(nodes: &mut Nodes, from: usize, to: usize, state: PublicationState) {
-    let message = Message::Sync { number: 0, states: vec![Arc::new(state)] };
-    nodes.handle(to, Input::Peer { address: address(from), from: nodes.cluster(from).this, message });
+    let message = Message::Sync {
+        number: 0,
+        states: vec![Arc::new(state)],
+    };
+    nodes.handle(
+        to,
+        Input::Peer {
+            address: address(from),
+            from: nodes.cluster(from).this,
+            message,
+        },
+    );
 }
 
 /// The removal of a publication, with the same version.
 fn removal(state: &PublicationState, cause: Cause) -> PublicationState {
-    PublicationState { publication: None, ended: Some(cause), ..state.clone() }
+    PublicationState {
+        publication: None,
+        ended: Some(cause),
+        ..state.clone()
+    }
 }
 
-/// The removal that a node makes when it gets no heartbeats. Its version is just above that of `state`.
+/// The removal that a node makes when it gets no heartbeats. Its version is just above that of
+/// `state`.
 fn expiry_at(nodes: &Nodes, index: usize, state: &PublicationState) -> PublicationState {
     let owner = nodes.cluster(index).this;
-    PublicationState { owner, version: state.version.silent(owner.node), ..removal(state, Cause::Silence(30_000)) }
+    PublicationState {
+        owner,
+        version: state.version.silent(owner.node),
+        ..removal(state, Cause::Silence(30_000))
+    }
 }
 
 #[test]
@@ -62,23 +91,38 @@ fn a_later_heartbeat_wins_over_a_newer_expiry() {
     nodes.pass(2_000);
     let client = ClientId::address("10.0.0.1", 80);
     let state = state_at(&mut nodes, 0, client.clone()).expect("is replicated");
-    let owner = (0..3).find(|index| nodes.cluster(*index).this == state.owner).expect("one of them");
-    nodes.handle(owner, Input::write(client, key("s"), WriteOperation::Beat(None)));
+    let owner = (0..3)
+        .find(|index| nodes.cluster(*index).this == state.owner)
+        .expect("one of them");
+    nodes.handle(
+        owner,
+        Input::write(client, key("s"), WriteOperation::Beat(None)),
+    );
 
     let other = (owner + 1) % 3;
     let expiry = expiry_at(&nodes, other, &state);
     deliver(&mut nodes, other, owner, expiry.clone());
     assert_eq!(nodes.count(owner, "s"), 1);
     nodes.pass(200);
-    assert!(state_at(&mut nodes, other, state.id.client).is_some_and(|known| known.version > expiry.version));
+    assert!(
+        state_at(&mut nodes, other, state.id.client)
+            .is_some_and(|known| known.version > expiry.version)
+    );
 }
 
 #[test]
 fn a_relayed_state_does_not_undo_a_forgotten_removal() {
     let (mut nodes, state) = replicated();
-    nodes.handle(OWNER, Input::write("client".into(), key("s"), WriteOperation::Deregister));
+    nodes.handle(
+        OWNER,
+        Input::write("client".into(), key("s"), WriteOperation::Deregister),
+    );
     nodes.pass(limits::TOMBSTONE_MILLIS + 2 * limits::VERIFY_MILLIS);
-    assert_eq!(state_at(&mut nodes, REPLICA, "client".into()), None, "the tombstone is forgotten");
+    assert_eq!(
+        state_at(&mut nodes, REPLICA, "client".into()),
+        None,
+        "the tombstone is forgotten"
+    );
     deliver(&mut nodes, THIRD, REPLICA, state);
     assert_eq!(nodes.count(REPLICA, "s"), 0);
 }
@@ -98,7 +142,10 @@ fn only_the_owner_restores_a_publication_after_its_lease() {
 #[test]
 fn a_detached_state_starts_the_lease_on_all_nodes() {
     let (mut nodes, state) = replicated();
-    nodes.handle(OWNER, Input::Disconnect("client".into(), CloseReason::ProxyOutage));
+    nodes.handle(
+        OWNER,
+        Input::Disconnect("client".into(), CloseReason::ProxyOutage),
+    );
     nodes.pass(200);
     let replica = state_at(&mut nodes, REPLICA, "client".into()).expect("is held");
     assert_eq!(replica.version, state.version);
@@ -108,9 +155,17 @@ fn a_detached_state_starts_the_lease_on_all_nodes() {
 #[test]
 fn a_replacement_ends_a_lease_early_and_an_expiry_elsewhere_does_not() {
     let (mut nodes, state) = replicated();
-    nodes.handle(OWNER, Input::Disconnect("client".into(), CloseReason::ProxyOutage));
+    nodes.handle(
+        OWNER,
+        Input::Disconnect("client".into(), CloseReason::ProxyOutage),
+    );
     nodes.pass(200);
-    deliver(&mut nodes, THIRD, REPLICA, removal(&state, Cause::LeaseOver(state.owner.node)));
+    deliver(
+        &mut nodes,
+        THIRD,
+        REPLICA,
+        removal(&state, Cause::LeaseOver(state.owner.node)),
+    );
     assert_eq!(nodes.count(REPLICA, "s"), 1);
     deliver(&mut nodes, THIRD, REPLICA, removal(&state, Cause::Replaced));
     assert_eq!(nodes.counts("s"), [1, 0, 1]);
@@ -118,7 +173,11 @@ fn a_replacement_ends_a_lease_early_and_an_expiry_elsewhere_does_not() {
     let held = state_at(&mut nodes, OWNER, "client".into()).expect("is held");
     deliver(&mut nodes, OWNER, REPLICA, held);
     nodes.pass(200);
-    assert_eq!(nodes.count(OWNER, "s"), 0, "a node that still holds the publication is corrected");
+    assert_eq!(
+        nodes.count(OWNER, "s"),
+        0,
+        "a node that still holds the publication is corrected"
+    );
 }
 
 #[test]
@@ -128,7 +187,11 @@ fn a_replacement_counts_as_soon_as_the_owner_is_silent() {
     assert_eq!(nodes.count(REPLICA, "s"), 1, "the owner would have said so");
     nodes.cut(OWNER, REPLICA);
     nodes.pass(3_000);
-    assert_eq!(nodes.stats(REPLICA).distro.orphans, 0, "no majority confirms a failure");
+    assert_eq!(
+        nodes.stats(REPLICA).distro.orphans,
+        0,
+        "no majority confirms a failure"
+    );
     deliver(&mut nodes, THIRD, REPLICA, removal(&state, Cause::Replaced));
     assert_eq!(nodes.count(REPLICA, "s"), 0);
 }
@@ -139,9 +202,15 @@ fn the_node_of_the_owner_renews_a_lease() {
     nodes.kill(OWNER);
     nodes.run(OWNER);
     nodes.pass(LEASE / 2);
-    let restored = PublicationState { lease: Some(LEASE), ..state };
+    let restored = PublicationState {
+        lease: Some(LEASE),
+        ..state
+    };
     deliver(&mut nodes, OWNER, REPLICA, restored.clone());
     deliver(&mut nodes, REPLICA, THIRD, restored);
     nodes.pass(LEASE - 1_000);
-    assert_eq!([REPLICA, THIRD].map(|index| nodes.count(index, "s")), [1, 0]);
+    assert_eq!(
+        [REPLICA, THIRD].map(|index| nodes.count(index, "s")),
+        [1, 0]
+    );
 }

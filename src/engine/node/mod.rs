@@ -1,7 +1,9 @@
-//! A node as one value. [`Node::handle`] takes all inputs, and [`Node::poll`] returns all that the node does by itself.
+//! A node as one value. [`Node::handle`] takes all inputs, and [`Node::poll`] returns all that the
+//! node does by itself.
 //!
-//! A request changes the registry. The other parts follow its changes, and then the caller gets the reply. Time is an argument
-//! and nothing is random, so that tests can simulate a node. It has no sockets, files or clocks.
+//! A request changes the registry. The other parts follow its changes, and then the caller gets the
+//! reply. Time is an argument and nothing is random, so that tests can simulate a node. It has no
+//! sockets, files or clocks.
 
 #[cfg(test)]
 mod absent_member_test;
@@ -81,8 +83,8 @@ pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
-    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, Sdk, SharedClock, SteadyTime,
-    Tick, Version, WatchedName, limits,
+    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, Sdk,
+    SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
@@ -94,7 +96,10 @@ use crate::{
     membership::{MemberSettings, Members},
     node::{loading::Loading, pause::PauseDetector, self_preservation::SelfPreservation},
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
-    registry::{Change, ClientNo, InstanceQuota, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
+    registry::{
+        Change, ClientNo, InstanceQuota, Registry, RegistryLimits, RegistrySize, ServiceNo,
+        TraceEntry,
+    },
     task::DelayedTasks,
 };
 
@@ -130,7 +135,10 @@ impl NodeSettings {
         },
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
-        configs: ConfigLimits { one: limits::CONFIG_BYTES, all: 256 << 20 },
+        configs: ConfigLimits {
+            one: limits::CONFIG_BYTES,
+            all: 256 << 20,
+        },
         leases: LeaseSettings::DEFAULT,
         // A shorter wait would leave out clients that may still come back.
         loading_limit: LeaseSettings::DEFAULT.node.of(Sdk::Python),
@@ -148,7 +156,8 @@ pub struct Membership {
     pub address: CompactString,
     /// Main addresses of the others, until [`Input::Membership`] changes them.
     pub peers: Vec<CompactString>,
-    /// Whether the node is new in an existing cluster. It serves when it has the data of the others.
+    /// Whether the node is new in an existing cluster. It serves when it has the data of the
+    /// others.
     pub joins: bool,
 }
 
@@ -183,7 +192,8 @@ pub struct Stats {
     pub total_hold: Duration,
 }
 
-/// The whole state of one node: the registry, and the parts that replicate, push and expire its content.
+/// The whole state of one node: the registry, and the parts that replicate, push and expire its
+/// content.
 #[derive(Debug)]
 pub struct Node {
     registry: Registry,
@@ -211,7 +221,8 @@ pub struct Node {
     holds: BTreeMap<ClientNo, ClientHold>,
     proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
-    /// While a forwarded write is applied: the time at which the first node received it. Its version gets that time.
+    /// While a forwarded write is applied: the time at which the first node received it. Its
+    /// version gets that time.
     received: Option<SteadyTime>,
     /// Whether the node leaves, and `Output::Left` is still to come.
     leaving: bool,
@@ -223,21 +234,34 @@ pub struct Node {
 impl Membership {
     /// A cluster of one node.
     pub fn alone(this: NodeId, address: impl Into<CompactString>) -> Self {
-        Self { this, address: address.into(), peers: Vec::new(), joins: false }
+        Self {
+            this,
+            address: address.into(),
+            peers: Vec::new(),
+            joins: false,
+        }
     }
 }
 
 impl Node {
-    /// An empty node. `stored` is the ceiling of the hybrid clock on disk. All timestamps will be above it, so they
-    /// never go back after a restart.
+    /// An empty node. `stored` is the ceiling of the hybrid clock on disk. All timestamps will be
+    /// above it, so they never go back after a restart.
     pub fn new(settings: NodeSettings, membership: Membership, now: Now, stored: Millis) -> Self {
         let clock = SharedClock::new(HybridClock::above(stored, now.tick).into());
         let mut registry = Registry::new(settings.registry);
         if settings.trace {
             registry.enable_trace();
         }
-        let Membership { this, address, peers, joins } = membership;
-        let this = Incarnation { node: this, since: clock.lock().now(now) };
+        let Membership {
+            this,
+            address,
+            peers,
+            joins,
+        } = membership;
+        let this = Incarnation {
+            node: this,
+            since: clock.lock().now(now),
+        };
         let until = (!joins).then(|| now.tick + settings.loading_limit);
         let loading = (joins || !peers.is_empty()).then(|| Loading::new(until, now.tick));
         Self {
@@ -253,7 +277,11 @@ impl Node {
             received: None,
             leaving: false,
             outputs: Vec::new(),
-            reader: Arc::new(Reader::new(registry.views().clone(), clock.clone(), settings.configs)),
+            reader: Arc::new(Reader::new(
+                registry.views().clone(),
+                clock.clone(),
+                settings.configs,
+            )),
             registry,
             push: PushEngine::new(settings.push),
             names: FuzzyWatches::new(settings.push),
@@ -267,36 +295,69 @@ impl Node {
         }
     }
 
-    /// Applies one input, and returns the reply for its sender. Sends nothing: pushes and messages come from a later
-    /// [`Node::poll`], so check [`Node::next_deadline`] afterwards. An error means that the requested change was not
-    /// made.
+    /// Applies one input, and returns the reply for its sender. Sends nothing: pushes and messages
+    /// come from a later [`Node::poll`], so check [`Node::next_deadline`] afterwards. An error
+    /// means that the requested change was not made.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<Reply, NodeError> {
         self.check_recovered(&input)?;
         match input {
             Input::Write(write) => return self.write(now, write),
             Input::Forwarded { valid, write } => return self.forwarded(now, valid, write),
-            Input::Subscribe { client, service, clusters, app, compression } => {
+            Input::Subscribe {
+                client,
+                service,
+                clusters,
+                app,
+                compression,
+            } => {
                 return self.subscribe(now, &client, &service, clusters, &app, compression);
             }
-            Input::Unsubscribe { client, service, clusters } => {
+            Input::Unsubscribe {
+                client,
+                service,
+                clusters,
+            } => {
                 return self.unsubscribe(now, &client, &service, &clusters);
             }
             Input::Poll(poll) => return self.polled(now, poll),
-            Input::Listen { client, recipient, configs } => {
-                self.change(now, Cause::Client, |registry| registry.listen(&client, &recipient, &configs))?;
+            Input::Listen {
+                client,
+                recipient,
+                configs,
+            } => {
+                self.change(now, Cause::Client, |registry| {
+                    registry.listen(&client, &recipient, &configs)
+                })?;
             }
             Input::Unlisten { client, configs } => {
-                self.change(now, Cause::Client, |registry| registry.unlisten(&client, &configs));
+                self.change(now, Cause::Client, |registry| {
+                    registry.unlisten(&client, &configs)
+                });
             }
             Input::Validate(proposal) => return self.validate(now, proposal),
             Input::FindExpired { after } => {
                 let (keys, last) = self.registry.find_expired(now.tick, after);
                 return Ok(Reply::Expired(keys, last));
             }
-            Input::FuzzyWatch { client, pattern, visibility, initial } => {
-                self.names.watch(self.registry.connected(&client)?, &pattern, visibility, initial)?;
+            Input::FuzzyWatch {
+                client,
+                pattern,
+                visibility,
+                initial,
+            } => {
+                self.names.watch(
+                    self.registry.connected(&client)?,
+                    &pattern,
+                    visibility,
+                    initial,
+                )?;
             }
-            Input::FuzzySync { client, pattern, names, last } => {
+            Input::FuzzySync {
+                client,
+                pattern,
+                names,
+                last,
+            } => {
                 if let Some(client) = self.registry.client_no(&client) {
                     self.names.differ(now.tick, client, &pattern, names, last);
                 }
@@ -306,22 +367,49 @@ impl Node {
                     self.names.cancel(client, &pattern);
                 }
             }
-            Input::Acked { client, push, success } => return Ok(self.acked(now, &client, push, success)),
-            Input::FindUnacked { service, before, after } => return Ok(self.unacked(&service, before, after)),
+            Input::Acked {
+                client,
+                push,
+                success,
+            } => return Ok(self.acked(now, &client, push, success)),
+            Input::FindUnacked {
+                service,
+                before,
+                after,
+            } => return Ok(self.unacked(&service, before, after)),
             Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
-            Input::State(id) => return Ok(Reply::State(self.distro.state(now.tick, &id, &self.registry))),
+            Input::State(id) => {
+                return Ok(Reply::State(self.distro.state(
+                    now.tick,
+                    &id,
+                    &self.registry,
+                )));
+            }
             Input::ReadJournal { all } => {
-                return Ok(self.journal_batch(now, all).map_or(Reply::Done, Reply::JournalBatch));
+                return Ok(self
+                    .journal_batch(now, all)
+                    .map_or(Reply::Done, Reply::JournalBatch));
             }
             Input::Encoded(pushes) => {
-                self.push.encoded(now, *pushes, (&self.registry, &self.clock), &mut self.outputs);
+                self.push.encoded(
+                    now,
+                    *pushes,
+                    (&self.registry, &self.clock),
+                    &mut self.outputs,
+                );
                 self.trace_push_events(now);
             }
             Input::Connect(client, attributes) => {
-                self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
+                self.change(now, Cause::Client, |registry| {
+                    registry.connect(&client, attributes)
+                });
             }
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
-            Input::DeregisterHeld { client, service, instance } => {
+            Input::DeregisterHeld {
+                client,
+                service,
+                instance,
+            } => {
                 self.deregister_held(now, &client, &service, *instance);
             }
             Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
@@ -335,14 +423,20 @@ impl Node {
             }
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
             Input::Committed(changes) => self.committed(now, changes),
-            Input::Recovering(recovering) => self.reader.set_refusal(recovering.then_some(NodeError::Recovering)),
+            Input::Recovering(recovering) => self
+                .reader
+                .set_refusal(recovering.then_some(NodeError::Recovering)),
             Input::Dialing(is_dialing) => self.set_dialing(now.tick, is_dialing),
             Input::Unavailable(why) => self.reader.set_refusal(Some(NodeError::Unavailable(why))),
             Input::Probed { probe, result } => self.probed(now, probe, result),
             Input::CeilingStored(ceiling) => self.ceiling_stored(now, ceiling),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
-            Input::Peer { address, from, message } => self.receive_message(now, &address, from, Some(message)),
+            Input::Peer {
+                address,
+                from,
+                message,
+            } => self.receive_message(now, &address, from, Some(message)),
             Input::Receiving { address, from } => self.receive_message(now, &address, from, None),
             Input::Learn(state) => self.learned(now, &state)?,
             Input::Restore { at, states } => self.restore(now, at, states),
@@ -352,8 +446,8 @@ impl Node {
         Ok(Reply::Done)
     }
 
-    /// Does a bounded part of the timed work, and appends what the runtime must send or do to `out`. Call it again at
-    /// [`Node::next_deadline`].
+    /// Does a bounded part of the timed work, and appends what the runtime must send or do to
+    /// `out`. Call it again at [`Node::next_deadline`].
     pub fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
         self.detect_pause(now);
         let elapsed = self.pause.record_run(now.tick);
@@ -371,24 +465,35 @@ impl Node {
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
             self.poll_probes(now, out);
         }
-        self.push.refresh_some(now.tick, |subscribed| self.members.may_have_come_from_absent(subscribed));
+        self.push.refresh_some(now.tick, |subscribed| {
+            self.members.may_have_come_from_absent(subscribed)
+        });
         self.push.poll(now, &self.registry, &self.clock, out);
         self.trace_push_events(now);
     }
 
     /// When [`Node::poll`] has something to do. None if it waits for inputs only.
     pub fn next_deadline(&self) -> Option<Tick> {
-        let own = [self.registry.next_due(), self.beats.next_due(), self.polling.next_due(), self.push.next_due()];
+        let own = [
+            self.registry.next_due(),
+            self.beats.next_due(),
+            self.polling.next_due(),
+            self.push.next_due(),
+        ];
         let probes = [self.probes.next_due(), self.status_sync.next_due()];
         own.into_iter()
             .chain(probes)
-            .chain([self.names.next_due(), self.proxy_outages.next_due(), self.cluster_due()])
+            .chain([
+                self.names.next_due(),
+                self.proxy_outages.next_due(),
+                self.cluster_due(),
+            ])
             .flatten()
             .min()
     }
 
-    /// The hybrid time, in milliseconds since the Unix epoch: a wall clock that never goes back, and follows the
-    /// fastest clock of the cluster.
+    /// The hybrid time, in milliseconds since the Unix epoch: a wall clock that never goes back,
+    /// and follows the fastest clock of the cluster.
     pub fn time(&self, now: Now) -> Millis {
         self.clock.lock().now(now)
     }
@@ -403,12 +508,13 @@ impl Node {
         &self.reader
     }
 
-    /// Passes the events of the push engine to the flight recorder, such as that all subscribers have acknowledged a
-    /// change.
+    /// Passes the events of the push engine to the flight recorder, such as that all subscribers
+    /// have acknowledged a change.
     fn trace_push_events(&mut self, now: Now) {
         for (service, event) in self.push.take_events() {
             // An ack changes nothing in the registry, whose time is still that of its last change.
-            self.registry.advance(now.tick, HybridTime::at(self.time(now)));
+            self.registry
+                .advance(now.tick, HybridTime::at(self.time(now)));
             self.registry.trace_push(service, event);
         }
     }
@@ -418,8 +524,8 @@ impl Node {
         self.registry.has_trace()
     }
 
-    /// Moves the new entries for the flight recorder into `entries`, which must be empty. Returns how many entries were
-    /// dropped since the last call.
+    /// Moves the new entries for the flight recorder into `entries`, which must be empty. Returns
+    /// how many entries were dropped since the last call.
     pub fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
         self.registry.take_trace(entries)
     }
@@ -444,8 +550,8 @@ impl Node {
         }
     }
 
-    /// Panics if a part of the node, such as the push engine or Distro, contradicts itself or the registry. This is a
-    /// check for tests, and it reads all data.
+    /// Panics if a part of the node, such as the push engine or Distro, contradicts itself or the
+    /// registry. This is a check for tests, and it reads all data.
     pub fn assert_invariants(&self) {
         self.registry.assert_invariants();
         self.push.assert_invariants(&self.registry);
@@ -457,16 +563,17 @@ impl Node {
         self.members.assert_invariants();
     }
 
-    /// Runs `change` on the registry, and passes the resulting events to the push engine, Distro, heartbeats, probes
-    /// and watches. Every change goes through here, so no part can miss one. `cause` decides the new version, and
-    /// whether the change is replicated.
+    /// Runs `change` on the registry, and passes the resulting events to the push engine, Distro,
+    /// heartbeats, probes and watches. Every change goes through here, so no part can miss one.
+    /// `cause` decides the new version, and whether the change is replicated.
     fn change<T>(&mut self, now: Now, cause: Cause, change: impl FnOnce(&mut Registry) -> T) -> T {
         if !self.is_starting() {
             self.status_sync.early.clear();
         }
         let clock = &self.clock;
         let node = self.members.cluster().this.node;
-        self.registry.advance(now.tick, clock.lock().issue(now, HybridTime::default()));
+        self.registry
+            .advance(now.tick, clock.lock().issue(now, HybridTime::default()));
         let is_replicated = cause.is_replicated();
         self.registry.set_cause(cause);
         let result = change(&mut self.registry);
@@ -485,34 +592,54 @@ impl Node {
             self.push.note(now.tick, change, &self.registry);
             match change {
                 Change::ServiceChanged(service) if self.reader.is_watched() => {
-                    self.outputs.push(Output::ServiceChanged(self.registry.service(service).key.clone()));
+                    self.outputs.push(Output::ServiceChanged(
+                        self.registry.service(service).key.clone(),
+                    ));
                 }
                 Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
-                    self.names.changed(|| WatchedName::Service(self.registry.service(service).key.clone()));
+                    self.names.changed(|| {
+                        WatchedName::Service(self.registry.service(service).key.clone())
+                    });
                 }
                 Change::ServiceRemoved(service) => self.preservation.forget(service),
-                Change::ClientUnsubscribed { service, client } => drop(self.polling.remove((service, client))),
+                Change::ClientUnsubscribed { service, client } => {
+                    drop(self.polling.remove((service, client)))
+                }
                 Change::ClientDeregistered { service, client } => {
                     self.probes.forget((service, client));
                     self.beats.forget(service, client);
                     if !is_replicated {
-                        self.distro.record_removal(now.tick, (service, client), &mut self.members, &cause, next);
+                        self.distro.record_removal(
+                            now.tick,
+                            (service, client),
+                            &mut self.members,
+                            &cause,
+                            next,
+                        );
                     }
                 }
                 Change::ClientChanged { service, client } => {
                     if !self.status_sync.early.is_empty() {
                         published.push((service, client));
                     }
-                    self.probes.follow(now.tick, self.time(now), (service, client), &self.registry);
+                    self.probes
+                        .follow(now.tick, self.time(now), (service, client), &self.registry);
                     if !is_replicated {
-                        self.distro.record_write(now.tick, (service, client), &self.registry, &mut self.members, next);
+                        self.distro.record_write(
+                            now.tick,
+                            (service, client),
+                            &self.registry,
+                            &mut self.members,
+                            next,
+                        );
                     }
                 }
                 _ => {}
             }
         }
         if self.reader.is_watched() {
-            self.outputs.extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
+            self.outputs
+                .extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
         }
         for (service, client) in published {
             self.apply_early_statuses(now, service, client);

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roster_model::{
-    Attributes, ClientId, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey, Suffrage,
+    Attributes, ClientId, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey,
+    Suffrage,
 };
 use roster_wire::peer::{JournalTime, Message};
 
@@ -48,7 +49,8 @@ pub(super) struct Nodes {
     pub(super) pushed: Option<Vec<ClientId>>,
     /// The results of probes of these ports. Probes of all other ports succeed.
     pub(super) broken: BTreeMap<u16, ProbeResult>,
-    /// Whether to skip the check of invariants after each step, which is too slow with very many clients.
+    /// Whether to skip the check of invariants after each step, which is too slow with very many
+    /// clients.
     pub(super) unchecked: bool,
 }
 
@@ -58,9 +60,15 @@ pub(super) fn address(index: usize) -> CompactString {
 
 /// The input that makes these nodes the members.
 pub(super) fn member_list(voters: &[usize], non_voters: &[usize]) -> Input {
-    let voters = voters.iter().map(|index| (address(*index), Suffrage::Voter));
-    let non_voters = non_voters.iter().map(|index| (address(*index), Suffrage::NonVoter));
-    Input::Membership { members: voters.chain(non_voters).collect() }
+    let voters = voters
+        .iter()
+        .map(|index| (address(*index), Suffrage::Voter));
+    let non_voters = non_voters
+        .iter()
+        .map(|index| (address(*index), Suffrage::NonVoter));
+    Input::Membership {
+        members: voters.chain(non_voters).collect(),
+    }
 }
 
 pub(super) fn key(name: &str) -> ServiceKey {
@@ -68,7 +76,11 @@ pub(super) fn key(name: &str) -> ServiceKey {
 }
 
 pub(super) fn one(port: u16) -> Published {
-    Published::One(Instance { ip: "10.0.0.1".into(), port, ..Instance::default() })
+    Published::One(Instance {
+        ip: "10.0.0.1".into(),
+        port,
+        ..Instance::default()
+    })
 }
 
 impl Nodes {
@@ -81,7 +93,9 @@ impl Nodes {
             nodes: (0..count).map(|_| None).collect(),
             links: vec![vec![false; count]; count],
             ids: (1..=count as u128).map(NodeId).collect(),
-            lists: (0..count).map(|index| (0..count).filter(|other| *other != index).collect()).collect(),
+            lists: (0..count)
+                .map(|index| (0..count).filter(|other| *other != index).collect())
+                .collect(),
             tick: Tick(0),
             said: 0,
             settings,
@@ -100,22 +114,35 @@ impl Nodes {
     }
 
     pub(super) fn now(&self) -> Now {
-        Now { tick: self.tick, wall: EPOCH + self.tick.0 }
+        Now {
+            tick: self.tick,
+            wall: EPOCH + self.tick.0,
+        }
     }
 
     pub(super) fn run(&mut self, index: usize) {
         let peers = self.lists[index].iter().copied().map(address).collect();
-        let membership = Membership { this: self.ids[index], address: address(index), peers, joins: false };
+        let membership = Membership {
+            this: self.ids[index],
+            address: address(index),
+            peers,
+            joins: false,
+        };
         let mut node = Node::new(self.settings, membership, self.now(), 0);
-        node.handle(self.now(), Input::CeilingStored(EPOCH * 2)).expect("not refused");
+        node.handle(self.now(), Input::CeilingStored(EPOCH * 2))
+            .expect("not refused");
         let (at, states) = std::mem::take(&mut self.kept[index]);
-        node.handle(self.now(), Input::Restore { at, states }).expect("not refused");
+        node.handle(self.now(), Input::Restore { at, states })
+            .expect("not refused");
         self.nodes[index] = Some(node);
         self.files[index].clear();
     }
 
     fn index_of(&self, node: NodeId) -> usize {
-        self.ids.iter().position(|id| *id == node).expect("one of them")
+        self.ids
+            .iter()
+            .position(|id| *id == node)
+            .expect("one of them")
     }
 
     /// Deletes the journal of a node and gives it a new id, as after the loss of its disk.
@@ -134,7 +161,13 @@ impl Nodes {
         for gone in (0..self.nodes.len()).filter(|other| !others.contains(other)) {
             self.links[index][gone] = false;
             if std::mem::take(&mut self.links[gone][index]) {
-                self.handle(gone, Input::Unlinked { address: address(index), vacant: false });
+                self.handle(
+                    gone,
+                    Input::Unlinked {
+                        address: address(index),
+                        vacant: false,
+                    },
+                );
             }
         }
     }
@@ -142,8 +175,19 @@ impl Nodes {
     /// Makes these nodes the members of the cluster, and tells all other nodes that they are alone.
     pub(super) fn set_members(&mut self, members: &[usize]) {
         for index in 0..self.nodes.len() {
-            let others: Vec<usize> = members.iter().copied().filter(|other| *other != index).collect();
-            self.set_peers(index, if members.contains(&index) { &others } else { &[] });
+            let others: Vec<usize> = members
+                .iter()
+                .copied()
+                .filter(|other| *other != index)
+                .collect();
+            self.set_peers(
+                index,
+                if members.contains(&index) {
+                    &others
+                } else {
+                    &[]
+                },
+            );
         }
     }
 
@@ -163,7 +207,13 @@ impl Nodes {
     /// Reports to a node that its attempt to connect to another one has failed.
     pub(super) fn miss(&mut self, from: usize, to: usize, vacant: bool) {
         if self.nodes[from].is_some() {
-            self.handle(from, Input::Unlinked { address: address(to), vacant });
+            self.handle(
+                from,
+                Input::Unlinked {
+                    address: address(to),
+                    vacant,
+                },
+            );
         }
     }
 
@@ -176,7 +226,13 @@ impl Nodes {
         for other in 0..self.nodes.len() {
             self.links[index][other] = false;
             if std::mem::take(&mut self.links[other][index]) {
-                self.handle(other, Input::Unlinked { address: address(index), vacant: true });
+                self.handle(
+                    other,
+                    Input::Unlinked {
+                        address: address(index),
+                        vacant: true,
+                    },
+                );
             }
         }
     }
@@ -192,15 +248,27 @@ impl Nodes {
     }
 
     pub(super) fn connect(&mut self) {
-        let incarnations: Vec<_> =
-            self.nodes.iter().map(|node| node.as_ref().map(|node| node.cluster().this)).collect();
+        let incarnations: Vec<_> = self
+            .nodes
+            .iter()
+            .map(|node| node.as_ref().map(|node| node.cluster().this))
+            .collect();
         for from in 0..incarnations.len() {
             for (to, incarnation) in incarnations.iter().enumerate() {
                 let Some(peer) = *incarnation else { continue };
                 let known = self.lists[from].contains(&to) && self.lists[to].contains(&from);
                 let known = known && !self.cuts.contains(&(from, to));
-                if known && incarnations[from].is_some() && !std::mem::replace(&mut self.links[from][to], true) {
-                    self.handle(from, Input::Linked { address: address(to), peer });
+                if known
+                    && incarnations[from].is_some()
+                    && !std::mem::replace(&mut self.links[from][to], true)
+                {
+                    self.handle(
+                        from,
+                        Input::Linked {
+                            address: address(to),
+                            peer,
+                        },
+                    );
                 }
             }
         }
@@ -225,7 +293,9 @@ impl Nodes {
     /// Polls a node once, if something is due there.
     fn poll(&mut self, index: usize) -> bool {
         let now = self.now();
-        let Some(node) = self.nodes[index].as_mut() else { return false };
+        let Some(node) = self.nodes[index].as_mut() else {
+            return false;
+        };
         if node.next_deadline().is_none_or(|due| due > now.tick) {
             return false;
         }
@@ -237,8 +307,18 @@ impl Nodes {
         for output in out {
             if let Output::Probe(probe) = &output {
                 self.probes.push((now.tick, index, probe.probe.port));
-                let result = self.broken.get(&probe.probe.port).cloned().unwrap_or(ProbeResult::Passed);
-                self.handle(index, Input::Probed { probe: probe.id, result });
+                let result = self
+                    .broken
+                    .get(&probe.probe.port)
+                    .cloned()
+                    .unwrap_or(ProbeResult::Passed);
+                self.handle(
+                    index,
+                    Input::Probed {
+                        probe: probe.id,
+                        result,
+                    },
+                );
             }
             if let Output::Push(push) = &output
                 && let Some(pushed) = &mut self.pushed
@@ -246,14 +326,30 @@ impl Nodes {
                 pushed.push(push.client.clone());
                 self.handle(
                     index,
-                    Input::Acked { client: push.client.clone(), push: Some(push.number), success: true },
+                    Input::Acked {
+                        client: push.client.clone(),
+                        push: Some(push.number),
+                        success: true,
+                    },
                 );
             }
-            let Output::Peer { to, message } = output else { continue };
+            let Output::Peer { to, message } = output else {
+                continue;
+            };
             let to = self.index_of(to);
             self.said += 1;
-            if self.nodes[to].is_some() && !(self.lost)(&message) && !self.cuts.contains(&(index, to)) {
-                self.handle(to, Input::Peer { address: address(index), from, message });
+            if self.nodes[to].is_some()
+                && !(self.lost)(&message)
+                && !self.cuts.contains(&(index, to))
+            {
+                self.handle(
+                    to,
+                    Input::Peer {
+                        address: address(index),
+                        from,
+                        message,
+                    },
+                );
             }
         }
         true
@@ -261,12 +357,23 @@ impl Nodes {
 
     pub(super) fn publish(&mut self, index: usize, client: &str, service: &str, port: u16) {
         self.handle(index, Input::Connect(client.into(), Attributes::default()));
-        self.handle(index, Input::write(client.into(), key(service), WriteOperation::Register(one(port))));
+        self.handle(
+            index,
+            Input::write(
+                client.into(),
+                key(service),
+                WriteOperation::Register(one(port)),
+            ),
+        );
     }
 
     pub(super) fn count(&mut self, index: usize, service: &str) -> usize {
         let now = self.now();
-        self.nodes[index].as_ref().expect("runs").seen(now, &key(service)).count
+        self.nodes[index]
+            .as_ref()
+            .expect("runs")
+            .seen(now, &key(service))
+            .count
     }
 
     /// The states of the publications that a node owns.
@@ -289,7 +396,9 @@ impl Nodes {
     /// Applies the journal batches of a node to `file`, and returns the result.
     fn write(&mut self, index: usize, mut all: bool, mut file: Entries) -> Entries {
         loop {
-            let Reply::JournalBatch(some) = self.handle(index, Input::ReadJournal { all }) else { panic!("entries") };
+            let Reply::JournalBatch(some) = self.handle(index, Input::ReadJournal { all }) else {
+                panic!("entries")
+            };
             for (number, state) in some.entries {
                 file.remove(&number);
                 file.extend(state.map(|state| (number, state)));
@@ -306,7 +415,10 @@ impl Nodes {
             JournalTime {
                 hybrid: self.now().wall,
                 leases: self.tick.0,
-                steady: self.nodes[index].as_ref().expect("runs").steady_time(self.tick),
+                steady: self.nodes[index]
+                    .as_ref()
+                    .expect("runs")
+                    .steady_time(self.tick),
             },
             self.journal_states(index),
         );
@@ -317,8 +429,14 @@ impl Nodes {
         let witness = |node: &mut Node| {
             let (mut entries, mut events) = (Vec::new(), Vec::new());
             node.take_trace(&mut entries);
-            entries.into_iter().for_each(|entry| entry.describe(|event| events.push(event)));
-            NodeEvents { node: node.cluster().this.node, address: node.cluster().address.clone(), events }
+            entries
+                .into_iter()
+                .for_each(|entry| entry.describe(|event| events.push(event)));
+            NodeEvents {
+                node: node.cluster().this.node,
+                address: node.cluster().address.clone(),
+                events,
+            }
         };
         Timeline::new(self.nodes.iter_mut().flatten().map(witness).collect(), [])
     }
@@ -329,24 +447,47 @@ impl Nodes {
 
     /// A sum over all nodes that run.
     pub(super) fn sum(&self, of: fn(&DistroCounts) -> u64) -> u64 {
-        self.nodes.iter().flatten().map(|node| of(&node.stats().distro)).sum()
+        self.nodes
+            .iter()
+            .flatten()
+            .map(|node| of(&node.stats().distro))
+            .sum()
     }
 
-    /// Registers an instance with heartbeats for each port, at the node that is responsible for its client.
+    /// Registers an instance with heartbeats for each port, at the node that is responsible for its
+    /// client.
     pub(super) fn register_beating(&mut self, ports: std::ops::Range<u16>) {
         for port in ports {
             let client = ClientId::address("10.0.0.1", port);
-            let node = self.nodes.iter().flatten().next().expect("runs").cluster().responsible(&client);
-            let Published::One(instance) = one(port) else { panic!("one") };
+            let node = self
+                .nodes
+                .iter()
+                .flatten()
+                .next()
+                .expect("runs")
+                .cluster()
+                .responsible(&client);
+            let Published::One(instance) = one(port) else {
+                panic!("one")
+            };
             self.handle(
                 self.index_of(node),
-                Input::write(client, key("s"), WriteOperation::RegisterBeating(Box::new(instance))),
+                Input::write(
+                    client,
+                    key("s"),
+                    WriteOperation::RegisterBeating(Box::new(instance)),
+                ),
             );
         }
     }
 
     pub(super) fn counts(&mut self, service: &str) -> Vec<usize> {
-        let running: Vec<usize> = (0..self.nodes.len()).filter(|index| self.nodes[*index].is_some()).collect();
-        running.into_iter().map(|index| self.count(index, service)).collect()
+        let running: Vec<usize> = (0..self.nodes.len())
+            .filter(|index| self.nodes[*index].is_some())
+            .collect();
+        running
+            .into_iter()
+            .map(|index| self.count(index, service))
+            .collect()
     }
 }

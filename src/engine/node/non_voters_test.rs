@@ -1,4 +1,5 @@
-//! Only voters count in failure detection, and a starting node waits for the members that its settings do not name.
+//! Only voters count in failure detection, and a starting node waits for the members that its
+//! settings do not name.
 
 use roster_wire::peer::{MemberState, Phase};
 
@@ -25,7 +26,13 @@ fn start() -> Nodes {
 
 /// The state of the node `of`, as the node `at` sees it.
 fn state(nodes: &Nodes, at: usize, of: usize) -> MemberState {
-    nodes.cluster(at).peers.iter().find(|peer| peer.listed_address == address(of)).expect("a member").state
+    nodes
+        .cluster(at)
+        .peers
+        .iter()
+        .find(|peer| peer.listed_address == address(of))
+        .expect("a member")
+        .state
 }
 
 #[test]
@@ -52,7 +59,10 @@ fn non_voters_do_not_outvote_the_voters() {
     }
     nodes.pass(CONFIRMATION);
     for index in 2..7 {
-        assert_eq!((state(&nodes, index, 0), state(&nodes, 0, index)), (MemberState::Suspect, MemberState::Down));
+        assert_eq!(
+            (state(&nodes, index, 0), state(&nodes, 0, index)),
+            (MemberState::Suspect, MemberState::Down)
+        );
         assert!(!nodes.cluster(index).reaches_majority());
     }
 }
@@ -64,7 +74,10 @@ fn a_non_voter_follows_the_voters_only_if_it_misses_the_member_too() {
         nodes.cut(6, other);
     }
     nodes.pass(CONFIRMATION);
-    assert_eq!((state(&nodes, 3, 6), state(&nodes, 4, 6)), (MemberState::Down, MemberState::Up));
+    assert_eq!(
+        (state(&nodes, 3, 6), state(&nodes, 4, 6)),
+        (MemberState::Down, MemberState::Up)
+    );
 }
 
 #[test]
@@ -75,7 +88,10 @@ fn a_promoted_member_counts_at_once() {
     nodes.pass(CONFIRMATION);
     assert_eq!(state(&nodes, 3, 1), MemberState::Suspect);
     set_suffrages(&mut nodes, &[0, 1, 2, 3, 4], &[5, 6]);
-    assert_eq!((state(&nodes, 0, 1), state(&nodes, 3, 1)), (MemberState::Down, MemberState::Down));
+    assert_eq!(
+        (state(&nodes, 0, 1), state(&nodes, 3, 1)),
+        (MemberState::Down, MemberState::Down)
+    );
 }
 
 #[test]
@@ -84,7 +100,15 @@ fn a_restarted_non_voter_is_still_a_non_voter_for_the_others() {
     nodes.kill(3);
     nodes.run(3);
     nodes.pass(CONFIRMATION);
-    assert_eq!(nodes.cluster(0).peers.iter().filter(|peer| peer.suffrage.is_non_voter()).count(), NON_VOTERS.len());
+    assert_eq!(
+        nodes
+            .cluster(0)
+            .peers
+            .iter()
+            .filter(|peer| peer.suffrage.is_non_voter())
+            .count(),
+        NON_VOTERS.len()
+    );
 }
 
 /// Restarts the first voter with only the voters as its members, as its setting `peers` names them.
@@ -105,7 +129,10 @@ fn a_starting_voter_does_not_serve_before_it_has_the_instances_of_the_non_voters
     assert_eq!(nodes.cluster(0).phase, Phase::Loading);
     nodes.set_peers(0, &[1, 2, 3, 4, 5, 6]);
     nodes.pass(1_000);
-    assert_eq!((nodes.cluster(0).phase, nodes.count(0, "s")), (Phase::Serving, 1));
+    assert_eq!(
+        (nodes.cluster(0).phase, nodes.count(0, "s")),
+        (Phase::Serving, 1)
+    );
 }
 
 #[test]

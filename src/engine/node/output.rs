@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use roster_model::{
-    CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState, ServiceKey, Tick,
+    CommittedKey, ConfigKey, InstanceHealth, Millis, NodeId, Proposal, PublicationState,
+    ServiceKey, Tick,
 };
 use roster_wire::peer::Message;
 
@@ -19,7 +20,8 @@ use crate::{
 /// The answer to an input.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// The write was not done, because its client may have left during a pause. Bring it again when the client has answered a detection request.
+    /// The write was not done, because its client may have left during a pause. Bring it again when
+    /// the client has answered a detection request.
     InDoubt(Box<super::Write>),
     /// The input was handled.
     Done,
@@ -35,11 +37,11 @@ pub enum Reply {
     JournalBatch(JournalBatch),
     /// The proposal to make. None if it would change nothing.
     Validated(Option<Box<Proposal>>),
-    /// Persistent settings of services and instances that no longer exist, and the cursor for the next batch. That is
-    /// None at the end.
+    /// Persistent settings of services and instances that no longer exist, and the cursor for the
+    /// next batch. That is None at the end.
     Expired(Vec<CommittedKey>, Option<ServiceNo>),
-    /// Subscribers that have not acknowledged a change, each with the time since when a push is on its way to it. The last value
-    /// is where to go on. None at the end.
+    /// Subscribers that have not acknowledged a change, each with the time since when a push is on
+    /// its way to it. The last value is where to go on. None at the end.
     Unacked(Vec<(Arc<Subscription>, Option<Tick>)>, Option<ClientNo>),
     /// The time from the change to its ack. None if nothing waited for that ack.
     Acked(Option<Millis>),
@@ -74,10 +76,12 @@ pub enum Beat {
     Alive { interval: Millis },
 }
 
-/// What the runtime must do for a node. Delivery may fail silently: the node repeats whatever is not acknowledged.
+/// What the runtime must do for a node. Delivery may fail silently: the node repeats whatever is
+/// not acknowledged.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// Pass this to [`Reader::encode`](crate::node::Reader::encode) without the lock, and its result to the node.
+    /// Pass this to [`Reader::encode`](crate::node::Reader::encode) without the lock, and its
+    /// result to the node.
     Encode(EncodeTask),
     /// Send this to a client.
     Push(Push),
@@ -94,10 +98,12 @@ pub enum Output {
     /// Send this message to a member.
     #[expect(missing_docs, reason = "described above")]
     Peer { to: NodeId, message: Message },
-    /// Store a ceiling of the clock that is at least this, because the clock of another node is ahead.
+    /// Store a ceiling of the clock that is at least this, because the clock of another node is
+    /// ahead.
     Ceiling(Millis),
-    /// This node was paused for so long that clients may have left. Send a detection request on all connections, and report each
-    /// answer with [`Input::DetectionAnswered`](crate::node::Input::DetectionAnswered).
+    /// This node was paused for so long that clients may have left. Send a detection request on all
+    /// connections, and report each answer with
+    /// [`Input::DetectionAnswered`](crate::node::Input::DetectionAnswered).
     Resumed(Millis),
     /// The node serves clients from now on.
     Loaded,

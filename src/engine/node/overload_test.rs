@@ -14,9 +14,20 @@ fn a_heartbeat_that_waits_in_the_queue_still_counts() {
     nodes.handle(0, Input::QueueDelay(2_000));
     nodes.pass(17_000);
     assert_eq!(nodes.stats(0).health.unhealthy, 0);
-    nodes.handle(0, Input::write(ClientId::address("10.0.0.1", 1), key("s"), WriteOperation::Beat(None)));
+    nodes.handle(
+        0,
+        Input::write(
+            ClientId::address("10.0.0.1", 1),
+            key("s"),
+            WriteOperation::Beat(None),
+        ),
+    );
     nodes.pass(3_000);
-    assert_eq!(nodes.stats(0).health.unhealthy, 1, "the silent instance is only delayed");
+    assert_eq!(
+        nodes.stats(0).health.unhealthy,
+        1,
+        "the silent instance is only delayed"
+    );
     nodes.pass(15_000);
     assert_eq!(nodes.count(0, "s"), 1);
 }

@@ -1,7 +1,8 @@
 //! When overrides end. No removal reaches the Raft group here, as in a cluster without a majority.
 
 use roster_model::{
-    Amended, Amendment, CloseReason, CommittedChange, CommittedValue, EventKind, MetadataOperation, Proposal, Published,
+    Amended, Amendment, CloseReason, CommittedChange, CommittedValue, EventKind, MetadataOperation,
+    Proposal, Published,
 };
 use roster_wire::peer::Message;
 
@@ -10,8 +11,16 @@ use crate::{node::nodes_test::LEASE, state_machine::StandaloneMachine, task::ste
 
 /// Three nodes. The client `old` of the first has an instance, which is disabled.
 fn disabled() -> (Nodes, StandaloneMachine) {
-    let (mut nodes, mut group) =
-        (Nodes::start_with(3, NodeSettings { trace: true, ..SETTINGS }), StandaloneMachine::default());
+    let (mut nodes, mut group) = (
+        Nodes::start_with(
+            3,
+            NodeSettings {
+                trace: true,
+                ..SETTINGS
+            },
+        ),
+        StandaloneMachine::default(),
+    );
     nodes.publish(0, "old", "s", 1);
     set(&mut nodes, &mut group, Amended::Set(false));
     assert_eq!(shown(&mut nodes), [0; 3]);
@@ -20,9 +29,16 @@ fn disabled() -> (Nodes, StandaloneMachine) {
 
 fn set(nodes: &mut Nodes, group: &mut StandaloneMachine, enabled: Amended<bool>) {
     nodes.pass(200);
-    let amendment = Amendment { enabled, weight: Amended::Set(2.0), ..Amendment::default() };
+    let amendment = Amendment {
+        enabled,
+        weight: Amended::Set(2.0),
+        ..Amendment::default()
+    };
     let amendments = vec![(crate::registry::address(&one(1).instances()[0]), amendment)];
-    let proposal = Proposal::Metadata(MetadataOperation::Override { service: key("s"), amendments });
+    let proposal = Proposal::Metadata(MetadataOperation::Override {
+        service: key("s"),
+        amendments,
+    });
     let Reply::Validated(Some(proposal)) = nodes.handle(0, Input::Validate(proposal.into())) else {
         panic!("a change")
     };
@@ -33,7 +49,10 @@ fn set(nodes: &mut Nodes, group: &mut StandaloneMachine, enabled: Amended<bool>)
 }
 
 fn deregister(nodes: &mut Nodes, index: usize, client: &str) {
-    nodes.handle(index, Input::write(client.into(), key("s"), WriteOperation::Deregister));
+    nodes.handle(
+        index,
+        Input::write(client.into(), key("s"), WriteOperation::Deregister),
+    );
 }
 
 fn shown(nodes: &mut Nodes) -> Vec<usize> {
@@ -44,13 +63,21 @@ fn shown(nodes: &mut Nodes) -> Vec<usize> {
 #[test]
 fn a_deregistration_ends_the_override_on_all_nodes() {
     let smaller_batch = WriteOperation::Register(Published::Batch(Default::default()));
-    for (index, end) in [(0, WriteOperation::Deregister), (1, WriteOperation::Deregister), (1, smaller_batch)] {
+    for (index, end) in [
+        (0, WriteOperation::Deregister),
+        (1, WriteOperation::Deregister),
+        (1, smaller_batch),
+    ] {
         let (mut nodes, mut group) = disabled();
         nodes.handle(0, Input::write("old".into(), key("s"), end));
         nodes.publish(index, "new", "s", 1);
         assert_eq!(shown(&mut nodes), [1; 3]);
         set(&mut nodes, &mut group, Amended::Unchanged);
-        assert_eq!(shown(&mut nodes), [1; 3], "a new weight does not bring the rest back");
+        assert_eq!(
+            shown(&mut nodes),
+            [1; 3],
+            "a new weight does not bring the rest back"
+        );
     }
 }
 
@@ -58,11 +85,19 @@ fn a_deregistration_ends_the_override_on_all_nodes() {
 fn an_override_is_inherited_after_a_reconnect_and_the_death_of_a_node() {
     let (mut nodes, _) = disabled();
     nodes.publish(0, "old", "s", 1);
-    nodes.handle(0, Input::Disconnect("old".into(), CloseReason::TransportBroke));
+    nodes.handle(
+        0,
+        Input::Disconnect("old".into(), CloseReason::TransportBroke),
+    );
     nodes.publish(0, "second", "s", 1);
     assert_eq!(shown(&mut nodes), [0; 3]);
     let inherited = |nodes: &mut Nodes| {
-        nodes.story().moments.iter().filter(|it| matches!(it.kind, EventKind::Inherited(_))).count()
+        nodes
+            .story()
+            .moments
+            .iter()
+            .filter(|it| matches!(it.kind, EventKind::Inherited(_)))
+            .count()
     };
     assert_eq!(inherited(&mut nodes), 1);
     nodes.kill(0);
@@ -106,7 +141,11 @@ fn the_old_connection_of_a_client_stays_disabled() {
 #[test]
 fn a_batch_that_repeats_an_overridden_address_costs_no_more_than_its_length() {
     const REPEATS: usize = 1_000;
-    let batch = || WriteOperation::Register(Published::Batch(vec![one(1).instances()[0].clone(); REPEATS].into()));
+    let batch = || {
+        WriteOperation::Register(Published::Batch(
+            vec![one(1).instances()[0].clone(); REPEATS].into(),
+        ))
+    };
     let (mut nodes, _) = disabled();
     nodes.unchecked = true;
     nodes.publish(0, "new", "s", 1);
@@ -121,18 +160,28 @@ fn a_batch_that_repeats_an_overridden_address_costs_no_more_than_its_length() {
     assert!(taken < 100 * REPEATS as u64, "{taken} steps on three nodes");
 }
 
-/// No kind of proposal is newer than the first version yet, so the cluster pretends an even older one.
+/// No kind of proposal is newer than the first version yet, so the cluster pretends an even older
+/// one.
 #[test]
 fn a_proposal_is_refused_until_the_cluster_has_its_version() {
     let (mut nodes, _) = disabled();
     let mut validate = |version| {
         let raised = CommittedChange::Put(CommittedValue::ClusterVersion(ClusterVersion(version)));
         nodes.handle(0, Input::Committed(vec![raised]));
-        let protect = MetadataOperation::Protect { service: key("s"), threshold: Some(0.5) };
+        let protect = MetadataOperation::Protect {
+            service: key("s"),
+            threshold: Some(0.5),
+        };
         let now = nodes.now();
-        nodes.nodes[0].as_mut().expect("runs").handle(now, Input::Validate(Proposal::Metadata(protect).into()))
+        nodes.nodes[0]
+            .as_mut()
+            .expect("runs")
+            .handle(now, Input::Validate(Proposal::Metadata(protect).into()))
     };
     let refused = validate(0).expect_err("too early").to_string();
-    assert!(refused.contains("needs cluster version 1, and the cluster has version 0"), "{refused}");
+    assert!(
+        refused.contains("needs cluster version 1, and the cluster has version 0"),
+        "{refused}"
+    );
     assert!(validate(1).is_ok());
 }

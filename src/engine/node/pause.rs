@@ -1,11 +1,13 @@
 //! Detects pauses of the process, such as a stopped virtual machine, and recovers from them.
 //!
-//! A node cannot observe its own pause. It infers one when it misses a deadline by far. Nothing could reach the node
-//! meanwhile, so the silence of members and clients proves nothing, and their timeouts are restarted or postponed.
+//! A node cannot observe its own pause. It infers one when it misses a deadline by far. Nothing
+//! could reach the node meanwhile, so the silence of members and clients proves nothing, and their
+//! timeouts are restarted or postponed.
 //!
-//! After a long pause, clients have left. The node then reads their last requests and their closed connections before
-//! it learns where they are now. So each connection is *in doubt* until its client has answered a detection request.
-//! Until then its writes wait, and its end starts a lease instead of removing instances.
+//! After a long pause, clients have left. The node then reads their last requests and their closed
+//! connections before it learns where they are now. So each connection is *in doubt* until its
+//! client has answered a detection request. Until then its writes wait, and its end starts a lease
+//! instead of removing instances.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +36,10 @@ pub(super) struct PauseDetector {
 impl PauseDetector {
     /// The detector of a node that starts at `now`.
     pub(super) fn new(now: Tick) -> Self {
-        Self { last_run: now, ..Self::default() }
+        Self {
+            last_run: now,
+            ..Self::default()
+        }
     }
 
     /// Records that the node runs. Returns the milliseconds since the last such record.
@@ -42,9 +47,11 @@ impl PauseDetector {
         now.since(std::mem::replace(&mut self.last_run, now))
     }
 
-    /// By how many milliseconds a pause has made the node miss `deadline`. None if there was no such pause.
+    /// By how many milliseconds a pause has made the node miss `deadline`. None if there was no
+    /// such pause.
     ///
-    /// The time counts from the last poll at the earliest: a node that polls but has a backlog is busy, not paused.
+    /// The time counts from the last poll at the earliest: a node that polls but has a backlog is
+    /// busy, not paused.
     pub(super) fn missed(&self, now: Tick, deadline: Option<Tick>) -> Option<Millis> {
         let delay = now.since(deadline?.max(self.last_run));
         (delay > limits::MIN_PAUSE_MILLIS).then_some(delay)
@@ -52,8 +59,8 @@ impl PauseDetector {
 }
 
 impl Node {
-    /// The time of a regular poll whose only purpose is to reveal a pause of the process by being late. `None` for a
-    /// single or leaving node, which need not detect pauses in this way.
+    /// The time of a regular poll whose only purpose is to reveal a pause of the process by being
+    /// late. `None` for a single or leaving node, which need not detect pauses in this way.
     pub(super) fn next_pause_check(&self) -> Option<Tick> {
         (self.loading.is_some() || self.serves_in_cluster())
             .then_some(self.pause.last_run + limits::MIN_PAUSE_MILLIS / 2)
@@ -64,12 +71,16 @@ impl Node {
         self.members.phase == Phase::Serving && !self.members.all.is_empty()
     }
 
-    /// Checks whether the process was paused, and if so, corrects the timeouts that the pause has affected.
+    /// Checks whether the process was paused, and if so, corrects the timeouts that the pause has
+    /// affected.
     ///
-    /// Call this before starting or judging a timeout, so that the pause counts neither for nor against it.
+    /// Call this before starting or judging a timeout, so that the pause counts neither for nor
+    /// against it.
     pub(super) fn detect_pause(&mut self, now: Now) {
         // Every deadline is missed by at most this much.
-        let Some(gap) = self.pause.missed(now.tick, Some(self.pause.last_run)) else { return };
+        let Some(gap) = self.pause.missed(now.tick, Some(self.pause.last_run)) else {
+            return;
+        };
         let mut was_paused = false;
         if let Some(loading) = &mut self.loading {
             loading.until = loading.until.map(|until| until + gap);
@@ -79,13 +90,24 @@ impl Node {
             self.beats.restart_timeouts(now.tick);
             was_paused = true;
         }
-        if self.pause.missed(now.tick, self.probes.next_due()).is_some() {
+        if self
+            .pause
+            .missed(now.tick, self.probes.next_due())
+            .is_some()
+        {
             self.probes.resume_after_pause(now.tick);
             was_paused = true;
         }
         let own_check = self.next_pause_check().filter(|_| self.serves_in_cluster());
-        let deadlines = [own_check, self.members.next_heartbeat(), self.distro.next_lease_end()];
-        if let Some(length) = self.pause.missed(now.tick, deadlines.into_iter().flatten().min()) {
+        let deadlines = [
+            own_check,
+            self.members.next_heartbeat(),
+            self.distro.next_lease_end(),
+        ];
+        if let Some(length) = self
+            .pause
+            .missed(now.tick, deadlines.into_iter().flatten().min())
+        {
             self.resume_replication(now, length);
             was_paused = true;
         }
@@ -94,15 +116,17 @@ impl Node {
         }
     }
 
-    /// Recovers from a pause of `length` milliseconds: restarts the timeouts of members and probes, postpones leases,
-    /// and asks for a new clock ceiling. If clients may have left meanwhile, also puts all connections in doubt and
-    /// queues [`Output::Resumed`].
+    /// Recovers from a pause of `length` milliseconds: restarts the timeouts of members and probes,
+    /// postpones leases, and asks for a new clock ceiling. If clients may have left meanwhile, also
+    /// puts all connections in doubt and queues [`Output::Resumed`].
     fn resume_replication(&mut self, now: Now, length: Millis) {
         self.members.resume_after_pause(now.tick, length);
         self.distro.postpone_leases(length);
         self.probes.resume_after_pause(now.tick);
-        // The ceiling of the hybrid clock was not raised meanwhile, but clients come from nodes whose clocks kept running.
-        self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
+        // The ceiling of the hybrid clock was not raised meanwhile, but clients come from nodes
+        // whose clocks kept running.
+        self.outputs
+            .push(Output::Ceiling(self.clock.lock().run_on(now)));
         if length > limits::ABANDONED_MILLIS {
             self.pause.began = Tick(now.tick.0 - length);
             self.pause.resumed = now.tick;
@@ -111,25 +135,30 @@ impl Node {
         }
     }
 
-    /// Ends the doubt about a client that has answered a detection request. A request that was `sent` before the end of
-    /// the pause proves nothing.
+    /// Ends the doubt about a client that has answered a detection request. A request that was
+    /// `sent` before the end of the pause proves nothing.
     pub(super) fn detection_answered(&mut self, client: &ClientId, sent: Tick) {
         if sent >= self.pause.resumed {
             self.pause.stayed.extend(self.registry.client_no(client));
         }
     }
 
-    /// Whether a gRPC client may have moved to another node during the last long pause: it connected earlier, and has
-    /// not answered a detection request since.
+    /// Whether a gRPC client may have moved to another node during the last long pause: it
+    /// connected earlier, and has not answered a detection request since.
     pub(super) fn is_in_doubt(&self, number: ClientNo) -> bool {
         let client = self.registry.client(number);
-        client.since < self.pause.resumed && !client.id.is_address() && !self.pause.stayed.contains(&number)
+        client.since < self.pause.resumed
+            && !client.id.is_address()
+            && !self.pause.stayed.contains(&number)
     }
 
-    /// The lease for the publications of a client that may have moved to another node during the last long pause of
-    /// this node. It counts from when the first clients may have left, not from now, so it may already be over.
+    /// The lease for the publications of a client that may have moved to another node during the
+    /// last long pause of this node. It counts from when the first clients may have left, not from
+    /// now, so it may already be over.
     pub(super) fn hold_after_pause(&self, client: ClientNo) -> ClientHold {
-        let lease = self.distro.node_lease(self.registry.client(client).attributes());
+        let lease = self
+            .distro
+            .node_lease(self.registry.client(client).attributes());
         ClientHold {
             since: self.steady_time(self.pause.began),
             until: self.pause.began + limits::ABANDONED_MILLIS + lease,

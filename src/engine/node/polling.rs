@@ -1,5 +1,6 @@
-//! Subscribers that are reached over UDP (Nacos `EphemeralIpPortClientManager` with `PushClient`). They subscribe by
-//! polling a service, and their subscription ends `limits::POLLED_MILLIS` after the last poll.
+//! Subscribers that are reached over UDP (Nacos `EphemeralIpPortClientManager` with `PushClient`).
+//! They subscribe by polling a service, and their subscription ends `limits::POLLED_MILLIS` after
+//! the last poll.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,17 +30,33 @@ pub struct Poll {
 }
 
 impl Node {
-    /// Answers the query of an HTTP client that wants UDP pushes with the list of the service. Also subscribes the
-    /// client, or renews its subscription, for [`limits::POLLED_MILLIS`].
+    /// Answers the query of an HTTP client that wants UDP pushes with the list of the service. Also
+    /// subscribes the client, or renews its subscription, for [`limits::POLLED_MILLIS`].
     pub(super) fn polled(&mut self, now: Now, poll: Poll) -> Result<Reply, NodeError> {
-        let Poll { from, attributes, service, clusters, healthy_only } = poll;
+        let Poll {
+            from,
+            attributes,
+            service,
+            clusters,
+            healthy_only,
+        } = poll;
         let client = ClientId::reached_at(from);
         let filter = ClusterFilter::parse(&clusters);
-        let selection = Selection { filter: filter.clone(), healthy_only, ..Selection::default() };
-        let subscriber =
-            Subscriber { clusters, filter, attributes: Some(Box::new(attributes)), compression: Compression::None };
+        let selection = Selection {
+            filter: filter.clone(),
+            healthy_only,
+            ..Selection::default()
+        };
+        let subscriber = Subscriber {
+            clusters,
+            filter,
+            attributes: Some(Box::new(attributes)),
+            compression: Compression::None,
+        };
         let is_same = |(service, client): &(ServiceNo, ClientNo)| {
-            self.registry.subscriber(*service, *client).is_some_and(|known| known.subscriber == subscriber)
+            self.registry
+                .subscriber(*service, *client)
+                .is_some_and(|known| known.subscriber == subscriber)
         };
         let (service, client) = match self.registry.numbers(&service, &client).filter(is_same) {
             // To subscribe again would cancel the push in flight.
@@ -49,12 +66,16 @@ impl Node {
                 registry.subscribe(&client, &service, subscriber)
             })?,
         };
-        self.polling.add((service, client), now.tick, now.tick + limits::POLLED_MILLIS);
+        self.polling.add(
+            (service, client),
+            now.tick,
+            now.tick + limits::POLLED_MILLIS,
+        );
         Ok(self.answer(now, service, client, selection))
     }
 
-    /// Handles the acknowledgement of a UDP push, and replies with the time since the change. Ignores it unless the
-    /// push is in flight and was sent to the IP address `from`.
+    /// Handles the acknowledgement of a UDP push, and replies with the time since the change.
+    /// Ignores it unless the push is in flight and was sent to the IP address `from`.
     pub(super) fn acked_by_udp(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Reply {
         let client = self.push.udp_subscriber(push).filter(|client| {
             let address = self.registry.client(*client).id.udp_address();
@@ -64,10 +85,13 @@ impl Node {
         Reply::Acked(client.and_then(|client| self.push.acked(now, client, Some(push), true)))
     }
 
-    /// Ends one batch of the UDP subscriptions whose clients have not polled for [`limits::POLLED_MILLIS`].
+    /// Ends one batch of the UDP subscriptions whose clients have not polled for
+    /// [`limits::POLLED_MILLIS`].
     pub(super) fn expire_unpolled(&mut self, now: Now) {
         for _ in 0..limits::SILENT_PER_POLL {
-            let Some(((service, client), last)) = self.polling.pop_due(now.tick) else { return };
+            let Some(((service, client), last)) = self.polling.pop_due(now.tick) else {
+                return;
+            };
             let end = last + limits::POLLED_MILLIS;
             if end > now.tick {
                 self.polling.add((service, client), last, end);
@@ -77,13 +101,26 @@ impl Node {
         }
     }
 
-    /// Panics unless each polling timer belongs to an existing UDP subscription, and is due before that expires.
+    /// Panics unless each polling timer belongs to an existing UDP subscription, and is due before
+    /// that expires.
     pub(super) fn assert_polling_invariants(&self) {
         for ((service, client), due) in self.polling.all() {
-            assert!(self.registry.subscriber(service, client).is_some(), "what is polled is subscribed to");
-            assert!(self.registry.client(client).id.is_address(), "a connection keeps its subscriptions by itself");
-            let last = self.polling.get((service, client)).expect("what is due has a last poll");
-            assert!(due <= *last + limits::POLLED_MILLIS, "looked at before it ends");
+            assert!(
+                self.registry.subscriber(service, client).is_some(),
+                "what is polled is subscribed to"
+            );
+            assert!(
+                self.registry.client(client).id.is_address(),
+                "a connection keeps its subscriptions by itself"
+            );
+            let last = self
+                .polling
+                .get((service, client))
+                .expect("what is due has a last poll");
+            assert!(
+                due <= *last + limits::POLLED_MILLIS,
+                "looked at before it ends"
+            );
         }
         self.polling.assert_invariants();
     }

@@ -1,4 +1,5 @@
-//! Subscriptions by polling: each rule, and random histories against a model that stores only the last poll.
+//! Subscriptions by polling: each rule, and random histories against a model that stores only the
+//! last poll.
 
 use std::{
     collections::BTreeMap,
@@ -26,9 +27,15 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
-        let mut scene =
-            Self { node: Node::new(SETTINGS, Membership::alone(NodeId(1), "n1:8848"), now, 0), now, answering: true };
+        let now = Now {
+            tick: Tick(0),
+            wall: 1_700_000_000_000,
+        };
+        let mut scene = Self {
+            node: Node::new(SETTINGS, Membership::alone(NodeId(1), "n1:8848"), now, 0),
+            now,
+            answering: true,
+        };
         scene.handle(Input::CeilingStored(u64::MAX / 2));
         scene
     }
@@ -40,7 +47,10 @@ impl Scene {
     }
 
     fn polls(&mut self, from: ([u8; 4], u16), service: &str, clusters: &str) -> EncodedList {
-        let poll = Poll { clusters: clusters.into(), ..poll(from.into(), service) };
+        let poll = Poll {
+            clusters: clusters.into(),
+            ..poll(from.into(), service)
+        };
         let reply = self.handle(Input::Poll(poll));
         self.node.listed(self.now, reply)
     }
@@ -48,11 +58,18 @@ impl Scene {
     fn register(&mut self, service: &str, instance: Instance) {
         let client = ClientId::address(&instance.ip, instance.port);
         let content = Published::One(instance);
-        self.handle(Input::write(client, key(service), WriteOperation::Register(content)));
+        self.handle(Input::write(
+            client,
+            key(service),
+            WriteOperation::Register(content),
+        ));
     }
 
     fn acknowledge(&mut self, from: impl Into<IpAddr>, push: &Push) -> bool {
-        let reply = self.handle(Input::AckedByUdp { from: from.into(), push: push.number });
+        let reply = self.handle(Input::AckedByUdp {
+            from: from.into(),
+            push: push.number,
+        });
         matches!(reply, Reply::Acked(Some(_)))
     }
 
@@ -65,7 +82,9 @@ impl Scene {
             self.node.poll_and_encode(self.now, &mut outputs);
             self.node.assert_invariants();
             for output in outputs {
-                let Output::Push(push) = output else { panic!("small lists") };
+                let Output::Push(push) = output else {
+                    panic!("small lists")
+                };
                 if self.answering {
                     let address = push.client.udp_address().expect("reached over UDP");
                     assert!(self.acknowledge(address.ip(), &push), "is waited for");
@@ -89,8 +108,17 @@ impl Scene {
 }
 
 fn poll(from: SocketAddr, service: &str) -> Poll {
-    let attributes = Attributes { agent: "Nacos-Java-Client:v1.4.8".into(), ..Attributes::default() };
-    Poll { from, attributes, service: key(service), clusters: "".into(), healthy_only: false }
+    let attributes = Attributes {
+        agent: "Nacos-Java-Client:v1.4.8".into(),
+        ..Attributes::default()
+    };
+    Poll {
+        from,
+        attributes,
+        service: key(service),
+        clusters: "".into(),
+        healthy_only: false,
+    }
 }
 
 fn key(name: &str) -> ServiceKey {
@@ -98,7 +126,12 @@ fn key(name: &str) -> ServiceKey {
 }
 
 fn instance(port: u16, cluster: &str) -> Instance {
-    Instance { ip: "10.9.9.9".into(), port, cluster: cluster.into(), ..Instance::default() }
+    Instance {
+        ip: "10.9.9.9".into(),
+        port,
+        cluster: cluster.into(),
+        ..Instance::default()
+    }
 }
 
 fn times(left: &[(Millis, Push)]) -> Vec<Millis> {
@@ -113,7 +146,9 @@ fn the_first_poll_is_answered_and_pushed_once_and_later_ones_are_answered() {
     assert_eq!(view.count, 1);
     let left = scene.until(5_000);
     assert_eq!(times(&left), [WINDOW]);
-    assert!(left[0].1.listed().list.stamp > view.stamp && left[0].1.listed().list.hosts == view.hosts);
+    assert!(
+        left[0].1.listed().list.stamp > view.stamp && left[0].1.listed().list.hosts == view.hosts
+    );
     for at in 1..5 {
         assert_eq!(scene.polls(A, "s", "").hosts, view.hosts);
         assert_eq!(times(&scene.until(5_000 + at * 10_000)), [0; 0]);
@@ -125,7 +160,10 @@ fn a_service_that_nobody_publishes_is_pushed_empty() {
     let mut scene = Scene::new();
     assert_eq!(scene.polls(A, "s", "").hosts, "[]");
     let left = scene.until(5_000);
-    assert_eq!((left.len(), &left[0].1.listed().list.hosts[..]), (1, &b"[]"[..]));
+    assert_eq!(
+        (left.len(), &left[0].1.listed().list.hosts[..]),
+        (1, &b"[]"[..])
+    );
     scene.register("s", instance(1, "c1"));
     assert_eq!(times(&scene.until(6_000)), [5_000], "at once");
 }
@@ -151,7 +189,11 @@ fn a_subscription_ends_a_while_after_its_last_poll_and_its_client_with_it() {
 #[test]
 fn a_client_that_publishes_outlives_its_subscriptions_and_the_other_way_round() {
     let mut scene = Scene::new();
-    let own = Instance { ip: "10.0.0.1".into(), port: 55_000, ..Instance::default() };
+    let own = Instance {
+        ip: "10.0.0.1".into(),
+        port: 55_000,
+        ..Instance::default()
+    };
     scene.polls(A, "s", "");
     scene.register("t", own);
     scene.until(29_999);
@@ -159,7 +201,11 @@ fn a_client_that_publishes_outlives_its_subscriptions_and_the_other_way_round() 
     scene.until(30_000);
     assert_eq!(scene.size(), (1, 0), "it still publishes");
     scene.polls(A, "s", "");
-    scene.handle(Input::write(ClientId::reached_at(A.into()), key("t"), WriteOperation::Deregister));
+    scene.handle(Input::write(
+        ClientId::reached_at(A.into()),
+        key("t"),
+        WriteOperation::Deregister,
+    ));
     assert_eq!(scene.size(), (1, 1), "it still subscribes");
     scene.until(60_000);
     assert_eq!(scene.size(), (0, 0));
@@ -183,8 +229,17 @@ fn another_filter_takes_the_place_of_the_old_one_without_a_push() {
 #[test]
 fn healthy_only_filters_the_answer_but_not_the_pushes() {
     let mut scene = Scene::new();
-    scene.register("s", Instance { healthy: false, ..instance(1, "c1") });
-    let poll = Poll { healthy_only: true, ..poll(A.into(), "s") };
+    scene.register(
+        "s",
+        Instance {
+            healthy: false,
+            ..instance(1, "c1")
+        },
+    );
+    let poll = Poll {
+        healthy_only: true,
+        ..poll(A.into(), "s")
+    };
     let reply = scene.handle(Input::Poll(poll));
     let view = scene.node.listed(scene.now, reply);
     assert_eq!(view.count, 0);
@@ -215,15 +270,25 @@ fn an_ack_counts_only_from_where_the_push_went() {
     let left = scene.until(WINDOW);
     let to = |from: ([u8; 4], u16)| {
         let client = ClientId::reached_at(from.into());
-        left.iter().find(|(_, push)| push.client == client).map(|(_, push)| push.clone()).expect("pushed")
+        left.iter()
+            .find(|(_, push)| push.client == client)
+            .map(|(_, push)| push.clone())
+            .expect("pushed")
     };
     let (to_a, to_b) = (to(A), to(B));
     assert!(!scene.acknowledge(B.0, &to_a), "of another subscriber");
     assert!(!scene.acknowledge([192, 0, 2, 1], &to_a), "of nobody");
     assert!(scene.acknowledge(A.0, &to_a));
     assert!(!scene.acknowledge(A.0, &to_a), "once");
-    assert_eq!(times(&scene.until(29_000)), [WINDOW + limits::UDP_ACK_MILLIS], "to the other one");
-    assert!(!scene.acknowledge(B.0, &to_b), "the resend has a number of its own");
+    assert_eq!(
+        times(&scene.until(29_000)),
+        [WINDOW + limits::UDP_ACK_MILLIS],
+        "to the other one"
+    );
+    assert!(
+        !scene.acknowledge(B.0, &to_b),
+        "the resend has a number of its own"
+    );
 }
 
 #[test]

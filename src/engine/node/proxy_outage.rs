@@ -1,25 +1,27 @@
 //! Tells a failed proxy from a dead client behind it (decision 60).
 //!
-//! A node sees the same broken connection in both cases. The difference is that a failed proxy breaks the connections of several
-//! providers at once. So the node waits a moment before it removes the instances of the first one. The other providers may be
-//! connected to other nodes, which report their broken connections to this one.
+//! A node sees the same broken connection in both cases. The difference is that a failed proxy
+//! breaks the connections of several providers at once. So the node waits a moment before it
+//! removes the instances of the first one. The other providers may be connected to other nodes,
+//! which report their broken connections to this one.
 //!
-//! A proxy may also carry one provider and many subscribers. Subscribers come and go all the time, so their connections
-//! show an outage only if very many break together.
+//! A proxy may also carry one provider and many subscribers. Subscribers come and go all the time,
+//! so their connections show an outage only if very many break together.
 
 use compact_str::CompactString;
 use roster_model::{ClientId, Millis, Tick};
 
 use crate::{registry::Registry, task::DelayedTasks};
 
-/// How long the node waits for a second provider. With the sync window and the push window, it must stay below half a second.
+/// How long the node waits for a second provider. With the sync window and the push window, it must
+/// stay below half a second.
 const CORRELATION_MILLIS: Millis = 250;
 /// An outage ends when no connection of a provider has broken for so long.
 const OUTAGE_MILLIS: Millis = 1_000;
 /// The most connections over which one process is expected to publish.
 const CONNECTIONS_PER_PROCESS: usize = 8;
-/// So many broken connections show an outage, even if they publish nothing. One process has fewer, including those for
-/// configs.
+/// So many broken connections show an outage, even if they publish nothing. One process has fewer,
+/// including those for configs.
 const OUTAGE_CONNECTIONS: usize = 2 * CONNECTIONS_PER_PROCESS;
 
 /// What identifies the process behind a connection. The protocol has no id for it.
@@ -34,13 +36,18 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// Identifies the process behind a client's connection by its SDK, its address and its first instance, to tell
-    /// whether broken connections belong to different processes. `None` if the client is unknown or publishes nothing.
+    /// Identifies the process behind a client's connection by its SDK, its address and its first
+    /// instance, to tell whether broken connections belong to different processes. `None` if the
+    /// client is unknown or publishes nothing.
     pub(super) fn of(client: &ClientId, registry: &Registry) -> Option<Self> {
         let client = registry.client_no(client)?;
         let service = registry.next_published(client, None)?;
         let publisher = registry.publisher(service, client)?;
-        let (ip, port) = publisher.instances().first().map(|first| (first.ip.clone(), first.port)).unwrap_or_default();
+        let (ip, port) = publisher
+            .instances()
+            .first()
+            .map(|first| (first.ip.clone(), first.port))
+            .unwrap_or_default();
         let is_dubbo = publisher
             .instances()
             .iter()
@@ -48,14 +55,20 @@ impl Provider {
             .flat_map(|first| first.metadata.iter())
             .any(|(key, _)| key.starts_with("dubbo"));
         let attributes = publisher.client.attributes();
-        Some(Self { machine: [attributes.agent.clone(), attributes.host.clone(), ip], port, is_dubbo })
+        Some(Self {
+            machine: [attributes.agent.clone(), attributes.host.clone(), ip],
+            port,
+            is_dubbo,
+        })
     }
 
-    /// Whether this connection and all `others` can belong to one process: they are few, have the same SDK and machine,
-    /// and publish the same port (Dubbo may have its own). If so, their breaking together is no sign of a failed proxy.
+    /// Whether this connection and all `others` can belong to one process: they are few, have the
+    /// same SDK and machine, and publish the same port (Dubbo may have its own). If so, their
+    /// breaking together is no sign of a failed proxy.
     fn may_share_process(&self, others: &[Self]) -> bool {
         let differs = |other: &Self| {
-            other.machine != self.machine || (other.is_dubbo == self.is_dubbo && other.port != self.port)
+            other.machine != self.machine
+                || (other.is_dubbo == self.is_dubbo && other.port != self.port)
         };
         others.len() < CONNECTIONS_PER_PROCESS && !others.iter().any(differs)
     }
@@ -75,7 +88,8 @@ struct BrokenConnections {
 enum ProxyState {
     /// So far, the broken connections do not show an outage.
     Suspect(BrokenConnections),
-    /// `reported` is when the outage began, or when this node last told the others of a broken connection.
+    /// `reported` is when the outage began, or when this node last told the others of a broken
+    /// connection.
     Failed { reported: Tick },
 }
 
@@ -84,12 +98,17 @@ enum ProxyState {
 pub(super) struct ProxyOutages(DelayedTasks<CompactString, ProxyState>);
 
 impl ProxyOutages {
-    /// Whether the other nodes must be told that this local connection broke. If so, the caller must tell them.
+    /// Whether the other nodes must be told that this local connection broke. If so, the caller
+    /// must tell them.
     ///
-    /// Once an outage is known, only one provider in each [`CORRELATION_MILLIS`] is reported. That is enough to keep
-    /// the outage from ending at the other nodes while a proxy closes its connections one after the other.
+    /// Once an outage is known, only one provider in each [`CORRELATION_MILLIS`] is reported. That
+    /// is enough to keep the outage from ending at the other nodes while a proxy closes its
+    /// connections one after the other.
     pub(super) fn claim_report(&mut self, now: Tick, client: &ClientId, is_provider: bool) -> bool {
-        let Some(ProxyState::Failed { reported }) = self.0.get_mut(client.host_port().0.into()) else { return true };
+        let Some(ProxyState::Failed { reported }) = self.0.get_mut(client.host_port().0.into())
+        else {
+            return true;
+        };
         let is_due = is_provider && now.since(*reported) >= CORRELATION_MILLIS;
         if is_due {
             *reported = now;
@@ -97,11 +116,12 @@ impl ProxyOutages {
         is_due
     }
 
-    /// Records a connection that broke behind a proxy. `provider` is `None` if it publishes nothing, and `waits` is
-    /// true for a provider of this node.
+    /// Records a connection that broke behind a proxy. `provider` is `None` if it publishes
+    /// nothing, and `waits` is true for a provider of this node.
     ///
-    /// The proxy counts as failed once the connections of different providers, or very many of any kind, have broken.
-    /// Then this returns the providers that waited for the verdict, including this one, and otherwise nothing.
+    /// The proxy counts as failed once the connections of different providers, or very many of any
+    /// kind, have broken. Then this returns the providers that waited for the verdict, including
+    /// this one, and otherwise nothing.
     pub(super) fn record(
         &mut self,
         now: Tick,
@@ -110,11 +130,22 @@ impl ProxyOutages {
         waits: bool,
     ) -> Vec<ClientId> {
         let proxy = CompactString::from(client.host_port().0);
-        let mut due = self.0.due(proxy.clone()).unwrap_or(now + CORRELATION_MILLIS);
+        let mut due = self
+            .0
+            .due(proxy.clone())
+            .unwrap_or(now + CORRELATION_MILLIS);
         let mut broken = match self.0.remove(proxy.clone()) {
             Some(failed @ ProxyState::Failed { .. }) => {
                 // The usual coming and going of subscribers must not prolong an outage for ever.
-                self.0.add(proxy, failed, if provider.is_some() { now + OUTAGE_MILLIS } else { due });
+                self.0.add(
+                    proxy,
+                    failed,
+                    if provider.is_some() {
+                        now + OUTAGE_MILLIS
+                    } else {
+                        due
+                    },
+                );
                 return Vec::from_iter(waits.then(|| client.clone()));
             }
             Some(ProxyState::Suspect(broken)) => broken,
@@ -122,9 +153,15 @@ impl ProxyOutages {
         };
         broken.count += 1;
         broken.waiting.extend(waits.then(|| client.clone()));
-        let is_other_process = provider.as_ref().is_some_and(|provider| !provider.may_share_process(&broken.providers));
+        let is_other_process = provider
+            .as_ref()
+            .is_some_and(|provider| !provider.may_share_process(&broken.providers));
         if is_other_process || broken.count >= OUTAGE_CONNECTIONS {
-            self.0.add(proxy, ProxyState::Failed { reported: now }, now + OUTAGE_MILLIS);
+            self.0.add(
+                proxy,
+                ProxyState::Failed { reported: now },
+                now + OUTAGE_MILLIS,
+            );
             return broken.waiting;
         }
         if provider.is_some() && broken.providers.is_empty() {
@@ -136,8 +173,9 @@ impl ProxyOutages {
         Vec::new()
     }
 
-    /// Forgets one proxy whose timer is due. If that proxy did not fail, returns the local clients whose connections
-    /// broke behind it: they are dead. The result may be empty although more timers are due.
+    /// Forgets one proxy whose timer is due. If that proxy did not fail, returns the local clients
+    /// whose connections broke behind it: they are dead. The result may be empty although more
+    /// timers are due.
     pub(super) fn pop_dead(&mut self, now: Tick) -> Vec<ClientId> {
         match self.0.pop_due(now) {
             Some((_, ProxyState::Suspect(broken))) => broken.waiting,
@@ -145,8 +183,8 @@ impl ProxyOutages {
         }
     }
 
-    /// When `pop_dead` must be called next: the earliest time at which the wait for more broken connections behind a
-    /// proxy ends, or an outage counts as over.
+    /// When `pop_dead` must be called next: the earliest time at which the wait for more broken
+    /// connections behind a proxy ends, or an outage counts as over.
     pub(super) fn next_due(&self) -> Option<Tick> {
         self.0.next_due()
     }

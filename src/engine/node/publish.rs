@@ -4,8 +4,8 @@
 
 use compact_str::format_compact;
 use roster_model::{
-    Cause, ClientId, ClusterVersion, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester,
-    ServiceKey, SteadyTime,
+    Cause, ClientId, ClusterVersion, HybridTime, Instance, InstanceId, Now, Publication, Published,
+    Requester, ServiceKey, SteadyTime,
 };
 
 use crate::{
@@ -29,11 +29,13 @@ pub struct Write {
 /// What a [`Write`] does.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WriteOperation {
-    /// Registers these instances, replacing the previous ones, until the client disconnects. Adds an IP-port client.
+    /// Registers these instances, replacing the previous ones, until the client disconnects. Adds
+    /// an IP-port client.
     Register(Published),
     /// Registers instances that expire without heartbeats. The registration counts as one.
     RegisterBeating(Box<Instance>),
-    /// A heartbeat: the client's instances are healthy. If it has none, this instance is registered.
+    /// A heartbeat: the client's instances are healthy. If it has none, this instance is
+    /// registered.
     Beat(Option<Box<Instance>>),
     /// Deregisters the client's instances. An IP-port client is removed with its last publication.
     Deregister,
@@ -49,50 +51,79 @@ impl WriteOperation {
 impl Input {
     /// Builds the input for a registration, heartbeat or deregistration, without a named requester.
     pub fn write(client: ClientId, service: ServiceKey, what: WriteOperation) -> Self {
-        Self::Write(Write { client, service, what, by: None })
+        Self::Write(Write {
+            client,
+            service,
+            what,
+            by: None,
+        })
     }
 
-    /// Builds the input that deregisters a client's instances of a service. `by` is recorded as the cause.
+    /// Builds the input that deregisters a client's instances of a service. `by` is recorded as the
+    /// cause.
     pub fn deregister(client: ClientId, service: ServiceKey, by: Requester) -> Self {
-        Self::Write(Write { client, service, what: WriteOperation::Deregister, by: Some(Box::new(by)) })
+        Self::Write(Write {
+            client,
+            service,
+            what: WriteOperation::Deregister,
+            by: Some(Box::new(by)),
+        })
     }
 }
 
 impl Node {
-    /// Applies a registration, heartbeat or deregistration, and ends the overrides of instances that it removes. This
-    /// node becomes the owner if the client uses HTTP. If the client may have left during a pause of this node, the
-    /// write is returned unapplied in [`Reply::InDoubt`].
+    /// Applies a registration, heartbeat or deregistration, and ends the overrides of instances
+    /// that it removes. This node becomes the owner if the client uses HTTP. If the client may have
+    /// left during a pause of this node, the write is returned unapplied in [`Reply::InDoubt`].
     pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
         self.detect_pause(now);
-        if self.registry.connected(&write.client).is_ok_and(|client| self.is_in_doubt(client)) {
+        if self
+            .registry
+            .connected(&write.client)
+            .is_ok_and(|client| self.is_in_doubt(client))
+        {
             return Ok(Reply::InDoubt(Box::new(write)));
         }
-        let Write { client, service, what, by } = write;
+        let Write {
+            client,
+            service,
+            what,
+            by,
+        } = write;
         if client.is_address() {
             self.claim(now, &client, &service);
         }
         let overridden = self.registry.overridden(&service, &client);
         let reply = match what {
-            WriteOperation::Register(content) => self.register(now, &client, &service, content, false),
+            WriteOperation::Register(content) => {
+                self.register(now, &client, &service, content, false)
+            }
             WriteOperation::RegisterBeating(instance) => {
                 self.register(now, &client, &service, Published::One(*instance), true)
             }
             WriteOperation::Beat(instance) => self.beat(now, &client, &service, instance),
-            WriteOperation::Deregister => {
-                self.deregister(now, &client, &service, by.map_or_else(|| Cause::of_write(&client), Cause::Request))
-            }
+            WriteOperation::Deregister => self.deregister(
+                now,
+                &client,
+                &service,
+                by.map_or_else(|| Cause::of_write(&client), Cause::Request),
+            ),
         };
         if let Some(before) = overridden {
-            self.change(now, Cause::Client, |registry| registry.end_overrides(&service, &before, None));
+            self.change(now, Cause::Client, |registry| {
+                registry.end_overrides(&service, &before, None)
+            });
         }
         reply
     }
 
-    /// Registers the client's instances, replacing its previous ones. A `beating` registration expires without heartbeats. Any
-    /// other one ends when the client disconnects or deregisters it.
+    /// Registers the client's instances, replacing its previous ones. A `beating` registration
+    /// expires without heartbeats. Any other one ends when the client disconnects or deregisters
+    /// it.
     ///
-    /// A batch also ends the leased publications of the program's previous connection that share an address with it.
-    /// SDKs deregister a part of a batch by registering the rest, and the old batch would keep that part listed.
+    /// A batch also ends the leased publications of the program's previous connection that share an
+    /// address with it. SDKs deregister a part of a batch by registering the rest, and the old
+    /// batch would keep that part listed.
     pub(super) fn register(
         &mut self,
         now: Now,
@@ -101,18 +132,29 @@ impl Node {
         mut content: Published,
         beating: bool,
     ) -> Result<Reply, NodeError> {
-        self.require_version(ClusterVersion::of_service(&service.namespace, &service.group, &service.name))?;
+        self.require_version(ClusterVersion::of_service(
+            &service.namespace,
+            &service.group,
+            &service.name,
+        ))?;
         let published = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank(now, client, service, &content);
         let is_batch = matches!(content, Published::Batch(_));
-        let publication = Publication { published, rank, beating, content };
+        let publication = Publication {
+            published,
+            rank,
+            beating,
+            content,
+        };
         let register = |registry: &mut Registry| registry.register(client, service, publication);
         let (service, client) = self.change(now, Cause::of_write(client), register)?;
-        // SDKs deregister a part of a batch by registering the rest. The whole batch may still be held from their last connection.
+        // SDKs deregister a part of a batch by registering the rest. The whole batch may still be
+        // held from their last connection.
         if is_batch && let Some(publisher) = self.registry.publisher(service, client) {
             self.end_predecessors(now, service, &publisher);
         }
-        // Not left to the changes of the registry: the same content again is no change, but it may begin or stop to beat.
+        // Not left to the changes of the registry: the same content again is no change, but it may
+        // begin or stop to beat.
         if beating {
             self.beats.watch(now.tick, service, client, &self.registry);
             self.beats.confirm(service, client);
@@ -122,22 +164,37 @@ impl Node {
         Ok(Reply::Done)
     }
 
-    /// The rank of a new registration, which decides what lists show if two clients publish the same address. It is the
-    /// rank that the client's publication already has, or else the time at which the client connected. It is raised
-    /// above other clients' known publications of these addresses, so that the client reads what it wrote.
-    fn rank(&self, now: Now, id: &ClientId, service: &ServiceKey, content: &Published) -> SteadyTime {
+    /// The rank of a new registration, which decides what lists show if two clients publish the
+    /// same address. It is the rank that the client's publication already has, or else the time at
+    /// which the client connected. It is raised above other clients' known publications of these
+    /// addresses, so that the client reads what it wrote.
+    fn rank(
+        &self,
+        now: Now,
+        id: &ClientId,
+        service: &ServiceKey,
+        content: &Published,
+    ) -> SteadyTime {
         let client = self.registry.client_no(id);
-        let connected = self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));
-        let Some(service) = self.registry.find(service) else { return connected };
+        let connected =
+            self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));
+        let Some(service) = self.registry.find(service) else {
+            return connected;
+        };
         let before = client.and_then(|client| self.registry.publisher(service, client));
         let rank = before.map_or(connected, |before| before.publication.rank);
-        // The request is newer than all that this node knows, and its client must read what it wrote.
+        // The request is newer than all that this node knows, and its client must read what it
+        // wrote.
         let others = self.registry.overlapping(service, id, content.instances());
-        others.iter().map(|other| other.publication.rank.next()).fold(rank, SteadyTime::max)
+        others
+            .iter()
+            .map(|other| other.publication.rank.next())
+            .fold(rank, SteadyTime::max)
     }
 
-    /// Removes what a client publishes for a service, and replies whether there was anything. An HTTP client is removed
-    /// with its last publication, unless it subscribes. Fails if a gRPC client is no longer connected.
+    /// Removes what a client publishes for a service, and replies whether there was anything. An
+    /// HTTP client is removed with its last publication, unless it subscribes. Fails if a gRPC
+    /// client is no longer connected.
     fn deregister(
         &mut self,
         now: Now,
@@ -149,7 +206,9 @@ impl Node {
         if !is_address {
             self.registry.connected(client)?;
         }
-        let Some(numbers) = self.registry.numbers(service, client) else { return Ok(Reply::Deregistered(false)) };
+        let Some(numbers) = self.registry.numbers(service, client) else {
+            return Ok(Reply::Deregistered(false));
+        };
         if let Cause::Request(_) = cause {
             self.remember_deregistration(now, client, service);
         }
@@ -164,9 +223,14 @@ impl Node {
         Ok(Reply::Deregistered(any))
     }
 
-    /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos generator `snowflake`). Returns
-    /// the time of the registration.
-    pub(super) fn generate_ids(&mut self, now: Now, service: &ServiceKey, instances: &mut [Instance]) -> HybridTime {
+    /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos
+    /// generator `snowflake`). Returns the time of the registration.
+    pub(super) fn generate_ids(
+        &mut self,
+        now: Now,
+        service: &ServiceKey,
+        instances: &mut [Instance],
+    ) -> HybridTime {
         let published = self.clock.lock().issue(now, HybridTime::default());
         let node = self.cluster().this.node.0 as u16;
         for (index, instance) in instances.iter_mut().enumerate() {

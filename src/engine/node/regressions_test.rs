@@ -23,12 +23,22 @@ fn deliver_heartbeat(nodes: &mut Nodes, change: impl FnOnce(&mut Heartbeat)) {
     let members = &mut node(nodes, THIRD).members;
     members.hurry_heartbeats(now.tick);
     let (_, mut message) = members.due_heartbeats_and_acks(now, now.wall, 0).remove(0);
-    let Message::Heartbeat(heartbeat) = &mut message else { panic!("a heartbeat") };
+    let Message::Heartbeat(heartbeat) = &mut message else {
+        panic!("a heartbeat")
+    };
     change(heartbeat);
-    nodes.handle(OWNER, Input::Peer { address: address(THIRD), from: nodes.cluster(THIRD).this, message });
+    nodes.handle(
+        OWNER,
+        Input::Peer {
+            address: address(THIRD),
+            from: nodes.cluster(THIRD).this,
+            message,
+        },
+    );
 }
 
-/// Restarts `OWNER` with a publication that only its journal has, after `change` has edited that journal.
+/// Restarts `OWNER` with a publication that only its journal has, after `change` has edited that
+/// journal.
 fn restarted_with_journal(change: impl FnOnce(&mut Nodes)) -> Nodes {
     let mut nodes = Nodes::start(3);
     nodes.publish(OWNER, "client", "s", 80);
@@ -48,9 +58,26 @@ fn a_delayed_write_has_the_version_of_its_arrival() {
     let received = node(&mut nodes, OWNER).steady_time(now);
     nodes.pass(1_000);
     let client = ClientId::address("10.0.0.1", 80);
-    let write = Write { client: client.clone(), service: key("s"), what: WriteOperation::Register(one(80)), by: None };
-    nodes.handle(OWNER, Input::Forwarded { valid: received..received + 3_000, write });
-    assert_eq!(state_at(&mut nodes, OWNER, client).expect("is published").version.time, received);
+    let write = Write {
+        client: client.clone(),
+        service: key("s"),
+        what: WriteOperation::Register(one(80)),
+        by: None,
+    };
+    nodes.handle(
+        OWNER,
+        Input::Forwarded {
+            valid: received..received + 3_000,
+            write,
+        },
+    );
+    assert_eq!(
+        state_at(&mut nodes, OWNER, client)
+            .expect("is published")
+            .version
+            .time,
+        received
+    );
 }
 
 /// Its caller has long given up, and may have deregistered the instance at another node.
@@ -61,9 +88,20 @@ fn a_write_that_waited_too_long_is_refused() {
     let received = node(&mut nodes, OWNER).steady_time(now);
     nodes.pass(4_000);
     let client = ClientId::address("10.0.0.1", 80);
-    let write = Write { client, service: key("s"), what: WriteOperation::Register(one(80)), by: None };
+    let write = Write {
+        client,
+        service: key("s"),
+        what: WriteOperation::Register(one(80)),
+        by: None,
+    };
     let now = nodes.now();
-    let reply = node(&mut nodes, OWNER).handle(now, Input::Forwarded { valid: received..received + 3_000, write });
+    let reply = node(&mut nodes, OWNER).handle(
+        now,
+        Input::Forwarded {
+            valid: received..received + 3_000,
+            write,
+        },
+    );
     assert!(matches!(reply, Err(NodeError::Late)));
     assert_eq!(nodes.counts("s"), [0; 3]);
 }
@@ -72,7 +110,13 @@ fn a_write_that_waited_too_long_is_refused() {
 fn a_delayed_heartbeat_does_not_make_a_serving_member_load_again() {
     let mut nodes = Nodes::start(3);
     deliver_heartbeat(&mut nodes, |heartbeat| heartbeat.phase = Phase::Loading);
-    assert!(nodes.cluster(OWNER).peers.iter().all(|peer| peer.phase == Phase::Serving));
+    assert!(
+        nodes
+            .cluster(OWNER)
+            .peers
+            .iter()
+            .all(|peer| peer.phase == Phase::Serving)
+    );
 }
 
 /// The other member may have accepted a write that it could not forward.
@@ -82,9 +126,14 @@ fn http_clients_register_again_after_a_member_dies_or_returns() {
         let mut nodes = Nodes::start(3);
         nodes.register_beating(80..81);
         let client = ClientId::address("10.0.0.1", 80);
-        let owner = (0..3).find(|index| nodes.count(*index, "s") == 1).expect("one has it");
+        let owner = (0..3)
+            .find(|index| nodes.count(*index, "s") == 1)
+            .expect("one has it");
         let beat = Input::write(client, key("s"), WriteOperation::Beat(None));
-        assert!(matches!(nodes.handle(owner, beat.clone()), Reply::Beat(Beat::Alive { .. })));
+        assert!(matches!(
+            nodes.handle(owner, beat.clone()),
+            Reply::Beat(Beat::Alive { .. })
+        ));
         if dies {
             nodes.kill((owner + 1) % 3);
         } else {
@@ -93,16 +142,28 @@ fn http_clients_register_again_after_a_member_dies_or_returns() {
         nodes.pass(4_000);
         nodes.mend();
         nodes.pass(2_000);
-        assert!(matches!(nodes.handle(owner, beat), Reply::Beat(Beat::Unknown)), "dies: {dies}");
+        assert!(
+            matches!(nodes.handle(owner, beat), Reply::Beat(Beat::Unknown)),
+            "dies: {dies}"
+        );
     }
 }
 
 #[test]
 fn a_connection_outranks_earlier_ones_after_the_steady_clock_was_replaced() {
     let (mut nodes, own) = replicated();
-    deliver_heartbeat(&mut nodes, |heartbeat| heartbeat.steady = heartbeat.steady + 100_000);
-    let id = PublicationId { client: "earlier".into(), ..own.id.clone() };
-    let mut earlier = PublicationState { id, owner: nodes.cluster(THIRD).this, ..own };
+    deliver_heartbeat(&mut nodes, |heartbeat| {
+        heartbeat.steady = heartbeat.steady + 100_000
+    });
+    let id = PublicationId {
+        client: "earlier".into(),
+        ..own.id.clone()
+    };
+    let mut earlier = PublicationState {
+        id,
+        owner: nodes.cluster(THIRD).this,
+        ..own
+    };
     earlier.version.node = earlier.owner.node;
     let publication = earlier.publication.as_mut().expect("is published");
     let rank = publication.rank + 50_000;
@@ -139,10 +200,21 @@ fn a_serving_node_asks_others_for_a_member_that_it_has_never_reached() {
 #[test]
 fn a_clock_that_waited_at_its_ceiling_asks_for_one_that_is_high_enough() {
     let stored = EPOCH + 3_600_000;
-    let mut node =
-        Node::new(SETTINGS, Membership::alone(NodeId(1), address(0)), Now { tick: Tick(0), wall: EPOCH }, stored);
-    let resumed = Now { tick: Tick(60_000), wall: EPOCH + 60_000 };
-    node.handle(resumed, Input::CeilingStored(stored + 10_000)).expect("never refused");
+    let mut node = Node::new(
+        SETTINGS,
+        Membership::alone(NodeId(1), address(0)),
+        Now {
+            tick: Tick(0),
+            wall: EPOCH,
+        },
+        stored,
+    );
+    let resumed = Now {
+        tick: Tick(60_000),
+        wall: EPOCH + 60_000,
+    };
+    node.handle(resumed, Input::CeilingStored(stored + 10_000))
+        .expect("never refused");
     assert!(matches!(node.outputs[..], [Output::Ceiling(wanted)] if wanted > stored + 59_000));
 }
 
@@ -159,10 +231,17 @@ fn the_node_of_a_successor_ends_longer_leases_elsewhere() {
             nodes.lost = is_sync;
         }
         nodes.pass(3_000);
-        nodes.handle(REPLICA, Input::write("successor".into(), key("s"), WriteOperation::Deregister));
+        nodes.handle(
+            REPLICA,
+            Input::write("successor".into(), key("s"), WriteOperation::Deregister),
+        );
         nodes.lost = |_| false;
         nodes.pass(8_000);
-        assert_eq!(nodes.counts("s"), [0; 2], "late: {arrives_after_deregistration}");
+        assert_eq!(
+            nodes.counts("s"),
+            [0; 2],
+            "late: {arrives_after_deregistration}"
+        );
     }
 }
 
@@ -190,7 +269,10 @@ fn a_jump_of_the_hybrid_clock_does_not_count_as_downtime() {
 fn a_corrected_rank_from_the_journal_makes_a_later_publication() {
     let mut stored = None;
     let mut nodes = restarted_with_journal(|nodes| {
-        let publication = nodes.kept[OWNER].1[0].publication.as_mut().expect("is published");
+        let publication = nodes.kept[OWNER].1[0]
+            .publication
+            .as_mut()
+            .expect("is published");
         publication.rank = publication.rank + 3_600_000;
         stored = Some(publication.published);
     });
@@ -203,7 +285,11 @@ fn a_newer_state_does_not_shorten_a_lease() {
     let (mut nodes, state) = replicated();
     nodes.kill(OWNER);
     nodes.pass(4_000);
-    let newer = PublicationState { version: state.version.silent(state.owner.node), lease: Some(1_000), ..state };
+    let newer = PublicationState {
+        version: state.version.silent(state.owner.node),
+        lease: Some(1_000),
+        ..state
+    };
     deliver(&mut nodes, THIRD, REPLICA, newer);
     nodes.pass(5_000);
     assert_eq!(nodes.count(REPLICA, "s"), 1);
@@ -223,7 +309,8 @@ fn leases_do_not_run_while_no_node_serves() {
     assert_eq!(nodes.count(OWNER, "s"), 1);
 }
 
-/// The subscriber may come from the silent member, whose clock may be ahead. It then ignores the first list.
+/// The subscriber may come from the silent member, whose clock may be ahead. It then ignores the
+/// first list.
 #[test]
 fn a_list_is_pushed_again_if_a_member_was_silent_at_the_subscription() {
     let pushes = |is_cut| {
@@ -245,7 +332,14 @@ fn a_list_is_pushed_again_if_a_member_was_silent_at_the_subscription() {
         );
         for _ in 0..120 {
             nodes.pass(1_000);
-            nodes.handle(0, Input::Acked { client: "client".into(), push: None, success: true });
+            nodes.handle(
+                0,
+                Input::Acked {
+                    client: "client".into(),
+                    push: None,
+                    success: true,
+                },
+            );
             nodes.mend();
         }
         nodes.stats(0).pushes.sent

@@ -1,4 +1,5 @@
-//! Clients that move to another node: their instances stay, and do not come back after they are deregistered.
+//! Clients that move to another node: their instances stay, and do not come back after they are
+//! deregistered.
 
 use roster_model::{Attributes, CloseReason, Instance, Published, limits};
 use roster_wire::peer::Message;
@@ -7,17 +8,27 @@ use super::*;
 use crate::node::nodes_test::{LEASE, Nodes, key, one};
 
 fn batch(ports: &[u16]) -> Published {
-    let instance = |port: &u16| Instance { ip: "10.0.0.1".into(), port: *port, ..Instance::default() };
+    let instance = |port: &u16| Instance {
+        ip: "10.0.0.1".into(),
+        port: *port,
+        ..Instance::default()
+    };
     Published::Batch(ports.iter().map(instance).collect())
 }
 
 fn register(nodes: &mut Nodes, index: usize, client: &str, content: Published) {
     nodes.handle(index, Input::Connect(client.into(), Default::default()));
-    nodes.handle(index, Input::write(client.into(), key("s"), WriteOperation::Register(content)));
+    nodes.handle(
+        index,
+        Input::write(client.into(), key("s"), WriteOperation::Register(content)),
+    );
 }
 
 fn deregister(nodes: &mut Nodes, index: usize, client: &str) {
-    nodes.handle(index, Input::write(client.into(), key("s"), WriteOperation::Deregister));
+    nodes.handle(
+        index,
+        Input::write(client.into(), key("s"), WriteOperation::Deregister),
+    );
 }
 
 /// Kills a node, which soon starts again with what it has on disk.
@@ -34,7 +45,12 @@ fn a_deregistered_instance_is_gone_after_a_restart() {
     let ends: [fn(&mut Nodes, usize); 3] = [
         |nodes, index| deregister(nodes, index, "new"),
         // As when a permission is revoked.
-        |nodes, index| drop(nodes.handle(index, Input::Disconnect("new".into(), CloseReason::TransportEnded))),
+        |nodes, index| {
+            drop(nodes.handle(
+                index,
+                Input::Disconnect("new".into(), CloseReason::TransportEnded),
+            ))
+        },
         |nodes, index| register(nodes, index, "new", one(2)),
     ];
     for (case, end) in ends.into_iter().enumerate() {
@@ -48,11 +64,19 @@ fn a_deregistered_instance_is_gone_after_a_restart() {
             nodes.pass(1_000);
             end(&mut nodes, count - 1);
             let left = usize::from(case == 2);
-            assert_eq!(nodes.count(count - 1, "s"), left, "case {case}: at once where the client is connected");
+            assert_eq!(
+                nodes.count(count - 1, "s"),
+                left,
+                "case {case}: at once where the client is connected"
+            );
             nodes.pass(1_000);
             assert_eq!(nodes.counts("s"), vec![left; count], "case {case}");
             restart(&mut nodes, 0);
-            assert_eq!(nodes.counts("s"), vec![left; count], "case {case}, after another restart");
+            assert_eq!(
+                nodes.counts("s"),
+                vec![left; count],
+                "case {case}, after another restart"
+            );
         }
     }
 }
@@ -113,13 +137,21 @@ fn a_client_of_a_node_that_was_only_cut_off_comes_back() {
     nodes.pass(1_000);
     deregister(&mut nodes, 1, "two");
     nodes.pass(1_000);
-    assert_eq!(nodes.counts("s"), [1, 0, 0], "the others took the first client for lost");
+    assert_eq!(
+        nodes.counts("s"),
+        [1, 0, 0],
+        "the others took the first client for lost"
+    );
     nodes.mend();
     nodes.pass(8_000);
     assert_eq!(nodes.counts("s"), [1; 3]);
     let differences = nodes.sum(|counts| counts.differences);
     nodes.pass(LEASE);
-    assert_eq!((nodes.counts("s"), nodes.sum(|counts| counts.differences)), (vec![1; 3], differences), "for good");
+    assert_eq!(
+        (nodes.counts("s"), nodes.sum(|counts| counts.differences)),
+        (vec![1; 3], differences),
+        "for good"
+    );
 }
 
 #[test]
@@ -141,7 +173,11 @@ fn a_node_that_was_cut_off_hears_of_the_new_registration_before_it_removes_the_o
     nodes.mend();
     nodes.cut(1, 0);
     nodes.pass(1_000);
-    assert_eq!(nodes.count(1, "s"), 1, "the removal of the old one brought the new one along");
+    assert_eq!(
+        nodes.count(1, "s"),
+        1,
+        "the removal of the old one brought the new one along"
+    );
     nodes.mend();
     for _ in 0..80 {
         nodes.pass(100);
@@ -154,7 +190,12 @@ fn a_node_that_was_cut_off_hears_of_the_new_registration_before_it_removes_the_o
 
 #[test]
 fn a_batch_is_replaced_when_some_of_its_addresses_are_registered_again() {
-    for (again, held) in [(vec![1, 2, 3], 0), (vec![2, 1], 0), (vec![2], 0), (vec![3], 2)] {
+    for (again, held) in [
+        (vec![1, 2, 3], 0),
+        (vec![2, 1], 0),
+        (vec![2], 0),
+        (vec![3], 2),
+    ] {
         let mut nodes = Nodes::start(1);
         register(&mut nodes, 0, "old", batch(&[1, 2]));
         restart(&mut nodes, 0);
@@ -168,13 +209,22 @@ fn a_batch_is_replaced_when_some_of_its_addresses_are_registered_again() {
 #[test]
 fn another_client_with_the_same_address_does_not_end_a_lease() {
     // It was connected at the same time, it is on another host, or it was at the same node.
-    for (before, host) in [(Some((1, "two")), ""), (None, "10.0.0.2"), (Some((0, "former")), "")] {
+    for (before, host) in [
+        (Some((1, "two")), ""),
+        (None, "10.0.0.2"),
+        (Some((0, "former")), ""),
+    ] {
         let mut nodes = Nodes::start(3);
         register(&mut nodes, 0, "one", one(1));
-        before.into_iter().for_each(|(index, client)| register(&mut nodes, index, client, one(1)));
+        before
+            .into_iter()
+            .for_each(|(index, client)| register(&mut nodes, index, client, one(1)));
         nodes.pass(2_000);
         restart(&mut nodes, 0);
-        nodes.handle(1, Input::Connect("two".into(), Attributes::default().on_host(host)));
+        nodes.handle(
+            1,
+            Input::Connect("two".into(), Attributes::default().on_host(host)),
+        );
         register(&mut nodes, 1, "two", one(1));
         deregister(&mut nodes, 1, "two");
         nodes.pass(1_000);
@@ -182,8 +232,8 @@ fn another_client_with_the_same_address_does_not_end_a_lease() {
     }
 }
 
-/// Node 0 does not run for a while, and then finds the connection of "old" closed. Before that comes the answer to a detection request that
-/// was sent so long ago.
+/// Node 0 does not run for a while, and then finds the connection of "old" closed. Before that
+/// comes the answer to a detection request that was sent so long ago.
 fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes)) -> Nodes {
     let mut nodes = Nodes::start(3);
     register(&mut nodes, 0, "old", one(1));
@@ -195,8 +245,17 @@ fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes
     nodes.nodes[0] = paused;
     // Its last request waited too.
     register(&mut nodes, 0, "old", batch(&[1]));
-    nodes.handle(0, Input::DetectionAnswered { client: "old".into(), sent: Tick(nodes.tick.0 - probed) });
-    nodes.handle(0, Input::Disconnect("old".into(), CloseReason::TransportBroke));
+    nodes.handle(
+        0,
+        Input::DetectionAnswered {
+            client: "old".into(),
+            sent: Tick(nodes.tick.0 - probed),
+        },
+    );
+    nodes.handle(
+        0,
+        Input::Disconnect("old".into(), CloseReason::TransportBroke),
+    );
     nodes.pass(1_000);
     nodes
 }
@@ -208,9 +267,17 @@ fn a_connection_that_ended_during_a_pause_leaves_a_lease() {
     assert_eq!(nodes.counts("s"), [1; 3]);
     nodes.pass(3_000);
     assert_eq!(nodes.counts("s"), [0; 3], "it runs from the pause");
-    assert_eq!([0, 1, 2].map(|index| nodes.stats(index).size.clients), [0, 1, 0], "only the second one is left");
+    assert_eq!(
+        [0, 1, 2].map(|index| nodes.stats(index).size.clients),
+        [0, 1, 0],
+        "only the second one is left"
+    );
     let mut nodes = closed_after_a_pause(40_000, 40_000, |_| {});
-    assert_eq!(nodes.counts("s"), [1, 0, 0], "it is over, but the paused node may lack a successor");
+    assert_eq!(
+        nodes.counts("s"),
+        [1, 0, 0],
+        "it is over, but the paused node may lack a successor"
+    );
     nodes.pass(7_000);
     assert_eq!(nodes.counts("s"), [0; 3], "the node has caught up");
 }
@@ -227,7 +294,11 @@ fn a_paused_node_does_not_keep_what_its_client_deregistered_elsewhere() {
         deregister(nodes, 1, "new");
         nodes.pass(200);
     }
-    assert_eq!(closed_after_a_pause(6_000, 6_000, moves_and_deregisters).counts("s"), [0; 3], "during the pause");
+    assert_eq!(
+        closed_after_a_pause(6_000, 6_000, moves_and_deregisters).counts("s"),
+        [0; 3],
+        "during the pause"
+    );
     let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
     moves_and_deregisters(&mut nodes);
     assert_eq!(nodes.counts("s"), [0; 3], "after it");
@@ -253,8 +324,17 @@ fn a_lease_does_not_end_while_its_client_may_be_behind_a_short_cut() {
 #[test]
 fn a_request_that_is_handled_after_its_connection_does_not_end_the_lease() {
     let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
-    let (now, write) = (nodes.now(), Input::write("old".into(), key("s"), WriteOperation::Register(one(2))));
-    assert!(nodes.nodes[0].as_mut().expect("runs").handle(now, write).is_err());
+    let (now, write) = (
+        nodes.now(),
+        Input::write("old".into(), key("s"), WriteOperation::Register(one(2))),
+    );
+    assert!(
+        nodes.nodes[0]
+            .as_mut()
+            .expect("runs")
+            .handle(now, write)
+            .is_err()
+    );
     nodes.pass(LEASE);
     assert_eq!(nodes.counts("s"), [0; 3]);
 }

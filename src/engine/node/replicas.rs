@@ -1,6 +1,8 @@
 //! Replicas of publications that other nodes own. They enter the same registry as local ones.
 
-use roster_model::{Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits};
+use roster_model::{
+    Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits,
+};
 
 use crate::{
     node::Node,
@@ -8,11 +10,12 @@ use crate::{
 };
 
 impl Node {
-    /// Applies a state that has won the merge, from another node or from the journal: updates or removes the replica in
-    /// the registry, and records its version.
+    /// Applies a state that has won the merge, from another node or from the journal: updates or
+    /// removes the replica in the registry, and records its version.
     ///
-    /// It also stops the local heartbeat timer, because the owner now expects the heartbeats, and corrects local ranks
-    /// that are too low. If a client made the change, it ends the overrides of the removed instances.
+    /// It also stops the local heartbeat timer, because the owner now expects the heartbeats, and
+    /// corrects local ranks that are too low. If a client made the change, it ends the overrides of
+    /// the removed instances.
     pub(super) fn learn(&mut self, now: Now, state: &PublicationState) {
         let PublicationId { client, service } = &state.id;
         self.correct_ranks(now, state);
@@ -20,20 +23,34 @@ impl Node {
             // Its owner expects its heartbeats.
             self.beats.forget(service, client);
         }
-        // For the flight recorder, a publication of this node's previous incarnation is loaded data, not a new event.
+        // For the flight recorder, a publication of this node's previous incarnation is loaded
+        // data, not a new event.
         let is_kept = state.publication.is_some() && state.owner.node == self.cluster().this.node;
         let cause = if self.loading.is_some() || is_kept {
             Cause::Loaded
         } else {
-            Cause::Reported(state.owner.node, state.ended.clone().filter(|_| state.publication.is_none()).map(Box::new))
+            Cause::Reported(
+                state.owner.node,
+                state
+                    .ended
+                    .clone()
+                    .filter(|_| state.publication.is_none())
+                    .map(Box::new),
+            )
         };
         // A change gets a later revision than the time at which it happened, on every node.
         if !self.clock.lock().is_skewed(now, state.version.heard) {
             self.registry.advance(now.tick, state.version.heard);
         }
         let is_by_client = state.publication.is_some()
-            || matches!(state.ended, Some(Cause::Client | Cause::Request(_) | Cause::Origin(_)));
-        let overridden = self.registry.overridden(service, client).filter(|_| is_by_client);
+            || matches!(
+                state.ended,
+                Some(Cause::Client | Cause::Request(_) | Cause::Origin(_))
+            );
+        let overridden = self
+            .registry
+            .overridden(service, client)
+            .filter(|_| is_by_client);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {
                 registry.connect(client, state.attributes.clone());
@@ -44,35 +61,56 @@ impl Node {
                 None
             }
         };
-        self.distro.record_replica(now.tick, state, location, &self.registry, &mut self.members);
+        self.distro
+            .record_replica(now.tick, state, location, &self.registry, &mut self.members);
         if let Some(before) = overridden {
             let cause = Cause::Reported(state.owner.node, None);
             let at = Some(state.version.time);
-            self.change(now, cause, |registry| registry.end_overrides(service, &before, at));
+            self.change(now, cause, |registry| {
+                registry.end_overrides(service, &before, at)
+            });
         }
     }
 
-    /// Raises the ranks of local gRPC publications that `state` would hide although their clients connected later, and
-    /// replicates them. Ranks are too low if they come from a steady clock that this node has since given up, because
-    /// the other nodes restarted without it.
+    /// Raises the ranks of local gRPC publications that `state` would hide although their clients
+    /// connected later, and replicates them. Ranks are too low if they come from a steady clock
+    /// that this node has since given up, because the other nodes restarted without it.
     fn correct_ranks(&mut self, now: Now, state: &PublicationState) {
         let key = &state.id.service;
-        let Some((service, theirs)) = self.registry.find(key).zip(state.publication.as_ref()) else { return };
-        for own in self.registry.overlapping(service, &state.id.client, theirs.content.instances()) {
+        let Some((service, theirs)) = self.registry.find(key).zip(state.publication.as_ref())
+        else {
+            return;
+        };
+        for own in self
+            .registry
+            .overlapping(service, &state.id.client, theirs.content.instances())
+        {
             let rank = self.steady_time(own.client.since);
-            let is_misranked = own.publication.rank <= theirs.rank && theirs.rank + limits::STEADY_SKEW_MILLIS < rank;
-            let is_connected = |client| !own.client.id.is_address() && self.distro.owns((service, client));
-            if is_misranked && self.registry.client_no(&own.client.id).is_some_and(is_connected) {
+            let is_misranked = own.publication.rank <= theirs.rank
+                && theirs.rank + limits::STEADY_SKEW_MILLIS < rank;
+            let is_connected =
+                |client| !own.client.id.is_address() && self.distro.owns((service, client));
+            if is_misranked
+                && self
+                    .registry
+                    .client_no(&own.client.id)
+                    .is_some_and(is_connected)
+            {
                 let mut publication = own.publication.clone();
                 publication.rerank(rank);
-                self.change(now, Cause::Heard, |registry| registry.replicate(&own.client.id, key, publication));
+                self.change(now, Cause::Heard, |registry| {
+                    registry.replicate(&own.client.id, key, publication)
+                });
             }
         }
     }
 
-    /// Removes a replica from the registry, and also its client if that has no other publications or subscriptions.
+    /// Removes a replica from the registry, and also its client if that has no other publications
+    /// or subscriptions.
     pub(super) fn remove_replica(&mut self, now: Now, id: &PublicationId, cause: Cause) {
-        let Some(client) = self.registry.client_no(&id.client) else { return };
+        let Some(client) = self.registry.client_no(&id.client) else {
+            return;
+        };
         let service = self.registry.find(&id.service);
         self.change(now, cause, |registry| {
             if let Some(service) = service {
@@ -82,40 +120,63 @@ impl Node {
         });
     }
 
-    /// Applies the rules for moving clients to the publications that the last change removed or overwrote: names their
-    /// successors, and ends their predecessors if a local client made the change (`by_client`).
-    pub(super) fn follow_ended(&mut self, now: Now, all: Vec<(ServiceNo, SharedPublisher)>, by_client: bool) {
+    /// Applies the rules for moving clients to the publications that the last change removed or
+    /// overwrote: names their successors, and ends their predecessors if a local client made the
+    /// change (`by_client`).
+    pub(super) fn follow_ended(
+        &mut self,
+        now: Now,
+        all: Vec<(ServiceNo, SharedPublisher)>,
+        by_client: bool,
+    ) {
         for (service, ended) in all {
-            self.distro.name_successor(now.tick, service, &ended, &self.registry, &mut self.members);
+            self.distro.name_successor(
+                now.tick,
+                service,
+                &ended,
+                &self.registry,
+                &mut self.members,
+            );
             if by_client {
                 self.end_predecessors(now, service, &ended);
             }
         }
     }
 
-    /// Removes the ownerless publications that share an address with `ended`, and that its client made over earlier
-    /// connections. Otherwise their instances would reappear in lists. The removals are also scheduled for all members.
+    /// Removes the ownerless publications that share an address with `ended`, and that its client
+    /// made over earlier connections. Otherwise their instances would reappear in lists. The
+    /// removals are also scheduled for all members.
     pub(super) fn end_predecessors(&mut self, now: Now, service: ServiceNo, ended: &Publisher) {
-        for id in self.distro.end_replaced(now.tick, service, ended, &self.registry, &mut self.members) {
+        for id in
+            self.distro
+                .end_replaced(now.tick, service, ended, &self.registry, &mut self.members)
+        {
             self.remove_replica(now, &id, Cause::Replaced);
         }
     }
 
-    /// Starts the heartbeat timeout of a publication that this node took over. Does nothing if it needs no heartbeats.
+    /// Starts the heartbeat timeout of a publication that this node took over. Does nothing if it
+    /// needs no heartbeats.
     pub(super) fn watch(&mut self, now: Tick, (service, client): (ServiceNo, ClientNo)) {
         if self.registry.beats(service, client) {
             self.beats.watch(now, service, client, &self.registry);
         }
     }
 
-    /// Takes over the publication of an HTTP client whose request this node handles, and starts its heartbeat timeout.
-    /// Does nothing if there is no such publication, or this node already owns it.
+    /// Takes over the publication of an HTTP client whose request this node handles, and starts its
+    /// heartbeat timeout. Does nothing if there is no such publication, or this node already owns
+    /// it.
     pub(super) fn claim(&mut self, now: Now, client: &ClientId, service: &ServiceKey) {
-        let Some(location) = self.registry.numbers(service, client) else { return };
+        let Some(location) = self.registry.numbers(service, client) else {
+            return;
+        };
         let clock = &mut self.clock;
         let node = self.members.cluster().this.node;
         let next = |before: Version| before.heard(clock.lock().issue(now, before.heard), node);
-        if self.distro.claim(now.tick, location, &self.registry, &mut self.members, next) {
+        if self
+            .distro
+            .claim(now.tick, location, &self.registry, &mut self.members, next)
+        {
             self.watch(now.tick, location);
         }
     }

@@ -1,7 +1,9 @@
-//! Self-preservation: delays mass expiry, which more likely means a network fault than dead instances.
+//! Self-preservation: delays mass expiry, which more likely means a network fault than dead
+//! instances.
 //!
-//! Self-preservation is off unless it is set. It never holds back what clients ask for themselves, such as deregistrations and ended
-//! connections. What it holds back may go after `limits::SELF_PRESERVATION_MILLIS`.
+//! Self-preservation is off unless it is set. It never holds back what clients ask for themselves,
+//! such as deregistrations and ended connections. What it holds back may go after
+//! `limits::SELF_PRESERVATION_MILLIS`.
 
 use roster_model::{Tick, limits};
 
@@ -31,28 +33,47 @@ struct Window {
 }
 
 impl Window {
-    /// When the window closes. Each delayed removal extends it, so that the same instances cannot just expire in the
-    /// next window.
+    /// When the window closes. Each delayed removal extends it, so that the same instances cannot
+    /// just expire in the next window.
     fn end(&self) -> Tick {
         self.held.map_or(self.since, |(_, last)| last) + limits::SELF_PRESERVATION_WINDOW_MILLIS
     }
 }
 
 impl SelfPreservation {
-    /// Lets `share` percent of a service expire within one window. Further removals are held back, for up to
-    /// `SELF_PRESERVATION_MILLIS`. `None` turns self-preservation off.
+    /// Lets `share` percent of a service expire within one window. Further removals are held back,
+    /// for up to `SELF_PRESERVATION_MILLIS`. `None` turns self-preservation off.
     pub(super) fn new(share: Option<u8>) -> Self {
-        Self { share, ..Self::default() }
+        Self {
+            share,
+            ..Self::default()
+        }
     }
 
-    /// Whether `count` of the `total` instances of a service may expire now. If so, they are counted against the
-    /// current window. Beyond the allowed share it is false and extends the window, until removals have been held back
-    /// for [`limits::SELF_PRESERVATION_MILLIS`]. Always true if self-preservation is off.
-    pub(super) fn allows(&mut self, now: Tick, service: ServiceNo, total: usize, count: usize) -> bool {
+    /// Whether `count` of the `total` instances of a service may expire now. If so, they are
+    /// counted against the current window. Beyond the allowed share it is false and extends the
+    /// window, until removals have been held back for [`limits::SELF_PRESERVATION_MILLIS`]. Always
+    /// true if self-preservation is off.
+    pub(super) fn allows(
+        &mut self,
+        now: Tick,
+        service: ServiceNo,
+        total: usize,
+        count: usize,
+    ) -> bool {
         let Some(share) = self.share else { return true };
         self.forget_expired(now);
-        if self.windows.get(service).is_none_or(|window| window.end() <= now) {
-            let window = Window { since: now, before: total, gone: 0, held: None };
+        if self
+            .windows
+            .get(service)
+            .is_none_or(|window| window.end() <= now)
+        {
+            let window = Window {
+                since: now,
+                before: total,
+                gone: 0,
+                held: None,
+            };
             self.windows.add(service, window, window.end());
         }
         let window = self.windows.get_mut(service).expect("just added");
@@ -68,10 +89,13 @@ impl SelfPreservation {
         true
     }
 
-    /// Checks up to two due windows, and drops those that have closed. So the table shrinks without a timer.
+    /// Checks up to two due windows, and drops those that have closed. So the table shrinks without
+    /// a timer.
     fn forget_expired(&mut self, now: Tick) {
         for _ in 0..2 {
-            let Some((service, window)) = self.windows.pop_due(now) else { return };
+            let Some((service, window)) = self.windows.pop_due(now) else {
+                return;
+            };
             if window.end() > now {
                 self.windows.add(service, window, window.end());
             }
@@ -94,7 +118,10 @@ mod tests {
     fn service_in(registry: &mut Registry, name: &str) -> ServiceNo {
         let key = ServiceKey::new("", "", name).expect("legal");
         let publication = Publication::newest(Published::One(Default::default()));
-        registry.register(&ClientId::address("10.0.0.1", 1), &key, publication).expect("not refused").0
+        registry
+            .register(&ClientId::address("10.0.0.1", 1), &key, publication)
+            .expect("not refused")
+            .0
     }
 
     fn service() -> ServiceNo {
@@ -120,12 +147,20 @@ mod tests {
         let mut preservation = SelfPreservation::new(Some(50));
         let service = service();
         for gone in 0..5 {
-            assert!(preservation.allows(Tick(0), service, 10 - gone, 1), "instance {gone}");
+            assert!(
+                preservation.allows(Tick(0), service, 10 - gone, 1),
+                "instance {gone}"
+            );
         }
         let tries = limits::SELF_PRESERVATION_MILLIS / limits::SELF_PRESERVATION_RETRY_MILLIS;
         for held in 0..tries {
             assert!(
-                !preservation.allows(Tick(held * limits::SELF_PRESERVATION_RETRY_MILLIS), service, 5, 1),
+                !preservation.allows(
+                    Tick(held * limits::SELF_PRESERVATION_RETRY_MILLIS),
+                    service,
+                    5,
+                    1
+                ),
                 "try {held}"
             );
         }
@@ -140,7 +175,9 @@ mod tests {
         let service = service();
         let hour = |hours: u64| Tick(hours * 3_600_000);
         for hours in 0..3 {
-            let allowed = (0..10).filter(|gone| preservation.allows(hour(hours), service, 10 - gone, 1)).count();
+            let allowed = (0..10)
+                .filter(|gone| preservation.allows(hour(hours), service, 10 - gone, 1))
+                .count();
             assert_eq!(allowed, 5, "after {hours} hours");
         }
     }

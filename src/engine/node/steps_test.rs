@@ -3,8 +3,9 @@
 //! Steps are counted, not time, so the result is the same on every machine (`task::steps`).
 
 use roster_model::{
-    Attributes, ClientId, CloseReason, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult,
-    Publication, PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
+    Attributes, ClientId, CloseReason, CommittedChange, CommittedValue, HybridTime, Instance,
+    NamePattern, ProbeResult, Publication, PublicationId, PublicationState, Published, Requester,
+    ServiceKey, limits,
 };
 use roster_wire::peer::{BucketContents, Heartbeat, JournalTime, MemberState, Message, Phase};
 
@@ -22,8 +23,9 @@ const SERVICES: usize = 2_000;
 const BATCH: usize = 100;
 /// Persistent instances, which are checked.
 const PERSISTENT: usize = 20_000;
-/// The most steps that one hold may take. The largest is a message with 512 states of new clients. Each takes about 50
-/// steps, including the lookups of its client and its service. A hold that scans all instances would take 100,000.
+/// The most steps that one hold may take. The largest is a message with 512 states of new clients.
+/// Each takes about 50 steps, including the lookups of its client and its service. A hold that
+/// scans all instances would take 100,000.
 const MOST: u64 = 30_000;
 
 /// A node with two other members, whose holds are counted.
@@ -37,7 +39,10 @@ struct Counted {
 }
 
 fn incarnation(node: u128) -> Incarnation {
-    Incarnation { node: NodeId(node), since: 1 }
+    Incarnation {
+        node: NodeId(node),
+        since: 1,
+    }
 }
 
 fn service(number: usize) -> ServiceKey {
@@ -45,8 +50,13 @@ fn service(number: usize) -> ServiceKey {
 }
 
 fn instance(number: usize) -> Box<Instance> {
-    let ip = compact_str::format_compact!("10.{}.{}.{}", number >> 16, number >> 8 & 255, number & 255);
-    Box::new(Instance { ip, port: 80, ..Instance::default() })
+    let ip =
+        compact_str::format_compact!("10.{}.{}.{}", number >> 16, number >> 8 & 255, number & 255);
+    Box::new(Instance {
+        ip,
+        port: 80,
+        ..Instance::default()
+    })
 }
 
 fn by_address(number: usize) -> ClientId {
@@ -59,18 +69,34 @@ fn by_connection(number: usize) -> ClientId {
 
 impl Counted {
     fn new(settings: NodeSettings, wall: Millis) -> Self {
-        let now = Now { tick: Tick(1_000), wall };
+        let now = Now {
+            tick: Tick(1_000),
+            wall,
+        };
         let peers = vec![address(2), address(3)];
-        let membership = Membership { this: NodeId(1), address: address(1), peers, joins: false };
+        let membership = Membership {
+            this: NodeId(1),
+            address: address(1),
+            peers,
+            joins: false,
+        };
         let node = Node::new(settings, membership, now, 0);
-        let mut counted = Self { node, now, alive: vec![2, 3], most: vec![("start", 0)] };
+        let mut counted = Self {
+            node,
+            now,
+            alive: vec![2, 3],
+            most: vec![("start", 0)],
+        };
         counted.handle(Input::CeilingStored(EPOCH * 2));
         counted
     }
 
     fn link(&mut self) {
         for node in self.alive.clone() {
-            self.handle(Input::Linked { address: address(node as usize), peer: incarnation(node) });
+            self.handle(Input::Linked {
+                address: address(node as usize),
+                peer: incarnation(node),
+            });
         }
     }
 
@@ -92,26 +118,45 @@ impl Counted {
     }
 
     fn hear(&mut self, node: u128, message: Message) {
-        self.handle(Input::Peer { address: address(node as usize), from: incarnation(node), message });
+        self.handle(Input::Peer {
+            address: address(node as usize),
+            from: incarnation(node),
+            message,
+        });
     }
 
     /// Polls until nothing is due. Living members acknowledge the messages that they get.
     fn poll(&mut self) {
-        while self.node.next_deadline().is_some_and(|due| due <= self.now.tick) {
+        while self
+            .node
+            .next_deadline()
+            .is_some_and(|due| due <= self.now.tick)
+        {
             let mut out = Vec::new();
             steps::take();
             self.node.poll(self.now, &mut out);
             self.count();
             for output in out {
                 match output {
-                    Output::Peer { to, message: Message::Sync { number, .. } } if self.alive.contains(&to.0) => {
+                    Output::Peer {
+                        to,
+                        message: Message::Sync { number, .. },
+                    } if self.alive.contains(&to.0) => {
                         self.hear(to.0, Message::SyncTaken { number });
                     }
-                    Output::Encode(task) => drop(self.handle(self.node.reader.encode(self.now.tick, task))),
+                    Output::Encode(task) => {
+                        drop(self.handle(self.node.reader.encode(self.now.tick, task)))
+                    }
                     // All probes fail.
                     Output::Probe(check) => {
-                        let result = ProbeResult::Failed { certain: true, reason: "connect: refused".into() };
-                        self.handle(Input::Probed { probe: check.id, result });
+                        let result = ProbeResult::Failed {
+                            certain: true,
+                            reason: "connect: refused".into(),
+                        };
+                        self.handle(Input::Probed {
+                            probe: check.id,
+                            result,
+                        });
                     }
                     _ => {}
                 }
@@ -121,10 +166,14 @@ impl Counted {
 
     fn pass(&mut self, millis: Millis) {
         for _ in 0..millis / 500 {
-            self.now = Now { tick: self.now.tick + 500, wall: self.now.wall + 500 };
+            self.now = Now {
+                tick: self.now.tick + 500,
+                wall: self.now.wall + 500,
+            };
             for node in self.alive.clone() {
                 let (missed, lacks) = (Vec::new(), Vec::new());
-                let (time, phase, receiver_state) = (self.now.wall, Phase::Serving, MemberState::Up);
+                let (time, phase, receiver_state) =
+                    (self.now.wall, Phase::Serving, MemberState::Up);
                 self.hear(
                     node,
                     Message::Heartbeat(Heartbeat {
@@ -147,20 +196,39 @@ impl Counted {
     }
 
     fn copy(&mut self, owner: u128, clients: impl Iterator<Item = (ClientId, usize)>) {
-        self.copy_to(owner, clients.map(|(client, number)| (client, service(number), number)));
+        self.copy_to(
+            owner,
+            clients.map(|(client, number)| (client, service(number), number)),
+        );
     }
 
-    fn copy_to(&mut self, owner: u128, publications: impl Iterator<Item = (ClientId, ServiceKey, usize)>) {
+    fn copy_to(
+        &mut self,
+        owner: u128,
+        publications: impl Iterator<Item = (ClientId, ServiceKey, usize)>,
+    ) {
         let time = HybridTime::at(self.now.wall);
         let state = |(client, service, number): (ClientId, ServiceKey, usize)| {
             let (beating, content) = (client.is_address(), Published::One(*instance(number)));
             Arc::new(PublicationState {
-                id: PublicationId { client, service: Arc::new(service) },
-                version: Version { time: SteadyTime(time.0), heard: time, node: NodeId(owner) },
+                id: PublicationId {
+                    client,
+                    service: Arc::new(service),
+                },
+                version: Version {
+                    time: SteadyTime(time.0),
+                    heard: time,
+                    node: NodeId(owner),
+                },
                 owner: incarnation(owner),
                 lease: None,
                 attributes: Attributes::default(),
-                publication: Some(Publication { published: time, rank: SteadyTime(0), beating, content }),
+                publication: Some(Publication {
+                    published: time,
+                    rank: SteadyTime(0),
+                    beating,
+                    content,
+                }),
                 ended: None,
                 successor: None,
             })
@@ -169,21 +237,39 @@ impl Counted {
         self.hear(owner, Message::Sync { number: 1, states });
     }
 
-    /// Registers a quarter of the single instances by beats and one by connections here; the others come from members.
+    /// Registers a quarter of the single instances by beats and one by connections here; the others
+    /// come from members.
     fn fill(&mut self) {
         let quarter = INSTANCES / 16;
         for number in 0..quarter {
             let (client, instance) = (by_address(number), instance(number));
-            self.handle(Input::write(client, service(number), WriteOperation::RegisterBeating(instance)));
-            self.publish(quarter + number, Published::One(*self::instance(quarter + number)));
+            self.handle(Input::write(
+                client,
+                service(number),
+                WriteOperation::RegisterBeating(instance),
+            ));
+            self.publish(
+                quarter + number,
+                Published::One(*self::instance(quarter + number)),
+            );
         }
         for first in (0..quarter).step_by(limits::SYNC_STATES) {
             let numbers = first..quarter.min(first + limits::SYNC_STATES);
-            self.copy(2, numbers.clone().map(|n| (by_connection(2 * quarter + n), n)));
+            self.copy(
+                2,
+                numbers.clone().map(|n| (by_connection(2 * quarter + n), n)),
+            );
             self.copy(3, numbers.map(|n| (by_address(3 * quarter + n), n)));
         }
         for first in (INSTANCES / 4..INSTANCES).step_by(BATCH) {
-            self.publish(first, Published::Batch((first..first + BATCH).map(|number| *instance(number)).collect()));
+            self.publish(
+                first,
+                Published::Batch(
+                    (first..first + BATCH)
+                        .map(|number| *instance(number))
+                        .collect(),
+                ),
+            );
         }
         self.poll();
         assert_eq!(self.node.stats().size.instances, INSTANCES);
@@ -192,8 +278,12 @@ impl Counted {
     /// Persistent instances come, and all of them turn out to be unhealthy.
     fn fill_with_persistent(&mut self) {
         let put = |number: usize| {
-            let service = ServiceKey::new("", "kept", &format!("k{}", number % 100)).expect("legal");
-            CommittedChange::Put(CommittedValue::Instance { service, instance: instance(number) })
+            let service =
+                ServiceKey::new("", "kept", &format!("k{}", number % 100)).expect("legal");
+            CommittedChange::Put(CommittedValue::Instance {
+                service,
+                instance: instance(number),
+            })
         };
         for first in (0..PERSISTENT).step_by(limits::COMMITTED_AT_ONCE) {
             let some = first..PERSISTENT.min(first + limits::COMMITTED_AT_ONCE);
@@ -208,13 +298,18 @@ impl Counted {
     fn publish(&mut self, number: usize, content: Published) {
         let client = by_connection(number);
         self.handle(Input::Connect(client.clone(), Attributes::default()));
-        self.handle(Input::write(client, service(number), WriteOperation::Register(content)));
+        self.handle(Input::write(
+            client,
+            service(number),
+            WriteOperation::Register(content),
+        ));
     }
 
     /// Reads all lists for operators, and the journal.
     fn list(&mut self) -> Vec<PublicationState> {
         let (mut all, mut kept) = (true, Vec::new());
-        while let Reply::JournalBatch(some @ JournalBatch { more: true, .. }) = self.handle(Input::ReadJournal { all })
+        while let Reply::JournalBatch(some @ JournalBatch { more: true, .. }) =
+            self.handle(Input::ReadJournal { all })
         {
             kept.extend(some.entries.into_iter().filter_map(|(_, state)| state));
             all = false;
@@ -243,10 +338,16 @@ impl Counted {
     /// Very many instances are deregistered over HTTP at once, and another one later.
     fn deregister_many(&mut self) {
         let again = |node: &mut Self, number| {
-            let (client, service) = (by_address(number), ServiceKey::new("", "", "left").expect("legal"));
+            let (client, service) = (
+                by_address(number),
+                ServiceKey::new("", "", "left").expect("legal"),
+            );
             let what = WriteOperation::RegisterBeating(instance(number));
             node.handle(Input::write(client.clone(), service.clone(), what));
-            let by = Requester { address: [10, 0, 0, 1].into(), user: None };
+            let by = Requester {
+                address: [10, 0, 0, 1].into(),
+                user: None,
+            };
             node.handle(Input::deregister(client, service, by));
         };
         (0..MOST as usize + 1).for_each(|number| again(self, number));
@@ -261,7 +362,11 @@ impl Counted {
         for number in 0..5_000 {
             let service = ServiceKey::new("", "many", &format!("m{number}")).expect("legal");
             let client = client.clone();
-            self.handle(Input::write(client, service, WriteOperation::Register(Published::One(*instance(number)))));
+            self.handle(Input::write(
+                client,
+                service,
+                WriteOperation::Register(Published::One(*instance(number))),
+            ));
         }
         self.poll();
         self.handle(Input::Disconnect(client, CloseReason::TransportEnded));
@@ -270,12 +375,20 @@ impl Counted {
 
     /// Clients watch all names. Then a service appears, and all of them hear of it.
     fn fuzzy_watch(&mut self) {
-        let pattern = Arc::new(NamePattern::new(roster_model::ResourceKind::Services, "public>>*>>*"));
+        let pattern = Arc::new(NamePattern::new(
+            roster_model::ResourceKind::Services,
+            "public>>*>>*",
+        ));
         for number in 0..5_000 {
             let client = ClientId::from(format!("names{number}").as_str());
             self.handle(Input::Connect(client.clone(), Attributes::default()));
             let (pattern, visibility, initial) = (pattern.clone(), Visibility::Everything, false);
-            self.handle(Input::FuzzyWatch { client, pattern, visibility, initial });
+            self.handle(Input::FuzzyWatch {
+                client,
+                pattern,
+                visibility,
+                initial,
+            });
         }
         let what = WriteOperation::Register(Published::One(*instance(0)));
         let service = ServiceKey::new("", "", "new").expect("legal");
@@ -298,7 +411,10 @@ impl Counted {
         let many = |number| ServiceKey::new("", "far", &format!("f{number}")).expect("legal");
         for first in (0..20_000).step_by(limits::SYNC_STATES) {
             let numbers = first..first + limits::SYNC_STATES;
-            self.copy_to(3, numbers.map(|number| (ClientId::from("far"), many(number), number)));
+            self.copy_to(
+                3,
+                numbers.map(|number| (ClientId::from("far"), many(number), number)),
+            );
         }
         self.poll();
     }
@@ -307,11 +423,28 @@ impl Counted {
     fn compare(&mut self) {
         let number = (1..100).rev();
         for number in number {
-            self.hear(2, Message::Compared { number, differ: (0..=255).collect() });
+            self.hear(
+                2,
+                Message::Compared {
+                    number,
+                    differ: (0..=255).collect(),
+                },
+            );
         }
         self.poll();
-        let buckets = (0..=255).map(|bucket| BucketContents { bucket, states: Vec::new() }).collect();
-        self.hear(2, Message::Contents { at: HybridTime(u64::MAX), buckets });
+        let buckets = (0..=255)
+            .map(|bucket| BucketContents {
+                bucket,
+                states: Vec::new(),
+            })
+            .collect();
+        self.hear(
+            2,
+            Message::Contents {
+                at: HybridTime(u64::MAX),
+                buckets,
+            },
+        );
         self.poll();
     }
 }
@@ -319,7 +452,13 @@ impl Counted {
 #[test]
 #[ignore = "a minute; run by make verify-all"]
 fn no_hold_of_the_lock_grows_with_the_registry() {
-    let mut node = Counted::new(NodeSettings { self_preservation: Some(50), ..SETTINGS }, EPOCH);
+    let mut node = Counted::new(
+        NodeSettings {
+            self_preservation: Some(50),
+            ..SETTINGS
+        },
+        EPOCH,
+    );
     node.link();
     node.pass(SETTINGS.loading_limit + 1_000);
     assert_eq!(node.node.cluster().phase, Phase::Serving);
@@ -348,7 +487,13 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     node.now.tick = node.now.tick + 600_000;
     node.poll();
     node.begin("a member starts anew, and knows nothing");
-    node.handle(Input::Linked { address: address(2), peer: Incarnation { since: 2, ..incarnation(2) } });
+    node.handle(Input::Linked {
+        address: address(2),
+        peer: Incarnation {
+            since: 2,
+            ..incarnation(2)
+        },
+    });
     node.pass(1_000);
     node.begin("all who beat are silent, and a member dies");
     node.alive = vec![3];
@@ -361,12 +506,18 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     again.begin("a node starts with what it kept");
     for some in kept.chunks(limits::JOURNAL_BATCH) {
         again.handle(Input::Restore {
-            at: JournalTime { hybrid: EPOCH, ..JournalTime::default() },
+            at: JournalTime {
+                hybrid: EPOCH,
+                ..JournalTime::default()
+            },
             states: some.to_vec(),
         });
     }
     for node in [2, 3] {
-        again.handle(Input::Unlinked { address: address(node), vacant: true });
+        again.handle(Input::Unlinked {
+            address: address(node),
+            vacant: true,
+        });
     }
     again.alive.clear();
     again.pass(2_000);
@@ -375,5 +526,8 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
         eprintln!("{steps:>9} steps: {what}");
     }
     assert!(again.node.stats().size.instances > INSTANCES / 2);
-    assert!(most.iter().all(|(_, steps)| *steps <= MOST), "one hold took too many steps");
+    assert!(
+        most.iter().all(|(_, steps)| *steps <= MOST),
+        "one hold took too many steps"
+    );
 }

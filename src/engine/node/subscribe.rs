@@ -10,12 +10,14 @@ use crate::{
 };
 
 impl Node {
-    /// Subscribes a client to a service, replacing its previous subscription to it, and replies with the list.
-    /// `clusters` is a comma-separated filter. A non-empty `app` overrides the client's application name for this
-    /// subscription. `compression` is that of its pushes. Fails if the client is disconnected or over its memory limit.
+    /// Subscribes a client to a service, replacing its previous subscription to it, and replies
+    /// with the list. `clusters` is a comma-separated filter. A non-empty `app` overrides the
+    /// client's application name for this subscription. `compression` is that of its pushes. Fails
+    /// if the client is disconnected or over its memory limit.
     ///
-    /// If a member is silent or not yet in sync, it also plans a second push of the list. The client may come from that
-    /// member, whose clock may be ahead, and would then ignore the first list.
+    /// If a member is silent or not yet in sync, it also plans a second push of the list. The
+    /// client may come from that member, whose clock may be ahead, and would then ignore the first
+    /// list.
     pub(super) fn subscribe(
         &mut self,
         now: Now,
@@ -25,22 +27,34 @@ impl Node {
         app: &str,
         compression: Compression,
     ) -> Result<Reply, NodeError> {
-        let known = self.registry.client_no(client).map(|number| self.registry.client(number).attributes());
+        let known = self
+            .registry
+            .client_no(client)
+            .map(|number| self.registry.client(number).attributes());
         let attributes = known.filter(|known| !app.is_empty() && known.app != app);
         let attributes = attributes.map(|known| Box::new(Attributes::new(&known.agent, app)));
         let filter = ClusterFilter::parse(&clusters);
-        let selection = Selection { filter: filter.clone(), ..Selection::default() };
-        let subscriber = Subscriber { clusters, filter, attributes, compression };
-        let (service, client) =
-            self.change(now, Cause::Client, |registry| registry.subscribe(client, service, subscriber))?;
+        let selection = Selection {
+            filter: filter.clone(),
+            ..Selection::default()
+        };
+        let subscriber = Subscriber {
+            clusters,
+            filter,
+            attributes,
+            compression,
+        };
+        let (service, client) = self.change(now, Cause::Client, |registry| {
+            registry.subscribe(client, service, subscriber)
+        })?;
         if !self.members.are_all_current() {
             self.push.plan_refresh(now.tick, service, client);
         }
         Ok(self.answer(now, service, client, selection))
     }
 
-    /// Ends a client's subscription to a service, if it has one, and replies with the list. `clusters` filters only
-    /// that reply. Fails if the client is disconnected.
+    /// Ends a client's subscription to a service, if it has one, and replies with the list.
+    /// `clusters` filters only that reply. Fails if the client is disconnected.
     pub(super) fn unsubscribe(
         &mut self,
         now: Now,
@@ -52,13 +66,21 @@ impl Node {
         if let Some(service) = self.registry.find(service) {
             self.end_subscription(now, service, number);
         }
-        let selection = Selection { filter: ClusterFilter::parse(clusters), ..Selection::default() };
-        let (service, stamp) = self.registry.views().stamped(service, |floor| self.clock.lock().stamp(now, floor));
-        Ok(Reply::Snapshot(ListSnapshot::new(service, selection, stamp)))
+        let selection = Selection {
+            filter: ClusterFilter::parse(clusters),
+            ..Selection::default()
+        };
+        let (service, stamp) = self
+            .registry
+            .views()
+            .stamped(service, |floor| self.clock.lock().stamp(now, floor));
+        Ok(Reply::Snapshot(ListSnapshot::new(
+            service, selection, stamp,
+        )))
     }
 
-    /// Removes a subscription. A client without a connection is removed with its last subscription, unless it publishes
-    /// something.
+    /// Removes a subscription. A client without a connection is removed with its last subscription,
+    /// unless it publishes something.
     pub(super) fn end_subscription(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
         self.change(now, Cause::Client, |registry| {
             registry.unsubscribe(service, client);
@@ -68,24 +90,43 @@ impl Node {
         });
     }
 
-    /// Finds the subscribers of a service that have not acknowledged a revision later than `before`, because a drain
-    /// waits for them. Checks one batch, beginning behind the subscriber `after`, and replies with the cursor for the
-    /// next batch. UDP subscribers are left out.
-    pub(super) fn unacked(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
-        let Some(service) = self.registry.find(service) else { return Reply::Unacked(Vec::new(), None) };
+    /// Finds the subscribers of a service that have not acknowledged a revision later than
+    /// `before`, because a drain waits for them. Checks one batch, beginning behind the subscriber
+    /// `after`, and replies with the cursor for the next batch. UDP subscribers are left out.
+    pub(super) fn unacked(
+        &self,
+        service: &ServiceKey,
+        before: HybridTime,
+        after: Option<ClientNo>,
+    ) -> Reply {
+        let Some(service) = self.registry.find(service) else {
+            return Reply::Unacked(Vec::new(), None);
+        };
         let (late, next) = self.push.unacked(service, before, after);
-        let subscription = |(client, since)| Some((self.registry.subscriber(service, client)?, since));
+        let subscription =
+            |(client, since)| Some((self.registry.subscriber(service, client)?, since));
         Reply::Unacked(late.into_iter().filter_map(subscription).collect(), next)
     }
 
-    /// Takes the list with which a subscription or a poll is answered. Its timestamp is recorded, because the client
-    /// ignores pushes that do not have a later one.
-    pub(super) fn answer(&mut self, now: Now, service: ServiceNo, client: ClientNo, selection: Selection) -> Reply {
+    /// Takes the list with which a subscription or a poll is answered. Its timestamp is recorded,
+    /// because the client ignores pushes that do not have a later one.
+    pub(super) fn answer(
+        &mut self,
+        now: Now,
+        service: ServiceNo,
+        client: ClientNo,
+        selection: Selection,
+    ) -> Reply {
         let above = self.push.last_stamp(service, client);
-        let stamp = self.registry.stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
+        let stamp = self
+            .registry
+            .stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
         self.push.answered(service, client, stamp);
         let (service, view) = self.registry.shared(service);
-        let selection = self.registry.views().select_for(&self.registry.client(client).id, &view, selection);
+        let selection =
+            self.registry
+                .views()
+                .select_for(&self.registry.client(client).id, &view, selection);
         Reply::Snapshot(ListSnapshot::new(Some((service, view)), selection, stamp))
     }
 }

@@ -22,8 +22,8 @@ pub(super) enum Receipt {
 /// A service of which some subscribers do not have the newest list.
 #[derive(Debug, Default)]
 struct UnackedService {
-    /// The subscribers that needed a push. Each counts once, however many lists it gets while another subscriber is
-    /// late.
+    /// The subscribers that needed a push. Each counts once, however many lists it gets while
+    /// another subscriber is late.
     receipts: BTreeMap<ClientNo, Receipt>,
     /// How many of them are awaited.
     awaited: usize,
@@ -44,22 +44,27 @@ pub(super) struct UnackedServices {
 }
 
 impl UnackedServices {
-    /// Starts tracking the acks for a push of `revision` to all subscribers, so that the flight recorder can tell when
-    /// all have it. If an earlier push is still tracked, its measurement goes on with the new revision.
+    /// Starts tracking the acks for a push of `revision` to all subscribers, so that the flight
+    /// recorder can tell when all have it. If an earlier push is still tracked, its measurement
+    /// goes on with the new revision.
     pub(super) fn begin(&mut self, service: ServiceNo, revision: HybridTime) {
         let late = self.all.entry(service).or_default();
         if late.revision.is_none() {
-            // Receipts that are already settled belong to the first lists of new subscribers, not to this change.
-            late.receipts.retain(|_, receipt| *receipt == Receipt::Awaited);
+            // Receipts that are already settled belong to the first lists of new subscribers, not
+            // to this change.
+            late.receipts
+                .retain(|_, receipt| *receipt == Receipt::Awaited);
         }
         late.revision = Some(revision);
         late.is_fanning_out = true;
     }
 
-    /// Records that the fan-out has reached all subscribers. Emits `Pushed` once if acks are outstanding, and otherwise
-    /// finishes the measurement.
+    /// Records that the fan-out has reached all subscribers. Emits `Pushed` once if acks are
+    /// outstanding, and otherwise finishes the measurement.
     pub(super) fn end(&mut self, service: ServiceNo) {
-        let Some(late) = self.all.get_mut(&service) else { return };
+        let Some(late) = self.all.get_mut(&service) else {
+            return;
+        };
         late.is_fanning_out = false;
         if late.awaited > 0
             && !std::mem::replace(&mut late.is_announced, true)
@@ -70,37 +75,58 @@ impl UnackedServices {
         self.finish(service);
     }
 
-    /// Records whether a subscriber's ack for the newest list of a service is awaited, confirmed or missed. When no ack
-    /// is outstanding and the fan-out is over, the flight recorder gets the `Acknowledged` event.
+    /// Records whether a subscriber's ack for the newest list of a service is awaited, confirmed or
+    /// missed. When no ack is outstanding and the fan-out is over, the flight recorder gets the
+    /// `Acknowledged` event.
     pub(super) fn note(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
         let late = self.all.entry(service).or_default();
         late.awaited += usize::from(receipt == Receipt::Awaited);
-        late.awaited -= usize::from(late.receipts.insert(client, receipt) == Some(Receipt::Awaited));
+        late.awaited -=
+            usize::from(late.receipts.insert(client, receipt) == Some(Receipt::Awaited));
         if late.awaited == 0 {
             self.finish(service);
         }
     }
 
-    /// Stores the final `receipt` of a subscriber whose ack is awaited, which may finish the measurement. Does nothing
-    /// for other subscribers, or for configs.
+    /// Stores the final `receipt` of a subscriber whose ack is awaited, which may finish the
+    /// measurement. Does nothing for other subscribers, or for configs.
     pub(super) fn settle(&mut self, topic: Topic, client: ClientNo, receipt: Receipt) {
         if let Topic::Service(service) = topic
-            && self.all.get(&service).and_then(|late| late.receipts.get(&client)) == Some(&Receipt::Awaited)
+            && self
+                .all
+                .get(&service)
+                .and_then(|late| late.receipts.get(&client))
+                == Some(&Receipt::Awaited)
         {
             self.note(service, client, receipt);
         }
     }
 
-    /// Emits the `Acknowledged` event of a service and stops tracking it, unless acks are outstanding or its fan-out is
-    /// in progress.
+    /// Emits the `Acknowledged` event of a service and stops tracking it, unless acks are
+    /// outstanding or its fan-out is in progress.
     fn finish(&mut self, service: ServiceNo) {
-        let Some(late) = self.all.get(&service).filter(|late| late.awaited == 0 && !late.is_fanning_out) else {
+        let Some(late) = self
+            .all
+            .get(&service)
+            .filter(|late| late.awaited == 0 && !late.is_fanning_out)
+        else {
             return;
         };
         if let Some(revision) = late.revision.filter(|_| !late.receipts.is_empty()) {
-            let missed = late.receipts.values().filter(|receipt| **receipt == Receipt::Missed).count() as u32;
+            let missed = late
+                .receipts
+                .values()
+                .filter(|receipt| **receipt == Receipt::Missed)
+                .count() as u32;
             let subscribers = late.receipts.len() as u32 - missed;
-            self.events.push((service, EventKind::Acknowledged { revision, subscribers, missed }));
+            self.events.push((
+                service,
+                EventKind::Acknowledged {
+                    revision,
+                    subscribers,
+                    missed,
+                },
+            ));
         }
         self.all.remove(&service);
     }
@@ -111,11 +137,17 @@ impl UnackedServices {
         self.events.retain(|(of, _)| *of != service);
     }
 
-    /// Panics unless each service's count of awaited acks equals its awaited clients that still subscribe.
+    /// Panics unless each service's count of awaited acks equals its awaited clients that still
+    /// subscribe.
     pub(super) fn assert_invariants(&self, subscribes: impl Fn(ServiceNo, ClientNo) -> bool) {
         for (service, late) in &self.all {
-            let awaited = late.receipts.iter().filter(|(_, receipt)| **receipt == Receipt::Awaited);
-            let count = awaited.filter(|(client, _)| subscribes(*service, **client)).count();
+            let awaited = late
+                .receipts
+                .iter()
+                .filter(|(_, receipt)| **receipt == Receipt::Awaited);
+            let count = awaited
+                .filter(|(client, _)| subscribes(*service, **client))
+                .count();
             assert_eq!(count, late.awaited, "late subscribers are counted");
         }
     }

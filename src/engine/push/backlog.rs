@@ -16,10 +16,14 @@ pub struct Backlog {
 pub struct BacklogFull;
 
 impl Backlog {
-    /// Adds a push, and removes the one that it supersedes. Fails if all pushes together would exceed `budget` bytes;
-    /// the superseded one is removed even then. An empty backlog accepts a push of any size.
+    /// Adds a push, and removes the one that it supersedes. Fails if all pushes together would
+    /// exceed `budget` bytes; the superseded one is removed even then. An empty backlog accepts a
+    /// push of any size.
     pub fn add(&mut self, push: Push, budget: usize) -> Result<(), BacklogFull> {
-        if let Some(stale) = push.supersedes.and_then(|number| self.pushes.remove(&number)) {
+        if let Some(stale) = push
+            .supersedes
+            .and_then(|number| self.pushes.remove(&number))
+        {
             self.bytes -= stale.bytes();
         }
         if self.bytes + push.bytes() > budget && !self.pushes.is_empty() {

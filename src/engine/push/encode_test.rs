@@ -7,7 +7,9 @@ use super::{
 
 fn task(scene: &mut Scene) -> EncodeTask {
     loop {
-        scene.now = scene.now.max(scene.engine.next_due().expect("something is to come"));
+        scene.now = scene
+            .now
+            .max(scene.engine.next_due().expect("something is to come"));
         if let Some(task) = scene.tasks().pop() {
             return task;
         }
@@ -63,19 +65,32 @@ fn lists_of_a_removed_service_do_not_reach_the_one_with_its_number() {
     scene.unsubscribe("b", "s");
     scene.subscribe("b", "t", "");
     assert!(scene.answer(task).is_empty());
-    assert_eq!(only(scene.acknowledge_all(1_000)).listed().service.name, "t");
+    assert_eq!(
+        only(scene.acknowledge_all(1_000)).listed().service.name,
+        "t"
+    );
 }
 
 #[test]
 fn many_different_long_lists_are_spread_over_tasks() {
     let mut scene = Scene::new();
-    let metadata: roster_model::Metadata = [("k".into(), "v".repeat(60_000).into())].into_iter().collect();
-    let long = (100..130).map(|port| roster_model::Instance { metadata: metadata.clone(), ..instance(port, "all") });
+    let metadata: roster_model::Metadata = [("k".into(), "v".repeat(60_000).into())]
+        .into_iter()
+        .collect();
+    let long = (100..130).map(|port| roster_model::Instance {
+        metadata: metadata.clone(),
+        ..instance(port, "all")
+    });
     for number in 0..12 {
         scene.subscribe(&format!("b{number}"), "s", &format!("all,c{number}"));
     }
     scene.acknowledge_all(1_000);
-    scene.publish("a", "s", long.chain((0..12).map(|port| instance(port, &format!("c{port}")))).collect());
+    scene.publish(
+        "a",
+        "s",
+        long.chain((0..12).map(|port| instance(port, &format!("c{port}"))))
+            .collect(),
+    );
     let first = scene.poll().len();
     assert!(first < 12, "{first}");
     assert_eq!(first + scene.pass(0).len(), 12);
@@ -94,9 +109,20 @@ fn a_long_list_goes_to_a_few_subscribers_at_a_time_and_other_services_do_not_wai
     let mut services = Vec::new();
     while services.len() < 31 - first {
         scene.now = scene.now + 1;
-        services.extend(scene.poll().into_iter().map(|push| push.listed().service.name.clone()));
+        services.extend(
+            scene
+                .poll()
+                .into_iter()
+                .map(|push| push.listed().service.name.clone()),
+        );
     }
-    assert!(services.iter().position(|name| name == "small").is_some_and(|place| place < 10), "{services:?}");
+    assert!(
+        services
+            .iter()
+            .position(|name| name == "small")
+            .is_some_and(|place| place < 10),
+        "{services:?}"
+    );
 }
 
 #[test]

@@ -18,8 +18,8 @@ const HOST_BYTES: usize = 384;
 /// About the bytes of a push that tells of a changed config.
 const CONFIG_PUSH_BYTES: usize = 256;
 
-/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. After each turn the topic is
-/// marked again, so other topics get their turn in between.
+/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. After
+/// each turn the topic is marked again, so other topics get their turn in between.
 #[derive(Debug, Default)]
 pub(super) struct FanOut {
     /// The state of the service that it pushes, between two turns.
@@ -35,8 +35,9 @@ pub(super) struct FanOut {
 }
 
 impl PushEngine {
-    /// Whether a push of the topic to all subscribers is planned and has not begun. A fan-out in progress does not
-    /// count. If one is planned, a separate push to a single subscriber is unnecessary.
+    /// Whether a push of the topic to all subscribers is planned and has not begun. A fan-out in
+    /// progress does not count. If one is planned, a separate push to a single subscriber is
+    /// unnecessary.
     pub(super) fn is_fan_out_scheduled(&self, topic: Topic) -> bool {
         match self.fan_outs.get(&topic) {
             Some(fan_out) => fan_out.later.is_some(),
@@ -44,8 +45,8 @@ impl PushEngine {
         }
     }
 
-    /// Returns the fan-out of a topic that is in progress, or starts one. `None` if the push is expensive and was
-    /// rescheduled to merge more changes.
+    /// Returns the fan-out of a topic that is in progress, or starts one. `None` if the push is
+    /// expensive and was rescheduled to merge more changes.
     pub(super) fn fan_out(
         &mut self,
         now: Tick,
@@ -68,20 +69,42 @@ impl PushEngine {
             self.schedule(PushTask::All(topic), burst, later);
             return None;
         }
-        let window = self.queue_delay.min(self.settings.window_max).max(self.settings.window);
-        self.paces.insert(topic, PushPace::after(now, cost, &PushSettings { window, ..self.settings }));
+        let window = self
+            .queue_delay
+            .min(self.settings.window_max)
+            .max(self.settings.window);
+        self.paces.insert(
+            topic,
+            PushPace::after(
+                now,
+                cost,
+                &PushSettings {
+                    window,
+                    ..self.settings
+                },
+            ),
+        );
         if let Topic::Service(service) = topic {
             // The new list may be shorter.
             self.large.services.remove(&service);
             self.acks.begin(service, registry.revision_of(service));
         }
-        let fan_out = FanOut { weight: 1 + bytes / PUSH_BYTES, ..FanOut::default() };
+        let fan_out = FanOut {
+            weight: 1 + bytes / PUSH_BYTES,
+            ..FanOut::default()
+        };
         Some(self.fan_outs.entry(topic).or_insert(fan_out))
     }
 
-    /// Finishes one batch of pushes. Schedules the next batch of the fan-out or, after the last batch, a push for the
-    /// changes that came meanwhile.
-    pub(super) fn end_turn(&mut self, now: Tick, topic: Topic, burst: Burst, recipients: Recipients) {
+    /// Finishes one batch of pushes. Schedules the next batch of the fan-out or, after the last
+    /// batch, a push for the changes that came meanwhile.
+    pub(super) fn end_turn(
+        &mut self,
+        now: Tick,
+        topic: Topic,
+        burst: Burst,
+        recipients: Recipients,
+    ) {
         match recipients {
             Recipients::One => {}
             Recipients::Next => self.schedule(PushTask::All(topic), burst, now),
@@ -89,7 +112,11 @@ impl PushEngine {
                 if let Topic::Service(service) = topic {
                     self.acks.end(service);
                 }
-                if let Some(later) = self.fan_outs.remove(&topic).and_then(|fan_out| fan_out.later) {
+                if let Some(later) = self
+                    .fan_outs
+                    .remove(&topic)
+                    .and_then(|fan_out| fan_out.later)
+                {
                     self.schedule(PushTask::All(topic), later, self.due(now, topic));
                 }
             }

@@ -1,7 +1,8 @@
 //! Fuzzy watch: pushes the names of services or configs that match a pattern.
 //!
-//! A client names a pattern. It first hears of all names that match, and then of each that appears or disappears. The
-//! log has only names. Whether a name exists is read when the message is made, so a late message is never wrong.
+//! A client names a pattern. It first hears of all names that match, and then of each that appears
+//! or disappears. The log has only names. Whether a name exists is read when the message is made,
+//! so a late message is never wrong.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -62,8 +63,12 @@ impl WatchedSource<'_> {
     fn known(&self, visibility: &Visibility, name: &WatchedName) -> ClientKnowledge {
         match name {
             _ if !self.rules.shows(visibility, name) => ClientKnowledge::Hidden,
-            WatchedName::Service(service) if self.registry.is_published(service) => ClientKnowledge::Exists,
-            WatchedName::Config(key) if self.configs.get(key, "").is_some() => ClientKnowledge::Exists,
+            WatchedName::Service(service) if self.registry.is_published(service) => {
+                ClientKnowledge::Exists
+            }
+            WatchedName::Config(key) if self.configs.get(key, "").is_some() => {
+                ClientKnowledge::Exists
+            }
             _ => ClientKnowledge::Absent,
         }
     }
@@ -72,12 +77,15 @@ impl WatchedSource<'_> {
 impl FuzzyWatches {
     /// An empty table of fuzzy watches.
     pub(crate) fn new(settings: PushSettings) -> Self {
-        Self { settings, ..Self::default() }
+        Self {
+            settings,
+            ..Self::default()
+        }
     }
 
-    /// Starts or renews a client's watch of a pattern. The names that the client lacks follow through
-    /// [`FuzzyWatches::differ`]. An `initial` request also gets a final message when it has all of them. Fails if the
-    /// client or its user has too many patterns.
+    /// Starts or renews a client's watch of a pattern. The names that the client lacks follow
+    /// through [`FuzzyWatches::differ`]. An `initial` request also gets a final message when it has
+    /// all of them. Fails if the client or its user has too many patterns.
     pub(crate) fn watch(
         &mut self,
         client: ClientNo,
@@ -88,8 +96,8 @@ impl FuzzyWatches {
         let own = self.watchers.get(&client).map(|watcher| &watcher.patterns);
         let is_new = own.is_none_or(|own| !own.contains_key(pattern));
         // A user gets three quarters of what the others leave.
-        let is_quota_used =
-            self.owned.get(&visibility).copied().unwrap_or_default() >= 3 * (limits::PATTERNS - self.owners.len());
+        let is_quota_used = self.owned.get(&visibility).copied().unwrap_or_default()
+            >= 3 * (limits::PATTERNS - self.owners.len());
         let is_full = own.is_some_and(|own| own.len() >= limits::PATTERNS_PER_CLIENT)
             || (is_quota_used && !self.owners.contains_key(pattern));
         if is_new && is_full {
@@ -100,14 +108,17 @@ impl FuzzyWatches {
             visibility.clone()
         });
         self.watches.insert((pattern.clone(), client));
-        let watcher = self.watchers.entry(client).or_insert_with(|| FuzzyWatcher::new(self.log.last()));
+        let watcher = self
+            .watchers
+            .entry(client)
+            .or_insert_with(|| FuzzyWatcher::new(self.log.last()));
         watcher.visibility = visibility;
         watcher.ask(pattern, initial, &self.log);
         Ok(())
     }
 
-    /// Queues names about which the client and this node disagree, to be sent after one window. `last` says that no
-    /// more follow for this request.
+    /// Queues names about which the client and this node disagree, to be sent after one window.
+    /// `last` says that no more follow for this request.
     pub(crate) fn differ(
         &mut self,
         now: Tick,
@@ -123,10 +134,12 @@ impl FuzzyWatches {
         }
     }
 
-    /// Ends a client's watch of a pattern, if it has one. The pattern stops counting against the quota when its last
-    /// watcher leaves.
+    /// Ends a client's watch of a pattern, if it has one. The pattern stops counting against the
+    /// quota when its last watcher leaves.
     pub(crate) fn cancel(&mut self, client: ClientNo, pattern: &Arc<NamePattern>) {
-        let Some(watcher) = self.watchers.get_mut(&client) else { return };
+        let Some(watcher) = self.watchers.get_mut(&client) else {
+            return;
+        };
         if watcher.patterns.remove(pattern).is_none() {
             return;
         }
@@ -135,7 +148,12 @@ impl FuzzyWatches {
             self.due.remove(client);
         }
         self.watches.remove(&(pattern.clone(), client));
-        if self.watches.range((pattern.clone(), ClientNo::FIRST)..).next().is_none_or(|(next, _)| next != pattern) {
+        if self
+            .watches
+            .range((pattern.clone(), ClientNo::FIRST)..)
+            .next()
+            .is_none_or(|(next, _)| next != pattern)
+        {
             let owner = self.owners.remove(pattern).expect("a pattern has an owner");
             if let Some(owned @ 2..) = self.owned.remove(&owner) {
                 self.owned.insert(owner, owned - 1);
@@ -148,13 +166,18 @@ impl FuzzyWatches {
 
     /// Cancels all fuzzy watches of a disconnected client.
     pub(crate) fn forget(&mut self, client: ClientNo) {
-        while let Some(pattern) = self.watchers.get(&client).and_then(|one| one.patterns.keys().next().cloned()) {
+        while let Some(pattern) = self
+            .watchers
+            .get(&client)
+            .and_then(|one| one.patterns.keys().next().cloned())
+        {
             self.cancel(client, &pattern);
         }
     }
 
-    /// Adds the name of a service or config that appeared or disappeared to the name log, so that the next poll
-    /// notifies the clients whose patterns match. Without any fuzzy watch it does nothing, and does not call `name`.
+    /// Adds the name of a service or config that appeared or disappeared to the name log, so that
+    /// the next poll notifies the clients whose patterns match. Without any fuzzy watch it does
+    /// nothing, and does not call `name`.
     pub(crate) fn changed(&mut self, name: impl FnOnce() -> WatchedName) {
         if !self.watches.is_empty() {
             self.log.add(name());
@@ -171,14 +194,18 @@ impl FuzzyWatches {
         }
     }
 
-    /// When [`FuzzyWatches::poll`] must run next: at once if changed names have not been matched against all patterns,
-    /// and otherwise when a client's next notification or ack timeout is due.
+    /// When [`FuzzyWatches::poll`] must run next: at once if changed names have not been matched
+    /// against all patterns, and otherwise when a client's next notification or ack timeout is due.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        if self.woken < self.log.last() { Some(Tick(0)) } else { self.due.next_due() }
+        if self.woken < self.log.last() {
+            Some(Tick(0))
+        } else {
+            self.due.next_due()
+        }
     }
 
-    /// Handles ack timeouts, and appends one batch of the due fuzzy watch notifications to `out`. `number` allocates
-    /// their push numbers.
+    /// Handles ack timeouts, and appends one batch of the due fuzzy watch notifications to `out`.
+    /// `number` allocates their push numbers.
     pub(crate) fn poll<O: From<Push>>(
         &mut self,
         now: Tick,
@@ -196,7 +223,9 @@ impl FuzzyWatches {
             && let Some((client, ())) = self.due.pop_due(now)
         {
             cost += 1;
-            let Some(watcher) = self.watchers.get_mut(&client) else { continue };
+            let Some(watcher) = self.watchers.get_mut(&client) else {
+                continue;
+            };
             watcher.time_out(now, &self.settings);
             let visibility = watcher.visibility.clone();
             let known = |name: &WatchedName| watched.known(&visibility, name);
@@ -204,7 +233,15 @@ impl FuzzyWatches {
                 let client = watched.registry.client(client).id.clone();
                 let number = number();
                 watcher.sent.insert(number, (now, update.clone()));
-                out.push(Push { client, number, supersedes: None, content: PushContent::Names(update) }.into());
+                out.push(
+                    Push {
+                        client,
+                        number,
+                        supersedes: None,
+                        content: PushContent::Names(update),
+                    }
+                    .into(),
+                );
             }
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
@@ -213,12 +250,15 @@ impl FuzzyWatches {
         steps::count(cost);
     }
 
-    /// Advances the scan of all watches by one batch: schedules clients of the next pattern if a changed name matches
-    /// it. Adds the work done to `cost`.
+    /// Advances the scan of all watches by one batch: schedules clients of the next pattern if a
+    /// changed name matches it. Adds the work done to `cost`.
     fn wake_some(&mut self, now: Tick, cost: &mut usize) {
         let (until, after) = self.waking.take().unzip();
         let until = until.unwrap_or(self.log.last());
-        let rest = self.watches.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let rest = self.watches.range((
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        ));
         let Some((pattern, _)) = rest.clone().next() else {
             self.woken = until;
             return;
@@ -226,8 +266,16 @@ impl FuzzyWatches {
         let mut compared = 0;
         let mut last = ClientNo::LAST;
         // Reads changes after `until` too. A name that changes again moves to the end of the log.
-        if self.log.after(self.woken).inspect(|_| compared += 1).any(|(_, name)| pattern.matches(name)) {
-            for (_, client) in rest.take_while(|(of, _)| of == pattern).take(limits::PUSHES_PER_POLL - *cost) {
+        if self
+            .log
+            .after(self.woken)
+            .inspect(|_| compared += 1)
+            .any(|(_, name)| pattern.matches(name))
+        {
+            for (_, client) in rest
+                .take_while(|(of, _)| of == pattern)
+                .take(limits::PUSHES_PER_POLL - *cost)
+            {
                 self.due.add(*client, (), now);
                 *cost += 1;
                 last = *client;
@@ -239,10 +287,27 @@ impl FuzzyWatches {
 
     /// Panics if the index of patterns, the watchers and the timers disagree.
     pub(crate) fn assert_invariants(&self) {
-        let own = self.watchers.iter().flat_map(|(client, one)| one.patterns.keys().map(|of| (of.clone(), *client)));
-        assert_eq!(self.watches, own.collect(), "patterns and watchers know each other");
-        assert!(self.watchers.values().all(|watcher| !watcher.patterns.is_empty()), "watchers watch something");
-        assert!(self.due.all().all(|(client, _)| self.watchers.contains_key(&client)), "only watchers are told");
+        let own = self
+            .watchers
+            .iter()
+            .flat_map(|(client, one)| one.patterns.keys().map(|of| (of.clone(), *client)));
+        assert_eq!(
+            self.watches,
+            own.collect(),
+            "patterns and watchers know each other"
+        );
+        assert!(
+            self.watchers
+                .values()
+                .all(|watcher| !watcher.patterns.is_empty()),
+            "watchers watch something"
+        );
+        assert!(
+            self.due
+                .all()
+                .all(|(client, _)| self.watchers.contains_key(&client)),
+            "only watchers are told"
+        );
         self.due.assert_invariants();
         self.log.assert_invariants();
     }

@@ -14,7 +14,8 @@ use crate::{
 
 /// Names in one message, as in Nacos.
 const BATCH: usize = 10;
-/// Messages to one client that may wait for acks. So a distant client hears of many names within a few round trips.
+/// Messages to one client that may wait for acks. So a distant client hears of many names within a
+/// few round trips.
 const IN_FLIGHT: usize = 16;
 
 /// What a client may know of a name.
@@ -33,7 +34,8 @@ pub(super) struct FuzzyWatcher {
     pub(super) patterns: BTreeMap<Arc<NamePattern>, InitialSync>,
     /// The last change in the log that was read for this client.
     read: u64,
-    /// Names to send as single changes, apart from the log: failed notifications, and names that the client must drop.
+    /// Names to send as single changes, apart from the log: failed notifications, and names that
+    /// the client must drop.
     again: BTreeSet<WatchedName>,
     /// Messages without an ack, and when they were sent.
     pub(super) sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
@@ -62,10 +64,19 @@ impl FuzzyWatcher {
         let patterns = BTreeMap::new();
         let again = BTreeSet::new();
         let sent = BTreeMap::new();
-        Self { visibility: Visibility::Nothing, patterns, read, again, sent, retry: Retry::NAMES, paused: Tick(0) }
+        Self {
+            visibility: Visibility::Nothing,
+            patterns,
+            read,
+            again,
+            sent,
+            retry: Retry::NAMES,
+            paused: Tick(0),
+        }
     }
 
-    /// Starts or restarts the synchronization of all names that match a pattern, at the client's request.
+    /// Starts or restarts the synchronization of all names that match a pattern, at the client's
+    /// request.
     pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &NameLog) {
         let answer = self.patterns.entry(pattern.clone()).or_default();
         answer.initial |= initial;
@@ -74,30 +85,42 @@ impl FuzzyWatcher {
         answer.asked = log.last();
     }
 
-    /// Queues names about which the client and this node disagree. `last` says that no more follow for this request.
-    /// Does nothing if the client does not watch the pattern.
+    /// Queues names about which the client and this node disagree. `last` says that no more follow
+    /// for this request. Does nothing if the client does not watch the pattern.
     pub(super) fn differ(&mut self, pattern: &NamePattern, names: Vec<WatchedName>, last: bool) {
-        let Some(answer) = self.patterns.get_mut(pattern) else { return };
+        let Some(answer) = self.patterns.get_mut(pattern) else {
+            return;
+        };
         answer.waiting.extend(names);
         answer.complete |= last;
     }
 
-    /// When the next message can be sent or an ack times out, whichever is first. `None` if the watcher is idle.
+    /// When the next message can be sent or an ack times out, whichever is first. `None` if the
+    /// watcher is idle.
     pub(super) fn due(&self, now: Tick, log: &NameLog, settings: &PushSettings) -> Option<Tick> {
-        let overdue = self.sent.values().map(|(at, _)| *at + settings.ack_timeout).min();
-        let next = (self.sent.len() < IN_FLIGHT && self.has_updates(log)).then_some(now.max(self.paused));
+        let overdue = self
+            .sent
+            .values()
+            .map(|(at, _)| *at + settings.ack_timeout)
+            .min();
+        let next =
+            (self.sent.len() < IN_FLIGHT && self.has_updates(log)).then_some(now.max(self.paused));
         [overdue, next].into_iter().flatten().min()
     }
 
-    /// Whether there may be something to send: unread changes, retries, or the rest of a synchronization.
+    /// Whether there may be something to send: unread changes, retries, or the rest of a
+    /// synchronization.
     fn has_updates(&self, log: &NameLog) -> bool {
         self.read < log.last()
             || !self.again.is_empty()
-            || self.patterns.iter().any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
+            || self
+                .patterns
+                .iter()
+                .any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
     }
 
-    /// Whether [`FuzzyUpdate::Complete`] must be sent for a pattern: the client has acknowledged all names of its
-    /// initial synchronization, and no message about it is in flight.
+    /// Whether [`FuzzyUpdate::Complete`] must be sent for a pattern: the client has acknowledged
+    /// all names of its initial synchronization, and no message about it is in flight.
     fn ends(&self, pattern: &Arc<NamePattern>, answer: &InitialSync) -> bool {
         let is_about = |update: &FuzzyUpdate| match update {
             FuzzyUpdate::Exist { pattern: of, .. } | FuzzyUpdate::Complete(of) => of == pattern,
@@ -107,11 +130,12 @@ impl FuzzyWatcher {
         all_sent && !self.sent.values().any(|(_, update)| is_about(update))
     }
 
-    /// Takes the next notification for the client: retries first, then logged changes, then the names of a
-    /// synchronization. `known` says whether a name exists for this client. Adds the work done to `steps`.
+    /// Takes the next notification for the client: retries first, then logged changes, then the
+    /// names of a synchronization. `known` says whether a name exists for this client. Adds the
+    /// work done to `steps`.
     ///
-    /// `None` if there is nothing to send, during a backoff, with too many unacknowledged messages, or when `steps` has
-    /// reached its limit.
+    /// `None` if there is nothing to send, during a backoff, with too many unacknowledged messages,
+    /// or when `steps` has reached its limit.
     pub(super) fn next(
         &mut self,
         now: Tick,
@@ -131,8 +155,10 @@ impl FuzzyWatcher {
             // A client that is too far behind misses something. It asks again every 3 minutes.
             if let Some((number, name)) = log.after(self.read).next() {
                 self.read = *number;
-                let is_watched =
-                    self.patterns.iter().any(|(pattern, sync)| sync.asked < *number && pattern.matches(name));
+                let is_watched = self
+                    .patterns
+                    .iter()
+                    .any(|(pattern, sync)| sync.asked < *number && pattern.matches(name));
                 match is_watched.then(|| known(name)) {
                     None | Some(ClientKnowledge::Hidden) => continue,
                     Some(state) => {
@@ -143,24 +169,45 @@ impl FuzzyWatcher {
                     }
                 }
             }
-            let waiting = self.patterns.iter_mut().find(|(_, answer)| !answer.waiting.is_empty());
-            let Some((pattern, answer)) = waiting else { break };
+            let waiting = self
+                .patterns
+                .iter_mut()
+                .find(|(_, answer)| !answer.waiting.is_empty());
+            let Some((pattern, answer)) = waiting else {
+                break;
+            };
             let names = answer.take(&known, steps, &mut self.again);
             if !names.is_empty() {
                 answer.batches += 1;
                 let all = answer.batches + answer.waiting.len().div_ceil(BATCH);
                 let batch = (answer.batches, all);
-                return Some(FuzzyUpdate::Exist { pattern: pattern.clone(), names, initial: answer.initial, batch });
+                return Some(FuzzyUpdate::Exist {
+                    pattern: pattern.clone(),
+                    names,
+                    initial: answer.initial,
+                    batch,
+                });
             }
         }
-        let ended = self.patterns.iter().find(|(pattern, answer)| self.ends(pattern, answer));
+        let ended = self
+            .patterns
+            .iter()
+            .find(|(pattern, answer)| self.ends(pattern, answer));
         ended.map(|(pattern, _)| FuzzyUpdate::Complete(pattern.clone()))
     }
 
-    /// Handles the client's answer to a message. A refused message is queued again; an ack of the final message ends
-    /// the initial synchronization.
-    pub(super) fn end_in_flight(&mut self, now: Tick, number: PushNo, success: bool, settings: &PushSettings) {
-        let Some((_, update)) = self.sent.remove(&number) else { return };
+    /// Handles the client's answer to a message. A refused message is queued again; an ack of the
+    /// final message ends the initial synchronization.
+    pub(super) fn end_in_flight(
+        &mut self,
+        now: Tick,
+        number: PushNo,
+        success: bool,
+        settings: &PushSettings,
+    ) {
+        let Some((_, update)) = self.sent.remove(&number) else {
+            return;
+        };
         if !success {
             self.fail(now, number, update, settings);
             return;
@@ -175,14 +222,17 @@ impl FuzzyWatcher {
 
     /// Treats all messages whose ack is overdue as failed, so that they are sent again.
     pub(super) fn time_out(&mut self, now: Tick, settings: &PushSettings) {
-        let overdue = self.sent.extract_if(.., |_, (at, _)| *at + settings.ack_timeout <= now);
+        let overdue = self
+            .sent
+            .extract_if(.., |_, (at, _)| *at + settings.ack_timeout <= now);
         let overdue: Vec<_> = overdue.collect();
         for (number, (_, update)) in overdue {
             self.fail(now, number, update, settings);
         }
     }
 
-    /// Queues the content of a failed message again, and pauses the watcher. Gives up after too many failures in a row.
+    /// Queues the content of a failed message again, and pauses the watcher. Gives up after too
+    /// many failures in a row.
     fn fail(&mut self, now: Tick, number: PushNo, update: FuzzyUpdate, settings: &PushSettings) {
         // Messages that were sent together fail together. They count once.
         if now >= self.paused {
@@ -200,7 +250,8 @@ impl FuzzyWatcher {
         }
     }
 
-    /// Drops all queued and unacknowledged messages. The client catches up when it next asks for its patterns.
+    /// Drops all queued and unacknowledged messages. The client catches up when it next asks for
+    /// its patterns.
     fn give_up(&mut self) {
         self.again.clear();
         self.sent.clear();
@@ -211,8 +262,8 @@ impl FuzzyWatcher {
 }
 
 impl InitialSync {
-    /// The next names for one message. Those that do not exist any more go to `again`: the Java SDK only removes a name
-    /// when it is told of a change.
+    /// The next names for one message. Those that do not exist any more go to `again`: the Java SDK
+    /// only removes a name when it is told of a change.
     fn take(
         &mut self,
         known: impl Fn(&WatchedName) -> ClientKnowledge,

@@ -1,7 +1,8 @@
 //! Lists that are too long for their subscribers, or soon will be.
 //!
-//! SDKs that get a message above their limit reconnect again and again. So operators are warned when a list has half
-//! the length that one of its subscribers accepts, and again when it is too long.
+//! SDKs that get a message above their limit reconnect again and again. So operators are warned
+//! when a list has half the length that one of its subscribers accepts, and again when it is too
+//! long.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,18 +37,26 @@ pub struct AffectedSubscribers {
 }
 
 impl LargeList {
-    /// Returns how many subscribers get this list and, by SDK, those for which it exceeds half their message limit.
-    /// Scans all subscribers, so do not call it under the node's lock.
+    /// Returns how many subscribers get this list and, by SDK, those for which it exceeds half
+    /// their message limit. Scans all subscribers, so do not call it under the node's lock.
     pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
         let mut subscribers = 0;
         let mut outgrown = BTreeMap::new();
-        for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
+        for subscription in self
+            .view
+            .subscribers
+            .values()
+            .filter(|one| one.subscriber.filter == self.filter)
+        {
             subscribers += 1;
             // A client that polls reads lists of any length.
             let Attributes { agent, .. } = subscription.client.attributes();
             let limit = subscription.client.attributes().message_limit();
             if self.bytes > limit / 2 && !subscription.client.id.is_address() {
-                outgrown.entry(agent.clone()).or_insert(AffectedSubscribers { clients: 0, limit }).clients += 1;
+                outgrown
+                    .entry(agent.clone())
+                    .or_insert(AffectedSubscribers { clients: 0, limit })
+                    .clients += 1;
             }
         }
         (subscribers, outgrown)
@@ -56,7 +65,9 @@ impl LargeList {
 
 impl fmt::Display for LargeList {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (agent, AffectedSubscribers { clients, limit })) in self.outgrown().1.iter().enumerate() {
+        for (index, (agent, AffectedSubscribers { clients, limit })) in
+            self.outgrown().1.iter().enumerate()
+        {
             let separator = if index > 0 { ", " } else { "" };
             write!(out, "{separator}{clients} of '{agent}' above {limit} bytes")?;
         }
@@ -69,14 +80,15 @@ impl fmt::Display for LargeList {
 pub(super) struct LargeLists {
     /// The services whose last list was large.
     pub(super) services: BTreeSet<ServiceNo>,
-    /// For each service and each threshold in bytes, when operators were last warned that a list exceeds it.
+    /// For each service and each threshold in bytes, when operators were last warned that a list
+    /// exceeds it.
     warned: BTreeMap<ServiceNo, BTreeMap<usize, Tick>>,
 }
 
 impl LargeLists {
-    /// A warning for operators if a list of `bytes` exceeds half or all of a subscriber's message limit. Also marks the
-    /// service as large, and remembers the warning. `None` if the list is shorter, or if they were warned of that
-    /// threshold recently.
+    /// A warning for operators if a list of `bytes` exceeds half or all of a subscriber's message
+    /// limit. Also marks the service as large, and remembers the warning. `None` if the list is
+    /// shorter, or if they were warned of that threshold recently.
     pub(super) fn warning(
         &mut self,
         now: Tick,
@@ -87,17 +99,28 @@ impl LargeLists {
     ) -> Option<LargeList> {
         let limit = subscription.client.attributes().message_limit();
         let mut should_warn = false;
-        for threshold in [limit / 2, limit].into_iter().filter(|threshold| bytes > *threshold) {
+        for threshold in [limit / 2, limit]
+            .into_iter()
+            .filter(|threshold| bytes > *threshold)
+        {
             self.services.insert(service);
             let warned = self.warned.entry(service).or_default();
-            if warned.get(&threshold).is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS) {
+            if warned
+                .get(&threshold)
+                .is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS)
+            {
                 warned.insert(threshold, now);
                 should_warn = true;
             }
         }
         should_warn.then(|| {
             let (service, view) = registry.shared(service);
-            LargeList { service: service.key.clone(), bytes, filter: subscription.subscriber.filter.clone(), view }
+            LargeList {
+                service: service.key.clone(),
+                bytes,
+                filter: subscription.subscriber.filter.clone(),
+                view,
+            }
         })
     }
 

@@ -16,7 +16,10 @@ const MIB: usize = 1024 * 1024;
 fn publish(scene: &mut Scene, bytes: usize) {
     let text = format!("{}{}", scene.now.0, "v".repeat(60_000));
     let labels = [("k".into(), text.as_str().into())];
-    let large = |port| Instance { metadata: labels.clone().into_iter().collect(), ..instance(port, "DEFAULT") };
+    let large = |port| Instance {
+        metadata: labels.clone().into_iter().collect(),
+        ..instance(port, "DEFAULT")
+    };
     let count = (bytes / 60_400) as u16;
     scene.publish("a", "s", (0..count).map(large).collect());
 }
@@ -35,7 +38,11 @@ fn settled() -> Scene {
 /// Publishes a list of this size, and returns the subscribers that get it within a minute.
 fn readers(scene: &mut Scene, bytes: usize) -> Vec<String> {
     publish(scene, bytes);
-    scene.acknowledge_all(60_000).iter().map(|push: &Push| push.client.to_string()).collect()
+    scene
+        .acknowledge_all(60_000)
+        .iter()
+        .map(|push: &Push| push.client.to_string())
+        .collect()
 }
 
 #[test]
@@ -54,19 +61,44 @@ fn a_large_list_causes_an_early_warning_that_is_not_repeated_with_each_change() 
     let mut scene = settled();
     let mut told = |bytes| {
         readers(&mut scene, bytes);
-        (std::mem::take(&mut scene.large), scene.engine.counts().large_lists)
+        (
+            std::mem::take(&mut scene.large),
+            scene.engine.counts().large_lists,
+        )
     };
     let outgrown = |list: &LargeList| -> Vec<(String, AffectedSubscribers)> {
-        list.outgrown().1.iter().map(|(agent, outgrown)| (agent.to_string(), *outgrown)).collect()
+        list.outgrown()
+            .1
+            .iter()
+            .map(|(agent, outgrown)| (agent.to_string(), *outgrown))
+            .collect()
     };
-    let python = (PYTHON.to_owned(), AffectedSubscribers { clients: 1, limit: limits::CLIENT_MESSAGE_BYTES });
-    let java = (JAVA.to_owned(), AffectedSubscribers { clients: 1, limit: limits::LARGE_CLIENT_MESSAGE_BYTES });
+    let python = (
+        PYTHON.to_owned(),
+        AffectedSubscribers {
+            clients: 1,
+            limit: limits::CLIENT_MESSAGE_BYTES,
+        },
+    );
+    let java = (
+        JAVA.to_owned(),
+        AffectedSubscribers {
+            clients: 1,
+            limit: limits::LARGE_CLIENT_MESSAGE_BYTES,
+        },
+    );
     assert_eq!(told(MIB).1, 0);
     let (half, count) = told(3 * MIB);
     let half = only(half);
-    assert_eq!((outgrown(&half), half.outgrown().0, count), (vec![python.clone()], 2, 1));
+    assert_eq!(
+        (outgrown(&half), half.outgrown().0, count),
+        (vec![python.clone()], 2, 1)
+    );
     assert!(half.service.name == "s" && half.bytes > 2 * MIB);
-    assert_eq!(half.to_string(), "1 of 'Nacos-Python-Client:v3.2.0' above 4194304 bytes");
+    assert_eq!(
+        half.to_string(),
+        "1 of 'Nacos-Python-Client:v3.2.0' above 4194304 bytes"
+    );
     assert_eq!(told(3 * MIB).0.len(), 0, "the same again");
     assert_eq!(outgrown(&only(told(6 * MIB).0)), [java, python]);
     assert_eq!(told(MIB).1, 0);

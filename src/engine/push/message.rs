@@ -28,9 +28,16 @@ pub struct Push {
 #[expect(missing_docs, reason = "described with the variants")]
 pub enum PushContent {
     /// The list of a service. `clusters` is as the subscriber wrote it.
-    List { service: Arc<ServiceKey>, clusters: CompactString, list: EncodedList },
+    List {
+        service: Arc<ServiceKey>,
+        clusters: CompactString,
+        list: EncodedList,
+    },
     /// A config changed, and the client shall read it. `namespace` is as the listener wrote it.
-    Config { key: Arc<ConfigKey>, namespace: CompactString },
+    Config {
+        key: Arc<ConfigKey>,
+        namespace: CompactString,
+    },
     /// A fuzzy watch notification.
     Names(FuzzyUpdate),
 }
@@ -39,14 +46,26 @@ pub enum PushContent {
 const NAME_BYTES: usize = 128;
 
 impl Push {
-    /// The instance list of this push, with its service and clusters, as the Nacos `ServiceInfo` that the subscriber
-    /// gets. `None` for a config or fuzzy watch notification.
+    /// The instance list of this push, with its service and clusters, as the Nacos `ServiceInfo`
+    /// that the subscriber gets. `None` for a config or fuzzy watch notification.
     pub fn info(&self) -> Option<ServiceInfo<'_>> {
-        let PushContent::List { service, clusters, list } = &self.content else { return None };
-        Some(ServiceInfo { service, clusters, list })
+        let PushContent::List {
+            service,
+            clusters,
+            list,
+        } = &self.content
+        else {
+            return None;
+        };
+        Some(ServiceInfo {
+            service,
+            clusters,
+            list,
+        })
     }
 
-    /// The approximate size of the payload, for the budget of a backlog. A shared list counts in full.
+    /// The approximate size of the payload, for the budget of a backlog. A shared list counts in
+    /// full.
     pub(super) fn bytes(&self) -> usize {
         match &self.content {
             PushContent::List { list, .. } => list.hosts.len(),

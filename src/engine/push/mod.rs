@@ -1,10 +1,11 @@
-//! Decides which subscriber gets which list when (Nacos `NamingSubscriberServiceV2Impl` with `PushDelayTask` and
-//! `PushExecuteTask`).
+//! Decides which subscriber gets which list when (Nacos `NamingSubscriberServiceV2Impl` with
+//! `PushDelayTask` and `PushExecuteTask`).
 //!
-//! A change only marks the service. Its state is read when the push is made, so a slow subscriber gets only the newest
-//! list. The first change of a quiet service is pushed at once, and later ones merge for a while. Each subscription has
-//! at most one push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a
-//! UDP push is repeated once. An acked list is not sent again. Lists are encoded outside the node's lock (`encode.rs`).
+//! A change only marks the service. Its state is read when the push is made, so a slow subscriber
+//! gets only the newest list. The first change of a quiet service is pushed at once, and later ones
+//! merge for a while. Each subscription has at most one push without an ack. A push that fails is
+//! repeated until it is acked, replaced or not wanted any more; a UDP push is repeated once. An
+//! acked list is not sent again. Lists are encoded outside the node's lock (`encode.rs`).
 
 mod ack_latency;
 mod backlog;
@@ -92,7 +93,8 @@ enum PushTask {
 #[derive(Debug, Default)]
 pub(crate) struct PushEngine {
     settings: PushSettings,
-    /// How long requests wait at this node. Changes are merged for at least as long, up to the longest window.
+    /// How long requests wait at this node. Changes are merged for at least as long, up to the
+    /// longest window.
     pub(crate) queue_delay: Millis,
     /// The scheduled pushes, each with the changes that were merged into it.
     scheduled: DelayedTasks<PushTask, Burst>,
@@ -102,7 +104,8 @@ pub(crate) struct PushEngine {
     deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
     /// Pushes without an ack, due at their timeout: at most one of each subscription.
     flights: DelayedTasks<(ClientNo, PushNo), Topic>,
-    /// The recipients of unacknowledged UDP pushes, because a UDP ack contains only the number of the push.
+    /// The recipients of unacknowledged UDP pushes, because a UDP ack contains only the number of
+    /// the push.
     udp_flights: BTreeMap<PushNo, ClientNo>,
     acks: UnackedServices,
     paces: BTreeMap<Topic, PushPace>,
@@ -120,7 +123,12 @@ impl PushEngine {
     /// A push engine without subscribers, with the default switches.
     pub(crate) fn new(settings: PushSettings) -> Self {
         let switches = Switches::default();
-        Self { settings, enabled: switches.pushes(), cache: switches.push_cache(), ..Self::default() }
+        Self {
+            settings,
+            enabled: switches.pushes(),
+            cache: switches.push_cache(),
+            ..Self::default()
+        }
     }
 
     /// Allows or stops pushes, and sets how long clients may use a list without asking again.
@@ -131,19 +139,31 @@ impl PushEngine {
 
     /// The counters of pushes since the start, and the current number of large lists, for metrics.
     pub(crate) fn counts(&self) -> PushCounts {
-        PushCounts { large_lists: self.large.services.len(), ..self.counts }
+        PushCounts {
+            large_lists: self.large.services.len(),
+            ..self.counts
+        }
     }
 
-    /// The number of scheduled pushes. A push to all subscribers counts once, and pushes in flight do not count.
+    /// The number of scheduled pushes. A push to all subscribers counts once, and pushes in flight
+    /// do not count.
     pub(crate) fn pending(&self) -> usize {
         self.scheduled.len()
     }
 
-    /// When [`PushEngine::poll`] must run next, for a scheduled push, an ack timeout or a refresh. Scheduled pushes do
-    /// not count while pushes are disabled or too many encode tasks are outstanding.
+    /// When [`PushEngine::poll`] must run next, for a scheduled push, an ack timeout or a refresh.
+    /// Scheduled pushes do not count while pushes are disabled or too many encode tasks are
+    /// outstanding.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let scheduled = self.scheduled.next_due().filter(|_| self.may_push());
-        [scheduled, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
+        [
+            scheduled,
+            self.flights.next_due(),
+            self.refreshes.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Whether pushes are enabled, and not too many encode tasks are outstanding.
@@ -151,22 +171,35 @@ impl PushEngine {
         self.enabled && self.encode_tasks < limits::PUSHES_PER_POLL
     }
 
-    /// Reacts to a change of the registry: schedules pushes, or adds or drops the state of a subscription.
+    /// Reacts to a change of the registry: schedules pushes, or adds or drops the state of a
+    /// subscription.
     pub(crate) fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
         match change {
             Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
             Change::ConfigChanged(config) => self.changed(now, Topic::Config(config), registry),
-            Change::ClientSubscribed { service, client, first } => {
+            Change::ClientSubscribed {
+                service,
+                client,
+                first,
+            } => {
                 let by_udp = registry.client(client).id.is_address();
-                let retry = if by_udp { Retry::Udp { failed: None } } else { Retry::LIST };
+                let retry = if by_udp {
+                    Retry::Udp { failed: None }
+                } else {
+                    Retry::LIST
+                };
                 self.subscribed(now, Topic::Service(service), client, retry, first);
             }
             // The client says what it has, and is answered what changed. So it needs no first push.
             Change::ClientListens { config, client } => {
                 self.subscribed(now, Topic::Config(config), client, Retry::CONFIG, false);
             }
-            Change::ClientUnsubscribed { service, client } => self.unsubscribed(Topic::Service(service), client),
-            Change::ClientIgnores { config, client } => self.unsubscribed(Topic::Config(config), client),
+            Change::ClientUnsubscribed { service, client } => {
+                self.unsubscribed(Topic::Service(service), client)
+            }
+            Change::ClientIgnores { config, client } => {
+                self.unsubscribed(Topic::Config(config), client)
+            }
             Change::ServiceRemoved(service) => {
                 self.forget(Topic::Service(service));
                 self.acks.forget(service);
@@ -176,7 +209,11 @@ impl PushEngine {
             // What a client publishes has the labels that selectors compare.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
                 for service in registry.selecting(client) {
-                    self.schedule(PushTask::Subscriber(Topic::Service(service), client), Burst::at(now), now);
+                    self.schedule(
+                        PushTask::Subscriber(Topic::Service(service), client),
+                        Burst::at(now),
+                        now,
+                    );
                 }
             }
             Change::ClientConnected
@@ -187,8 +224,8 @@ impl PushEngine {
         }
     }
 
-    /// Schedules a push of a changed topic to all its subscribers. If a fan-out is in progress, the change waits for
-    /// its end.
+    /// Schedules a push of a changed topic to all its subscribers. If a fan-out is in progress, the
+    /// change waits for its end.
     fn changed(&mut self, now: Tick, topic: Topic, registry: &Registry) {
         if let Some(fan_out) = self.fan_outs.get_mut(&topic) {
             Burst::at(now).add_to(&mut fan_out.later);
@@ -197,80 +234,108 @@ impl PushEngine {
         }
     }
 
-    /// Schedules a push for the changes in `burst`. If the same task is already scheduled, the two merge and the
-    /// earlier time wins.
+    /// Schedules a push for the changes in `burst`. If the same task is already scheduled, the two
+    /// merge and the earlier time wins.
     fn schedule(&mut self, task: PushTask, burst: Burst, due: Tick) {
         self.scheduled.merge(task, burst, due, Burst::merge);
     }
 
-    /// The subscribers of a topic with their delivery states, by client number. Starts behind `after`, or at the first
-    /// for `None`.
-    fn subscribers(&self, topic: Topic, after: Option<ClientNo>) -> impl Iterator<Item = (ClientNo, &Delivery)> {
-        let start = after.map_or(Bound::Included((topic, ClientNo::FIRST)), |after| Bound::Excluded((topic, after)));
-        let found = self.deliveries.range((start, Bound::Included((topic, ClientNo::LAST))));
+    /// The subscribers of a topic with their delivery states, by client number. Starts behind
+    /// `after`, or at the first for `None`.
+    fn subscribers(
+        &self,
+        topic: Topic,
+        after: Option<ClientNo>,
+    ) -> impl Iterator<Item = (ClientNo, &Delivery)> {
+        let start = after.map_or(Bound::Included((topic, ClientNo::FIRST)), |after| {
+            Bound::Excluded((topic, after))
+        });
+        let found = self
+            .deliveries
+            .range((start, Bound::Included((topic, ClientNo::LAST))));
         found.map(|((_, client), delivery)| (*client, delivery))
     }
 
-    /// Checks one batch of the subscribers behind `after`, except UDP ones. Returns those that have acknowledged no
-    /// revision later than `before`, each with the time of the change in flight to it, if any. The second value is the
-    /// next `after`, or `None` at the end.
+    /// Checks one batch of the subscribers behind `after`, except UDP ones. Returns those that have
+    /// acknowledged no revision later than `before`, each with the time of the change in flight to
+    /// it, if any. The second value is the next `after`, or `None` at the end.
     pub(crate) fn unacked(
         &self,
         service: ServiceNo,
         before: HybridTime,
         after: Option<ClientNo>,
     ) -> (Vec<(ClientNo, Option<Tick>)>, Option<ClientNo>) {
-        let some: Vec<_> = self.subscribers(Topic::Service(service), after).take(limits::PUSHES_PER_POLL).collect();
-        let late = some.iter().filter(|(_, delivery)| !delivery.retry.is_udp() && delivery.has <= before);
-        let late = late.map(|(client, delivery)| (*client, delivery.in_flight.as_ref().map(|push| push.since)));
-        (late.collect(), some.get(limits::PUSHES_PER_POLL - 1).map(|(last, _)| *last))
+        let some: Vec<_> = self
+            .subscribers(Topic::Service(service), after)
+            .take(limits::PUSHES_PER_POLL)
+            .collect();
+        let late = some
+            .iter()
+            .filter(|(_, delivery)| !delivery.retry.is_udp() && delivery.has <= before);
+        let late = late.map(|(client, delivery)| {
+            (*client, delivery.in_flight.as_ref().map(|push| push.since))
+        });
+        (
+            late.collect(),
+            some.get(limits::PUSHES_PER_POLL - 1).map(|(last, _)| *last),
+        )
     }
 
-    /// Drops the scheduled push, the pacing and the fan-out of a removed topic, whose number may be reused.
+    /// Drops the scheduled push, the pacing and the fan-out of a removed topic, whose number may be
+    /// reused.
     fn forget(&mut self, topic: Topic) {
         self.scheduled.remove(PushTask::All(topic));
         self.paces.remove(&topic);
         self.fan_outs.remove(&topic);
     }
 
-    /// Records that a subscriber got a list with this timestamp, so that later pushes get greater ones.
+    /// Records that a subscriber got a list with this timestamp, so that later pushes get greater
+    /// ones.
     pub(crate) fn answered(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
         if let Some(delivery) = self.deliveries.get_mut(&(Topic::Service(service), client)) {
             delivery.stamp = delivery.stamp.max(stamp);
         }
     }
 
-    /// The timestamp (`lastRefTime`) of the last list for a subscriber, or 0 before the first. `None` if the client
-    /// does not subscribe.
+    /// The timestamp (`lastRefTime`) of the last list for a subscriber, or 0 before the first.
+    /// `None` if the client does not subscribe.
     pub(crate) fn last_stamp(&self, service: ServiceNo, client: ClientNo) -> Option<Millis> {
-        self.deliveries.get(&(Topic::Service(service), client)).map(|delivery| delivery.stamp)
+        self.deliveries
+            .get(&(Topic::Service(service), client))
+            .map(|delivery| delivery.stamp)
     }
 
-    /// When to push a change that happens at `now`: at once, or at the end of the merge window after the topic's last
-    /// push.
+    /// When to push a change that happens at `now`: at once, or at the end of the merge window
+    /// after the topic's last push.
     fn due(&self, now: Tick, topic: Topic) -> Tick {
         self.paces.get(&topic).map_or(now, |pace| pace.due(now))
     }
 
-    /// Creates or resets the delivery state of a subscription. If it is the `first` one of this client to the topic,
-    /// also schedules an initial push.
+    /// Creates or resets the delivery state of a subscription. If it is the `first` one of this
+    /// client to the topic, also schedules an initial push.
     fn subscribed(&mut self, now: Tick, topic: Topic, client: ClientNo, retry: Retry, first: bool) {
-        let delivery = self.deliveries.entry((topic, client)).or_insert_with(|| Delivery::new(retry));
-        // The filter may have changed, so what was sent or acknowledged before says nothing about the new list.
+        let delivery = self
+            .deliveries
+            .entry((topic, client))
+            .or_insert_with(|| Delivery::new(retry));
+        // The filter may have changed, so what was sent or acknowledged before says nothing about
+        // the new list.
         delivery.forget_content();
         self.end_in_flight(topic, client);
         self.acks.settle(topic, client, Receipt::Confirmed);
         if first {
-            // Nacos also pushes the list that it has just returned. It waits at least half a window, so that the response
-            // comes first. A starting client subscribes to many services in a row. If their pushes are due at the same
-            // tick, they leave in one write, and their acks arrive in one read.
+            // Nacos also pushes the list that it has just returned. It waits at least half a
+            // window, so that the response comes first. A starting client subscribes to many
+            // services in a row. If their pushes are due at the same tick, they leave in one write,
+            // and their acks arrive in one read.
             let window = self.settings.window;
             let due = Tick((now + window / 2).0.next_multiple_of(window.max(1)));
             self.schedule(PushTask::Subscriber(topic, client), Burst::at(now), due);
         }
     }
 
-    /// Drops all state of an ended subscription: its push in flight, its scheduled push and its refresh.
+    /// Drops all state of an ended subscription: its push in flight, its scheduled push and its
+    /// refresh.
     fn unsubscribed(&mut self, topic: Topic, client: ClientNo) {
         self.end_in_flight(topic, client);
         self.acks.settle(topic, client, Receipt::Missed);
@@ -279,35 +344,43 @@ impl PushEngine {
         self.scheduled.remove(PushTask::Subscriber(topic, client));
     }
 
-    /// Takes the events for the flight recorder: which changes were pushed and acknowledged since the last call.
+    /// Takes the events for the flight recorder: which changes were pushed and acknowledged since
+    /// the last call.
     pub(crate) fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
         std::mem::take(&mut self.acks.events)
     }
 
     /// Stops waiting for the ack of a subscription's push in flight, and returns that push.
     fn end_in_flight(&mut self, topic: Topic, client: ClientNo) -> Option<InFlight> {
-        let in_flight = self.deliveries.get_mut(&(topic, client))?.in_flight.take()?;
+        let in_flight = self
+            .deliveries
+            .get_mut(&(topic, client))?
+            .in_flight
+            .take()?;
         self.flights.remove((client, in_flight.number));
         self.udp_flights.remove(&in_flight.number);
         Some(in_flight)
     }
 
-    /// Allocates a push number for a fuzzy watch notification, so that it collides with no other push.
+    /// Allocates a push number for a fuzzy watch notification, so that it collides with no other
+    /// push.
     pub(crate) fn take_number(&mut self) -> PushNo {
         self.last_number += 1;
         PushNo(self.last_number)
     }
 
-    /// The client to which the UDP push `number` was sent. A UDP ack contains only that number. `None` if no such push
-    /// waits for an ack.
+    /// The client to which the UDP push `number` was sent. A UDP ack contains only that number.
+    /// `None` if no such push waits for an ack.
     pub(crate) fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
         self.udp_flights.get(&number).copied()
     }
 
-    /// Handles a client's answer to a push. Without a number (from the Node SDK) it is for the oldest push to the
-    /// client. A success releases the changes that waited for it, and a refusal leads to a retry.
+    /// Handles a client's answer to a push. Without a number (from the Node SDK) it is for the
+    /// oldest push to the client. A success releases the changes that waited for it, and a refusal
+    /// leads to a retry.
     ///
-    /// Returns the milliseconds from the change to the ack. `None` for a refusal, or if no such push is in flight.
+    /// Returns the milliseconds from the change to the ack. `None` for a refusal, or if no such
+    /// push is in flight.
     pub(crate) fn acked(
         &mut self,
         now: Tick,
@@ -315,8 +388,13 @@ impl PushEngine {
         number: Option<PushNo>,
         success: bool,
     ) -> Option<Millis> {
-        let oldest = || self.flights.first_in((client, PushNo(0))..=(client, PushNo(u64::MAX)));
-        let topic = *self.flights.get(number.map(|number| (client, number)).or_else(oldest)?)?;
+        let oldest = || {
+            self.flights
+                .first_in((client, PushNo(0))..=(client, PushNo(u64::MAX)))
+        };
+        let topic = *self
+            .flights
+            .get(number.map(|number| (client, number)).or_else(oldest)?)?;
         if !success {
             self.counts.refused += 1;
             self.retry(now, topic, client, false);
@@ -336,34 +414,53 @@ impl PushEngine {
         Some(delay)
     }
 
-    /// Handles ack timeouts, and one batch of the pushes that are due. Config notifications go to `out` directly. For
-    /// services `out` gets encode tasks, whose results return through [`PushEngine::encoded`].
-    pub(crate) fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
-    where
+    /// Handles ack timeouts, and one batch of the pushes that are due. Config notifications go to
+    /// `out` directly. For services `out` gets encode tasks, whose results return through
+    /// [`PushEngine::encoded`].
+    pub(crate) fn poll<O>(
+        &mut self,
+        now: Now,
+        registry: &Registry,
+        clock: &SharedClock,
+        out: &mut Vec<O>,
+    ) where
         O: From<EncodeTask> + From<Push>,
     {
         for _ in 0..limits::PUSHES_PER_POLL {
-            let Some(((client, _), topic)) = self.flights.pop_due(now.tick) else { break };
+            let Some(((client, _), topic)) = self.flights.pop_due(now.tick) else {
+                break;
+            };
             self.counts.timed_out += 1;
             self.retry(now.tick, topic, client, true);
         }
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
-            let Some((task, burst)) = self.scheduled.pop_due(now.tick) else { break };
+            let Some((task, burst)) = self.scheduled.pop_due(now.tick) else {
+                break;
+            };
             let mut source = None;
             let (topic, mut clients, weight, recipients) = match task {
                 PushTask::All(topic) => {
-                    let Some(&mut FanOut { weight, after, .. }) = self.fan_out(now.tick, topic, burst, registry) else {
+                    let Some(&mut FanOut { weight, after, .. }) =
+                        self.fan_out(now.tick, topic, burst, registry)
+                    else {
                         cost += 1;
                         continue;
                     };
                     let limit = (limits::PUSHES_PER_POLL - cost).div_ceil(weight);
-                    let clients: Vec<_> =
-                        self.subscribers(topic, after).take(limit).map(|(client, _)| client).collect();
+                    let clients: Vec<_> = self
+                        .subscribers(topic, after)
+                        .take(limit)
+                        .map(|(client, _)| client)
+                        .collect();
                     let fan_out = self.fan_outs.get_mut(&topic).expect("it has begun");
                     fan_out.after = clients.last().copied();
                     source = fan_out.source.take();
-                    let recipients = if clients.len() < limit { Recipients::Last } else { Recipients::Next };
+                    let recipients = if clients.len() < limit {
+                        Recipients::Last
+                    } else {
+                        Recipients::Next
+                    };
                     (topic, clients, weight, recipients)
                 }
                 // A push to all subscribers includes this one.
@@ -377,7 +474,8 @@ impl PushEngine {
             match topic {
                 Topic::Service(_) if clients.is_empty() && recipients == Recipients::One => {}
                 Topic::Service(service) => {
-                    let source = source.unwrap_or_else(|| ListSource::new(now, service, registry, clock));
+                    let source =
+                        source.unwrap_or_else(|| ListSource::new(now, service, registry, clock));
                     let task = EncodeTask::new(source, clients, burst, recipients);
                     cost += task.cost() / INSTANCES_PER_PUSH;
                     self.encode_tasks += 1;
@@ -392,14 +490,23 @@ impl PushEngine {
         }
     }
 
-    /// Ends a push that was refused or timed out, and schedules another after a backoff, unless the retries are used
-    /// up. A newer change that waited is pushed in any case, and at once after a timeout.
+    /// Ends a push that was refused or timed out, and schedules another after a backoff, unless the
+    /// retries are used up. A newer change that waited is pushed in any case, and at once after a
+    /// timeout.
     fn retry(&mut self, now: Tick, topic: Topic, client: ClientNo, is_timeout: bool) {
-        let Some(push) = self.end_in_flight(topic, client) else { return };
-        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return };
-        let (burst, due) = match (delivery.pending.take(), delivery.fail(&self.settings, &push)) {
+        let Some(push) = self.end_in_flight(topic, client) else {
+            return;
+        };
+        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else {
+            return;
+        };
+        let (burst, due) = match (
+            delivery.pending.take(),
+            delivery.fail(&self.settings, &push),
+        ) {
             (Some(burst), Some(pause)) if !is_timeout => (burst, now + pause),
-            // A later change has waited long enough, and is pushed even if the earlier one is given up.
+            // A later change has waited long enough, and is pushed even if the earlier one is given
+            // up.
             (Some(burst), _) => (burst, now),
             (None, Some(pause)) => (Burst::at(push.since), now + pause),
             (None, None) => return,
@@ -407,10 +514,13 @@ impl PushEngine {
         self.schedule(PushTask::Subscriber(topic, client), burst, due);
     }
 
-    /// Whether a subscriber can get a push now: none is in flight, or it uses UDP. If it must acknowledge one first,
-    /// this stores `burst` to be pushed afterwards. False if the subscription has ended.
+    /// Whether a subscriber can get a push now: none is in flight, or it uses UDP. If it must
+    /// acknowledge one first, this stores `burst` to be pushed afterwards. False if the
+    /// subscription has ended.
     fn is_free(&mut self, topic: Topic, client: ClientNo, burst: Burst) -> bool {
-        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return false };
+        let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else {
+            return false;
+        };
         let is_free = delivery.in_flight.is_none() || delivery.retry.is_udp();
         if !is_free {
             burst.add_to(&mut delivery.pending);
@@ -418,8 +528,8 @@ impl PushEngine {
         is_free
     }
 
-    /// Builds the notification that a config changed, and starts waiting for its ack. `None` if the client no longer
-    /// listens, or has already acknowledged this version.
+    /// Builds the notification that a config changed, and starts waiting for its ack. `None` if the
+    /// client no longer listens, or has already acknowledged this version.
     fn push_config(
         &mut self,
         now: Tick,
@@ -430,14 +540,29 @@ impl PushEngine {
     ) -> Option<Push> {
         let listened = registry.listened(config);
         let namespace = registry.listener_namespace(config, client)?;
-        let (number, supersedes) =
-            self.send(now, Topic::Config(config), client, listened.version, HybridTime::default(), burst)?;
+        let (number, supersedes) = self.send(
+            now,
+            Topic::Config(config),
+            client,
+            listened.version,
+            HybridTime::default(),
+            burst,
+        )?;
         let client = registry.client(client).id.clone();
-        Some(Push { client, number, supersedes, content: PushContent::Config { key: listened.key.clone(), namespace } })
+        Some(Push {
+            client,
+            number,
+            supersedes,
+            content: PushContent::Config {
+                key: listened.key.clone(),
+                namespace,
+            },
+        })
     }
 
-    /// Records a push as in flight and starts its ack timeout; the caller builds the message. Returns its number and
-    /// that of the previous push. `None` if the subscriber has already acknowledged the same content.
+    /// Records a push as in flight and starts its ack timeout; the caller builds the message.
+    /// Returns its number and that of the previous push. `None` if the subscriber has already
+    /// acknowledged the same content.
     fn send(
         &mut self,
         now: Tick,
@@ -462,8 +587,17 @@ impl PushEngine {
         } else if let Topic::Service(service) = topic {
             self.acks.note(service, client, Receipt::Awaited);
         }
-        delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: burst.first });
-        self.flights.add((client, number), topic, now + delivery.retry.ack_timeout(&self.settings));
+        delivery.in_flight = Some(InFlight {
+            number,
+            fingerprint,
+            revision,
+            since: burst.first,
+        });
+        self.flights.add(
+            (client, number),
+            topic,
+            now + delivery.retry.ack_timeout(&self.settings),
+        );
         Some((number, supersedes))
     }
 }

@@ -1,9 +1,10 @@
 //! Debouncing: how long changes of one service are merged before a push.
 //!
-//! The first change of a quiet service is pushed at once. Later ones wait for a window, which is longer if pushes of
-//! the service are expensive. Many changes of such a service at once, for example when a thousand clients reconnect,
-//! wait until none comes for a while, or until the longest window is over. After a long list subscribers get time to
-//! read it: the slowest SDK needs most of a second for 3 MB.
+//! The first change of a quiet service is pushed at once. Later ones wait for a window, which is
+//! longer if pushes of the service are expensive. Many changes of such a service at once, for
+//! example when a thousand clients reconnect, wait until none comes for a while, or until the
+//! longest window is over. After a long list subscribers get time to read it: the slowest SDK needs
+//! most of a second for 3 MB.
 
 use roster_model::{Millis, Tick};
 
@@ -19,8 +20,8 @@ pub(super) struct Burst {
 }
 
 impl Burst {
-    /// Adds the changes of `later` to this burst, so that one push covers both. Keeps the time of the earliest change
-    /// and of the latest.
+    /// Adds the changes of `later` to this burst, so that one push covers both. Keeps the time of
+    /// the earliest change and of the latest.
     pub(super) fn merge(&mut self, later: Self) {
         self.first = self.first.min(later.first);
         self.last = self.last.max(later.last);
@@ -29,11 +30,15 @@ impl Burst {
 
     /// A burst of a single change that happens at `now`.
     pub(super) fn at(now: Tick) -> Self {
-        Self { first: now, last: now, changes: 1 }
+        Self {
+            first: now,
+            last: now,
+            changes: 1,
+        }
     }
 
-    /// Merges this burst into the `waiting` one, so that a later push covers both. If none waits, this burst becomes
-    /// the waiting one.
+    /// Merges this burst into the `waiting` one, so that a later push covers both. If none waits,
+    /// this burst becomes the waiting one.
     pub(super) fn add_to(self, waiting: &mut Option<Self>) {
         match waiting {
             Some(waiting) => waiting.merge(self),
@@ -55,29 +60,41 @@ pub(super) struct PushPace {
 const LONG_BYTES: usize = 1024 * 1024;
 
 impl PushPace {
-    /// The pacing after a push to all subscribers with `cost` bytes in total. The merge window grows with the cost,
-    /// between the configured minimum and maximum.
+    /// The pacing after a push to all subscribers with `cost` bytes in total. The merge window
+    /// grows with the cost, between the configured minimum and maximum.
     pub(super) fn after(now: Tick, cost: u64, settings: &PushSettings) -> Self {
         let window = settings.window.saturating_mul(cost) / settings.storm_bytes.max(1);
-        Self { pushed: now, window: window.min(settings.window_max).max(settings.window), longest: 0 }
+        Self {
+            pushed: now,
+            window: window.min(settings.window_max).max(settings.window),
+            longest: 0,
+        }
     }
 
-    /// Lengthens the window after a long list was sent, so that slow SDKs can read it before the next one.
+    /// Lengthens the window after a long list was sent, so that slow SDKs can read it before the
+    /// next one.
     pub(super) fn sent(&mut self, bytes: usize) {
         if bytes > LONG_BYTES {
             self.window = self.window.max(bytes as Millis / 1024);
         }
     }
 
-    /// When to push a change that happens at `now`: at once, or at the end of the merge window after the last push.
+    /// When to push a change that happens at `now`: at once, or at the end of the merge window
+    /// after the last push.
     pub(super) fn due(&self, now: Tick) -> Tick {
         now.max(self.pushed + self.window)
     }
 
-    /// Until when to delay a push of `cost` bytes in total, so that more changes of a busy service merge into it.
-    /// `None` to push now: the service was quiet before, the burst is cheap or has ended, or the longest window is
-    /// over.
-    pub(super) fn postpone(&self, now: Tick, burst: Burst, cost: u64, settings: &PushSettings) -> Option<Tick> {
+    /// Until when to delay a push of `cost` bytes in total, so that more changes of a busy service
+    /// merge into it. `None` to push now: the service was quiet before, the burst is cheap or has
+    /// ended, or the longest window is over.
+    pub(super) fn postpone(
+        &self,
+        now: Tick,
+        burst: Burst,
+        cost: u64,
+        settings: &PushSettings,
+    ) -> Option<Tick> {
         let was_quiet = burst.first >= self.pushed + self.window;
         if was_quiet || cost.saturating_mul(burst.changes) <= settings.storm_bytes {
             return None;
@@ -96,12 +113,22 @@ mod tests {
     const COSTLY: u64 = 100 * SETTINGS.storm_bytes;
 
     fn burst(first: u64, last: u64) -> Burst {
-        Burst { first: Tick(first), last: Tick(last), changes: 1 }
+        Burst {
+            first: Tick(first),
+            last: Tick(last),
+            changes: 1,
+        }
     }
 
     #[test]
     fn a_service_takes_no_more_than_its_budget_up_to_the_limit() {
-        for (cost, window) in [(0, 100), (CHEAP, 100), (2 * CHEAP, 200), (9 * CHEAP, 900), (COSTLY, 1_000)] {
+        for (cost, window) in [
+            (0, 100),
+            (CHEAP, 100),
+            (2 * CHEAP, 200),
+            (9 * CHEAP, 900),
+            (COSTLY, 1_000),
+        ] {
             let pace = PushPace::after(Tick(50), cost, &SETTINGS);
             assert_eq!(pace.due(Tick(60)), Tick(50 + window), "after {cost} bytes");
             assert_eq!(pace.due(Tick(5_000)), Tick(5_000), "quiet");
@@ -111,21 +138,33 @@ mod tests {
     #[test]
     fn a_change_of_a_quiet_service_never_waits_whatever_it_costs() {
         let pace = PushPace::after(Tick(0), 0, &SETTINGS);
-        assert_eq!(pace.postpone(Tick(100), burst(100, 100), u64::MAX, &SETTINGS), None);
+        assert_eq!(
+            pace.postpone(Tick(100), burst(100, 100), u64::MAX, &SETTINGS),
+            None
+        );
     }
 
     #[test]
     fn a_cheap_burst_leaves_after_one_window() {
         let pace = PushPace::after(Tick(0), CHEAP, &SETTINGS);
-        assert_eq!(pace.postpone(Tick(100), burst(0, 99), CHEAP, &SETTINGS), None);
+        assert_eq!(
+            pace.postpone(Tick(100), burst(0, 99), CHEAP, &SETTINGS),
+            None
+        );
     }
 
     #[test]
     fn many_cheap_changes_are_a_storm() {
         let pace = PushPace::after(Tick(0), 0, &SETTINGS);
-        let many = Burst { changes: 5, ..burst(0, 99) };
+        let many = Burst {
+            changes: 5,
+            ..burst(0, 99)
+        };
         assert_eq!(pace.postpone(Tick(100), many, CHEAP / 5, &SETTINGS), None);
-        assert_eq!(pace.postpone(Tick(100), many, CHEAP / 4, &SETTINGS), Some(Tick(199)));
+        assert_eq!(
+            pace.postpone(Tick(100), many, CHEAP / 4, &SETTINGS),
+            Some(Tick(199))
+        );
     }
 
     #[test]
@@ -142,8 +181,14 @@ mod tests {
     #[test]
     fn one_quiet_window_ends_the_wait() {
         let pace = PushPace::after(Tick(0), 0, &SETTINGS);
-        assert_eq!(pace.postpone(Tick(300), burst(1, 290), COSTLY, &SETTINGS), Some(Tick(390)));
-        assert_eq!(pace.postpone(Tick(390), burst(1, 290), COSTLY, &SETTINGS), None);
+        assert_eq!(
+            pace.postpone(Tick(300), burst(1, 290), COSTLY, &SETTINGS),
+            Some(Tick(390))
+        );
+        assert_eq!(
+            pace.postpone(Tick(390), burst(1, 290), COSTLY, &SETTINGS),
+            None
+        );
     }
 
     #[test]
@@ -157,9 +202,17 @@ mod tests {
 
     #[test]
     fn settings_without_room_neither_panic_nor_wait() {
-        let settings = PushSettings { window: 0, window_max: 0, storm_bytes: 0, ..SETTINGS };
+        let settings = PushSettings {
+            window: 0,
+            window_max: 0,
+            storm_bytes: 0,
+            ..SETTINGS
+        };
         let pace = PushPace::after(Tick(5), u64::MAX, &settings);
         assert_eq!(pace.due(Tick(5)), Tick(5));
-        assert_eq!(pace.postpone(Tick(5), burst(5, 5), u64::MAX, &settings), None);
+        assert_eq!(
+            pace.postpone(Tick(5), burst(5, 5), u64::MAX, &settings),
+            None
+        );
     }
 }

@@ -1,6 +1,9 @@
 //! Unit tests of the push engine, with a registry but without a node.
 
-use roster_model::{Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published, ServiceKey};
+use roster_model::{
+    Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published,
+    ServiceKey,
+};
 
 use super::*;
 use crate::{
@@ -45,7 +48,8 @@ impl Scene {
         }
     }
 
-    /// A service `s` with the subscriber `b`, who has acknowledged its first push; `a` is there to publish.
+    /// A service `s` with the subscriber `b`, who has acknowledged its first push; `a` is there to
+    /// publish.
     pub(super) fn settled() -> Self {
         let mut scene = Self::new();
         scene.subscribe("b", "s", "");
@@ -74,8 +78,14 @@ impl Scene {
         self.registry.assert_invariants();
         self.engine.assert_invariants(&self.registry);
         let size = self.registry.size();
-        assert!(self.engine.pending() <= size.subscribers + size.services, "marks are bounded");
-        assert!(self.engine.flights.len() <= size.subscribers, "pushes in flight are bounded");
+        assert!(
+            self.engine.pending() <= size.subscribers + size.services,
+            "marks are bounded"
+        );
+        assert!(
+            self.engine.flights.len() <= size.subscribers,
+            "pushes in flight are bounded"
+        );
     }
 
     fn connect(&mut self, client: &str) {
@@ -83,7 +93,10 @@ impl Scene {
     }
 
     pub(super) fn connect_as(&mut self, client: &str, agent: &str) {
-        let attributes = Attributes { agent: agent.into(), ..Attributes::default() };
+        let attributes = Attributes {
+            agent: agent.into(),
+            ..Attributes::default()
+        };
         self.change(|registry| registry.connect(&client.into(), attributes));
     }
 
@@ -94,11 +107,19 @@ impl Scene {
     pub(super) fn publish(&mut self, client: &str, service: &str, instances: Vec<Instance>) {
         self.connect(client);
         let publication = Publication::newest(Published::Batch(instances.into()));
-        self.change(|registry| registry.register(&client.into(), &key(service), publication)).expect("not refused");
+        self.change(|registry| registry.register(&client.into(), &key(service), publication))
+            .expect("not refused");
     }
 
     pub(super) fn register(&mut self, client: &str, service: &str, ports: &[u16]) {
-        self.publish(client, service, ports.iter().map(|port| instance(*port, "DEFAULT")).collect());
+        self.publish(
+            client,
+            service,
+            ports
+                .iter()
+                .map(|port| instance(*port, "DEFAULT"))
+                .collect(),
+        );
     }
 
     pub(super) fn subscribe(&mut self, client: &str, service: &str, clusters: &str) {
@@ -109,11 +130,14 @@ impl Scene {
             attributes: None,
             compression: Default::default(),
         };
-        self.change(|registry| registry.subscribe(&client.into(), &key(service), subscriber)).expect("not refused");
+        self.change(|registry| registry.subscribe(&client.into(), &key(service), subscriber))
+            .expect("not refused");
     }
 
     pub(super) fn numbers(&self, client: &str, service: &str) -> (ServiceNo, ClientNo) {
-        self.registry.numbers(&key(service), &client.into()).expect("both are there")
+        self.registry
+            .numbers(&key(service), &client.into())
+            .expect("both are there")
     }
 
     pub(super) fn unsubscribe(&mut self, client: &str, service: &str) {
@@ -122,23 +146,43 @@ impl Scene {
     }
 
     pub(super) fn poll(&mut self) -> Vec<Push> {
-        self.tasks().into_iter().flat_map(|task| self.answer(task)).collect()
+        self.tasks()
+            .into_iter()
+            .flat_map(|task| self.answer(task))
+            .collect()
     }
 
     fn time(&self) -> Now {
-        Now { tick: self.now, wall: 1_000_000 + self.now.0 }
+        Now {
+            tick: self.now,
+            wall: 1_000_000 + self.now.0,
+        }
     }
 
     /// Polls, and leaves the tasks unanswered.
     pub(super) fn tasks(&mut self) -> Vec<EncodeTask> {
         let mut left = Vec::new();
-        self.engine.poll(self.time(), &self.registry, &self.clock, &mut left);
-        left.into_iter().map(|left| if let Output::Encode(task) = left { task } else { unreachable!() }).collect()
+        self.engine
+            .poll(self.time(), &self.registry, &self.clock, &mut left);
+        left.into_iter()
+            .map(|left| {
+                if let Output::Encode(task) = left {
+                    task
+                } else {
+                    unreachable!()
+                }
+            })
+            .collect()
     }
 
     pub(super) fn answer(&mut self, task: EncodeTask) -> Vec<Push> {
         let (encoded, mut left) = (task.run(self.now, self.registry.views()), Vec::new());
-        self.engine.encoded(self.time(), *encoded, (&self.registry, &self.clock), &mut left);
+        self.engine.encoded(
+            self.time(),
+            *encoded,
+            (&self.registry, &self.clock),
+            &mut left,
+        );
         if self.engine.encode_tasks == 0 {
             self.assert_invariants();
         }
@@ -170,7 +214,9 @@ impl Scene {
     pub(super) fn next_push(&mut self) -> (Millis, Push) {
         let start = self.now;
         loop {
-            self.now = self.now.max(self.engine.next_due().expect("something is to come"));
+            self.now = self
+                .now
+                .max(self.engine.next_due().expect("something is to come"));
             let left = self.poll();
             if !left.is_empty() {
                 return (self.now.since(start), only(left));
@@ -178,7 +224,12 @@ impl Scene {
         }
     }
 
-    pub(super) fn ack(&mut self, client: &str, number: Option<PushNo>, success: bool) -> Option<Millis> {
+    pub(super) fn ack(
+        &mut self,
+        client: &str,
+        number: Option<PushNo>,
+        success: bool,
+    ) -> Option<Millis> {
         let client = self.registry.client_no(&client.into())?;
         let taken = self.engine.acked(self.now, client, number, success);
         self.assert_invariants();
@@ -192,7 +243,11 @@ impl Scene {
         while let Some(due) = self.engine.next_due().filter(|due| *due <= end) {
             self.now = self.now.max(due);
             for push in self.poll() {
-                assert!(self.ack(push.client.as_str(), Some(push.number), true).is_some(), "is waited for");
+                assert!(
+                    self.ack(push.client.as_str(), Some(push.number), true)
+                        .is_some(),
+                    "is waited for"
+                );
                 all.push(push);
             }
         }
@@ -206,12 +261,22 @@ pub(super) fn key(name: &str) -> ServiceKey {
 }
 
 pub(super) fn instance(port: u16, cluster: &str) -> Instance {
-    Instance { ip: "10.0.0.1".into(), port, cluster: cluster.into(), ..Instance::default() }
+    Instance {
+        ip: "10.0.0.1".into(),
+        port,
+        cluster: cluster.into(),
+        ..Instance::default()
+    }
 }
 
 pub(super) fn ports(push: &Push) -> Vec<u64> {
     let hosts: serde_json::Value = serde_json::from_slice(&push.listed().list.hosts).expect("JSON");
-    hosts.as_array().expect("an array").iter().map(|host| host["port"].as_u64().expect("a port")).collect()
+    hosts
+        .as_array()
+        .expect("an array")
+        .iter()
+        .map(|host| host["port"].as_u64().expect("a port"))
+        .collect()
 }
 
 pub(super) fn only<T>(mut list: Vec<T>) -> T {
@@ -242,14 +307,22 @@ fn changes_inside_the_window_merge_into_one_push() {
     scene.register("a", "s", &[1]);
     let first = only(scene.poll());
     scene.now = scene.now + 5;
-    assert_eq!(scene.ack("b", Some(first.number), true), Some(5), "how long the change took");
+    assert_eq!(
+        scene.ack("b", Some(first.number), true),
+        Some(5),
+        "how long the change took"
+    );
     for (at, port) in [(10, 2), (45, 3), (90, 4)] {
         let gap = Tick(11_000 + at).since(scene.now);
         assert_eq!(scene.pass(gap).len(), 0);
         scene.register("a", "s", &[port]);
     }
     let (at, push) = only(scene.pass(1_000));
-    assert_eq!((90 + at, ports(&push)), (100, vec![4]), "a window after the push before");
+    assert_eq!(
+        (90 + at, ports(&push)),
+        (100, vec![4]),
+        "a window after the push before"
+    );
 }
 
 #[test]
@@ -291,10 +364,17 @@ fn an_ack_without_a_number_is_for_the_oldest_push_in_flight() {
     for service in ["s", "t"] {
         scene.subscribe("b", service, "");
     }
-    let pushes: Vec<Push> = scene.pass(1_000).into_iter().map(|(_, push)| push).collect();
+    let pushes: Vec<Push> = scene
+        .pass(1_000)
+        .into_iter()
+        .map(|(_, push)| push)
+        .collect();
     assert_eq!(pushes.len(), 2);
     assert!(scene.ack("b", None, true).is_some());
-    assert!(scene.ack("b", Some(pushes[0].number), true).is_none(), "taken by the ack without a number");
+    assert!(
+        scene.ack("b", Some(pushes[0].number), true).is_none(),
+        "taken by the ack without a number"
+    );
     assert!(scene.ack("b", Some(pushes[1].number), true).is_some());
     assert!(scene.ack("b", None, true).is_none());
 }
@@ -308,15 +388,27 @@ fn late_foreign_and_repeated_acks_are_ignored() {
     for number in [None, Some(push.number)] {
         assert_eq!(scene.ack("c", number, false), None, "somebody else's");
     }
-    assert_eq!(scene.ack("b", Some(PushNo(push.number.0 + 1)), false), None, "never sent");
+    assert_eq!(
+        scene.ack("b", Some(PushNo(push.number.0 + 1)), false),
+        None,
+        "never sent"
+    );
     assert!(scene.ack("b", Some(push.number), true).is_some());
     let counts = scene.engine.counts();
-    assert_eq!(scene.ack("b", Some(push.number), false), None, "answered already");
+    assert_eq!(
+        scene.ack("b", Some(push.number), false),
+        None,
+        "answered already"
+    );
     assert_eq!(scene.engine.counts(), counts);
     scene.register("a", "s", &[2]);
     let (_, late) = only(scene.pass(5_000));
     let (_, again) = only(scene.pass(1_300));
-    assert_eq!(scene.ack("b", Some(late.number), true), None, "timed out before");
+    assert_eq!(
+        scene.ack("b", Some(late.number), true),
+        None,
+        "timed out before"
+    );
     assert_eq!(ports(&again), [2]);
     assert!(scene.ack("b", Some(again.number), true).is_some());
 }
@@ -346,12 +438,18 @@ fn an_unanswered_push_is_resent_and_delays_a_newer_list_only_once() {
     let lost = only(scene.poll());
     let (at, again) = scene.next_push();
     assert!(
-        (6_000..=6_250).contains(&at) && ports(&again) == [1] && again.listed().list.stamp > lost.listed().list.stamp,
+        (6_000..=6_250).contains(&at)
+            && ports(&again) == [1]
+            && again.listed().list.stamp > lost.listed().list.stamp,
         "{at}"
     );
     scene.register("a", "s", &[2]);
     let (at, news) = scene.next_push();
-    assert_eq!((at, ports(&news)), (5_000, vec![2]), "at its time-out, without a pause");
+    assert_eq!(
+        (at, ports(&news)),
+        (5_000, vec![2]),
+        "at its time-out, without a pause"
+    );
     assert_eq!(scene.engine.counts().timed_out, 2);
 }
 
@@ -362,10 +460,18 @@ fn an_acknowledged_list_is_not_sent_again() {
     scene.acknowledge_all(1_000);
     let sent = scene.engine.counts().sent;
     scene.register("a", "s", &[1]);
-    assert_eq!(scene.engine.next_due(), None, "a repeated registration is no change");
+    assert_eq!(
+        scene.engine.next_due(),
+        None,
+        "a repeated registration is no change"
+    );
     scene.register("c", "s", &[2]);
     scene.disconnect("c");
-    assert_eq!(scene.acknowledge_all(10_000).len(), 0, "there and gone again");
+    assert_eq!(
+        scene.acknowledge_all(10_000).len(),
+        0,
+        "there and gone again"
+    );
     let counts = scene.engine.counts();
     assert_eq!((counts.sent, counts.unchanged), (sent, 1));
 }
@@ -380,7 +486,11 @@ fn after_a_failed_push_the_last_acknowledged_list_is_sent_again() {
     scene.register("a", "s", &[1]);
     scene.pass(1_000);
     assert_eq!(scene.ack("b", Some(lost.number), false), None);
-    assert_eq!(ports(&only(scene.acknowledge_all(2_000))), [1], "the refused list may have been applied");
+    assert_eq!(
+        ports(&only(scene.acknowledge_all(2_000))),
+        [1],
+        "the refused list may have been applied"
+    );
 }
 
 #[test]
@@ -388,13 +498,20 @@ fn a_first_subscription_is_pushed_once_inside_the_window_and_a_second_never() {
     let mut scene = Scene::new();
     scene.subscribe("b", "s", "");
     let (at, push) = only(scene.pass(3_000));
-    assert!(at <= SETTINGS.window && push.listed().list.hosts == "[]", "also for a service nobody publishes");
+    assert!(
+        at <= SETTINGS.window && push.listed().list.hosts == "[]",
+        "also for a service nobody publishes"
+    );
     scene.ack("b", Some(push.number), true);
     scene.subscribe("b", "s", "c1");
     assert_eq!(scene.pass(10_000).len(), 0);
     scene.publish("a", "s", vec![instance(1, "c1"), instance(2, "c2")]);
     let push = only(scene.poll());
-    assert_eq!((push.listed().clusters, ports(&push)), ("c1", vec![1]), "by the filter it has now");
+    assert_eq!(
+        (push.listed().clusters, ports(&push)),
+        ("c1", vec![1]),
+        "by the filter it has now"
+    );
 }
 
 #[test]
@@ -405,16 +522,27 @@ fn a_new_filter_cancels_the_push_in_flight() {
     scene.register("a", "s", &[2]);
     scene.pass(500);
     scene.subscribe("b", "s", "c1");
-    assert_eq!(scene.ack("b", Some(old.number), true), None, "it says nothing of the new filter");
+    assert_eq!(
+        scene.ack("b", Some(old.number), true),
+        None,
+        "it says nothing of the new filter"
+    );
     assert_eq!(scene.pass(60_000).len(), 0, "the answer told the rest");
     scene.publish("a", "s", vec![instance(1, "c1")]);
-    assert_eq!(ports(&only(scene.poll())), [1], "acknowledged under the old filter only");
+    assert_eq!(
+        ports(&only(scene.poll())),
+        [1],
+        "acknowledged under the old filter only"
+    );
 }
 
 #[test]
 fn nothing_is_left_of_a_subscription_that_ended() {
     type End = fn(&mut Scene);
-    let ends: [End; 2] = [|scene| scene.unsubscribe("b", "s"), |scene| scene.disconnect("b")];
+    let ends: [End; 2] = [
+        |scene| scene.unsubscribe("b", "s"),
+        |scene| scene.disconnect("b"),
+    ];
     let moments: [End; 4] = [
         |_| {},
         |scene| drop(scene.poll()),
@@ -435,7 +563,11 @@ fn nothing_is_left_of_a_subscription_that_ended() {
             moment(&mut scene);
             end(&mut scene);
             assert_eq!(scene.pass(SETTINGS.window).len(), 0);
-            assert_eq!((scene.engine.next_due(), scene.engine.pending()), (None, 0), "nor is anything waited for");
+            assert_eq!(
+                (scene.engine.next_due(), scene.engine.pending()),
+                (None, 0),
+                "nor is anything waited for"
+            );
             scene.register("a", "s", &[9]);
             assert_eq!(scene.pass(60_000).len(), 0);
         }
@@ -457,8 +589,9 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
         let service = key(&format!("s{n}"));
         for service in [service, key("all")] {
             let client = format!("b{n}").as_str().into();
-            let subscribed =
-                scene.change_unchecked(|registry| registry.subscribe(&client, &service, subscriber.clone()));
+            let subscribed = scene.change_unchecked(|registry| {
+                registry.subscribe(&client, &service, subscriber.clone())
+            });
             subscribed.expect("not refused");
         }
     }
@@ -473,7 +606,10 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
     }
     scene.register("a", "all", &[1]);
     let first = scene.poll().len();
-    assert!(first <= limits::PUSHES_PER_POLL, "{first} pushes of one service");
+    assert!(
+        first <= limits::PUSHES_PER_POLL,
+        "{first} pushes of one service"
+    );
     assert_eq!(scene.engine.next_due(), Some(scene.now), "work remains");
     assert_eq!(first + scene.poll().len(), many, "each subscriber once");
 }

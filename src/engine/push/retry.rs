@@ -1,13 +1,14 @@
 //! Push retries, and the delivery state of one subscription.
 //!
-//! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated only once: many
-//! clients cannot be reached, and all of them poll anyway.
+//! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated
+//! only once: many clients cannot be reached, and all of them poll anyway.
 
 use roster_model::{HybridTime, Millis, Tick, limits};
 
 use crate::push::{PushNo, PushSettings, pace::Burst};
 
-/// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive push numbers (Fibonacci hashing).
+/// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive push numbers (Fibonacci
+/// hashing).
 const JITTER_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// A push without an ack.
@@ -39,11 +40,19 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    /// The state of a new subscription that has not got any push yet. `retry` decides how its failed pushes are
-    /// repeated.
+    /// The state of a new subscription that has not got any push yet. `retry` decides how its
+    /// failed pushes are repeated.
     pub(super) fn new(retry: Retry) -> Self {
         let has = HybridTime::default();
-        Self { in_flight: None, pending: None, stamp: 0, last: None, seen: None, has, retry }
+        Self {
+            in_flight: None,
+            pending: None,
+            stamp: 0,
+            last: None,
+            seen: None,
+            has,
+            retry,
+        }
     }
 
     /// Records that the subscriber has the content of a push, and resets its failures.
@@ -53,16 +62,16 @@ impl Delivery {
         self.retry.succeed();
     }
 
-    /// Forgets which list the subscriber has, so that the next push is sent even if the list is unchanged. Also drops
-    /// the changes that waited for an ack.
+    /// Forgets which list the subscriber has, so that the next push is sent even if the list is
+    /// unchanged. Also drops the changes that waited for an ack.
     pub(super) fn forget_content(&mut self) {
         self.retry.reset_udp_retry();
         self.seen = None;
         self.pending = None;
     }
 
-    /// Counts a failed push, and forgets which list the subscriber has. Returns the milliseconds until the retry, or
-    /// `None` to give up.
+    /// Counts a failed push, and forgets which list the subscriber has. Returns the milliseconds
+    /// until the retry, or `None` to give up.
     pub(super) fn fail(&mut self, settings: &PushSettings, push: &InFlight) -> Option<Millis> {
         // The client may have the list, and only the ack was lost.
         self.seen = None;
@@ -89,10 +98,16 @@ pub(super) enum Retry {
 
 impl Retry {
     /// Lists go over a stream until the client has them.
-    pub(super) const LIST: Self = Self::Stream { failures: 0, max_retries: None };
-    /// The Go SDK sends no ack for configs that it does not listen to any more. Clients ask for changes every few
-    /// minutes anyway.
-    pub(super) const CONFIG: Self = Self::Stream { failures: 0, max_retries: Some(5) };
+    pub(super) const LIST: Self = Self::Stream {
+        failures: 0,
+        max_retries: None,
+    };
+    /// The Go SDK sends no ack for configs that it does not listen to any more. Clients ask for
+    /// changes every few minutes anyway.
+    pub(super) const CONFIG: Self = Self::Stream {
+        failures: 0,
+        max_retries: Some(5),
+    };
 
     /// Clients that watch names ask again every few minutes, too.
     pub(super) const NAMES: Self = Self::CONFIG;
@@ -118,7 +133,8 @@ impl Retry {
         }
     }
 
-    /// Gives a UDP subscriber its one retry again, for a new list. The backoff of a stream is not reset.
+    /// Gives a UDP subscriber its one retry again, for a new list. The backoff of a stream is not
+    /// reset.
     pub(super) fn reset_udp_retry(&mut self) {
         if let Self::Udp { failed } = self {
             *failed = None;
@@ -127,17 +143,25 @@ impl Retry {
 
     /// Counts a failed push. Returns the milliseconds until the retry, or `None` to give up.
     ///
-    /// On a stream the pause doubles up to a maximum, plus up to a quarter of jitter that depends on `number`. Over UDP
-    /// each list, identified by its `fingerprint`, is retried once, without a pause.
-    pub(super) fn fail(&mut self, settings: &PushSettings, number: PushNo, fingerprint: u64) -> Option<Millis> {
+    /// On a stream the pause doubles up to a maximum, plus up to a quarter of jitter that depends
+    /// on `number`. Over UDP each list, identified by its `fingerprint`, is retried once, without a
+    /// pause.
+    pub(super) fn fail(
+        &mut self,
+        settings: &PushSettings,
+        number: PushNo,
+        fingerprint: u64,
+    ) -> Option<Millis> {
         match self {
-            Self::Stream { failures, max_retries }
-                if max_retries.is_some_and(|max_retries| *failures >= max_retries) =>
-            {
-                None
-            }
+            Self::Stream {
+                failures,
+                max_retries,
+            } if max_retries.is_some_and(|max_retries| *failures >= max_retries) => None,
             Self::Stream { failures, .. } => {
-                let pause = settings.retry.saturating_mul(1 << (*failures).min(16)).min(settings.retry_max);
+                let pause = settings
+                    .retry
+                    .saturating_mul(1 << (*failures).min(16))
+                    .min(settings.retry_max);
                 *failures = failures.saturating_add(1);
                 let spread = number.0.wrapping_mul(JITTER_MULTIPLIER) >> 32;
                 Some(pause + spread % (pause / 4 + 1))
@@ -164,20 +188,34 @@ mod tests {
         let mut retry = Retry::LIST;
         for expected in [1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
             let pause = retry.fail(&SETTINGS, PushNo(7), 1).expect("never given up");
-            assert!((expected..=expected + expected / 4).contains(&pause), "{pause} for {expected}");
+            assert!(
+                (expected..=expected + expected / 4).contains(&pause),
+                "{pause} for {expected}"
+            );
         }
         for _ in 0..1_000 {
-            assert!(retry.fail(&SETTINGS, PushNo(7), 1).is_some_and(|pause| pause <= 37_500));
+            assert!(
+                retry
+                    .fail(&SETTINGS, PushNo(7), 1)
+                    .is_some_and(|pause| pause <= 37_500)
+            );
         }
         retry.succeed();
-        assert!(retry.fail(&SETTINGS, PushNo(7), 1).is_some_and(|pause| pause <= 1_250));
+        assert!(
+            retry
+                .fail(&SETTINGS, PushNo(7), 1)
+                .is_some_and(|pause| pause <= 1_250)
+        );
     }
 
     #[test]
     fn changes_of_configs_are_not_repeated_for_ever() {
         let mut retry = Retry::CONFIG;
         let mut fail = || retry.fail(&SETTINGS, PushNo(7), 1).is_some();
-        assert_eq!([(); 7].map(|()| fail()), [true, true, true, true, true, false, false]);
+        assert_eq!(
+            [(); 7].map(|()| fail()),
+            [true, true, true, true, true, false, false]
+        );
     }
 
     #[test]
@@ -185,7 +223,11 @@ mod tests {
         let mut retry = Retry::Udp { failed: None };
         let mut fail = |fingerprint| retry.fail(&SETTINGS, PushNo(7), fingerprint);
         assert_eq!((fail(1), fail(1)), (Some(0), None));
-        assert_eq!((fail(1), fail(2), fail(2)), (Some(0), Some(0), None), "other content has a try of its own");
+        assert_eq!(
+            (fail(1), fail(2), fail(2)),
+            (Some(0), Some(0), None),
+            "other content has a try of its own"
+        );
         assert_eq!(fail(3), Some(0));
         retry.reset_udp_retry();
         assert_eq!(retry.fail(&SETTINGS, PushNo(7), 3), Some(0));
@@ -196,12 +238,19 @@ mod tests {
     #[test]
     fn a_failure_forgets_what_was_seen() {
         let mut delivery = Delivery::new(Retry::LIST);
-        let of =
-            |fingerprint| InFlight { number: PushNo(1), fingerprint, revision: HybridTime::default(), since: Tick(0) };
+        let of = |fingerprint| InFlight {
+            number: PushNo(1),
+            fingerprint,
+            revision: HybridTime::default(),
+            since: Tick(0),
+        };
         delivery.acknowledge(&of(1));
         assert_eq!(delivery.seen, Some(1));
         let push = of(2);
         assert!(delivery.fail(&PushSettings::DEFAULT, &push).is_some());
-        assert_eq!(delivery.seen, None, "the refused push may have arrived all the same");
+        assert_eq!(
+            delivery.seen, None,
+            "the refused push may have arrived all the same"
+        );
     }
 }

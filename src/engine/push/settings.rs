@@ -5,11 +5,13 @@ use roster_model::Millis;
 /// Times and sizes of pushes.
 #[derive(Clone, Copy, Debug)]
 pub struct PushSettings {
-    /// How long changes of a service merge after one was pushed (`nacos.naming.push.pushTaskDelay`).
+    /// How long changes of a service merge after one was pushed
+    /// (`nacos.naming.push.pushTaskDelay`).
     pub window: Millis,
     /// The longest window.
     pub window_max: Millis,
-    /// If pushes of one service to all subscribers have more bytes than this per window, its window grows.
+    /// If pushes of one service to all subscribers have more bytes than this per window, its window
+    /// grows.
     pub storm_bytes: u64,
     /// Timeout for an ack (`nacos.naming.push.pushTaskTimeout`).
     pub ack_timeout: Millis,

@@ -1,4 +1,5 @@
-//! Pushes over UDP: they are resent once, a newer list does not wait for an ack, and acks carry only a number.
+//! Pushes over UDP: they are resent once, a newer list does not wait for an ack, and acks carry
+//! only a number.
 
 use proptest::prelude::*;
 
@@ -28,7 +29,11 @@ fn acknowledge(scene: &mut Scene, number: PushNo) -> bool {
 }
 
 fn assert_at_rest(scene: &Scene) {
-    assert_eq!((scene.engine.next_due(), scene.engine.pending()), (None, 0), "nothing is waited for");
+    assert_eq!(
+        (scene.engine.next_due(), scene.engine.pending()),
+        (None, 0),
+        "nothing is waited for"
+    );
     assert_eq!(scene.engine.flights.len(), 0, "nothing is in flight");
 }
 
@@ -42,12 +47,19 @@ fn an_unanswered_datagram_is_sent_once_more_and_then_given_up() {
     assert_eq!((at, ports(&again)), (10_000, vec![1]));
     assert!(again.listed().list.stamp > lost.listed().list.stamp && again.number != lost.number);
     assert_at_rest(&scene);
-    assert!(!acknowledge(&mut scene, lost.number) && !acknowledge(&mut scene, again.number), "too late");
+    assert!(
+        !acknowledge(&mut scene, lost.number) && !acknowledge(&mut scene, again.number),
+        "too late"
+    );
     scene.register("a", "s", &[2]);
     let news = only(scene.poll());
     assert_eq!(ports(&news), [2], "the next change is pushed again");
     let (at, again) = only(scene.pass(120_000));
-    assert_eq!((at, ports(&again)), (10_000, vec![2]), "and has a resend of its own");
+    assert_eq!(
+        (at, ports(&again)),
+        (10_000, vec![2]),
+        "and has a resend of its own"
+    );
     assert_at_rest(&scene);
     let counts = scene.engine.counts();
     assert_eq!((counts.sent, counts.acked, counts.timed_out), (5, 1, 4));
@@ -65,7 +77,10 @@ fn an_ack_stops_the_resend() {
     scene.register("a", "s", &[2]);
     scene.poll();
     let (_, again) = scene.next_push();
-    assert!(acknowledge(&mut scene, again.number), "that of a resend counts too");
+    assert!(
+        acknowledge(&mut scene, again.number),
+        "that of a resend counts too"
+    );
     assert_at_rest(&scene);
 }
 
@@ -76,7 +91,11 @@ fn a_newer_list_does_not_wait_for_a_datagram_in_flight() {
     let first = only(scene.poll());
     scene.register("a", "s", &[2]);
     let (at, second) = only(scene.pass(5_000));
-    assert_eq!((at, ports(&second)), (SETTINGS.window, vec![2]), "a window later, not an ack later");
+    assert_eq!(
+        (at, ports(&second)),
+        (SETTINGS.window, vec![2]),
+        "a window later, not an ack later"
+    );
     assert_eq!(second.supersedes, Some(first.number));
     assert!(!acknowledge(&mut scene, first.number), "of the old list");
     assert!(acknowledge(&mut scene, second.number));
@@ -97,7 +116,11 @@ fn a_newer_list_after_a_resend_gets_its_own_resend() {
     scene.register("a", "s", &[1]);
     assert_eq!(ports(&only(scene.poll())), [1]);
     let (at, again) = only(scene.pass(120_000));
-    assert_eq!((at, ports(&again)), (10_000, vec![1]), "lost before, but news since");
+    assert_eq!(
+        (at, ports(&again)),
+        (10_000, vec![1]),
+        "lost before, but news since"
+    );
     assert_at_rest(&scene);
 }
 
@@ -120,7 +143,11 @@ fn after_an_unanswered_datagram_the_last_acknowledged_list_is_sent_again() {
     assert_eq!(ports(&only(scene.poll())), [1]);
     scene.register("a", "s", &[]);
     let (_, back) = only(scene.pass(5_000));
-    assert_eq!(back.listed().list.hosts, "[]", "acknowledged before, but the list between may have arrived");
+    assert_eq!(
+        back.listed().list.hosts,
+        "[]",
+        "acknowledged before, but the list between may have arrived"
+    );
 }
 
 #[test]
@@ -141,7 +168,10 @@ fn a_new_filter_cancels_the_datagram_and_gets_its_own_resend() {
 #[test]
 fn nothing_is_left_of_a_subscription_that_ends_in_between() {
     type End = fn(&mut Scene);
-    let ends: [End; 2] = [|scene| scene.unsubscribe(B, "s"), |scene| scene.disconnect(B)];
+    let ends: [End; 2] = [
+        |scene| scene.unsubscribe(B, "s"),
+        |scene| scene.disconnect(B),
+    ];
     for end in ends {
         for waited in [0, 5_000, 10_000, 15_000, 20_000] {
             let mut scene = settled();
@@ -183,7 +213,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whichever datagrams are lost, a change costs at most two, the newest list is sent, and then nothing is due.
+    /// Whichever datagrams are lost, a change costs at most two, the newest list is sent, and then
+    /// nothing is due.
     #[test]
     fn a_change_costs_two_datagrams_at_most_and_the_newest_list_does_go_out(steps in prop::collection::vec(step(), 1..60)) {
         let mut scene = settled();

@@ -11,7 +11,10 @@ use imbl::OrdSet;
 use roster_model::{ClientId, Instance, limits};
 
 use crate::{
-    registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher, view::InstanceAddress},
+    registry::{
+        ClientNo, Publisher, Registry, ServiceNo, ServiceView, SharedPublisher,
+        view::InstanceAddress,
+    },
     task::steps,
 };
 
@@ -25,8 +28,8 @@ type AddressEntry = (u32, ClientNo, u32);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 
-/// Hashes an address for the index. The key is random, so that clients cannot choose addresses that collide. No result
-/// of a lookup depends on the key.
+/// Hashes an address for the index. The key is random, so that clients cannot choose addresses that
+/// collide. No result of a lookup depends on the key.
 fn hash(address: InstanceAddress<'_>) -> u32 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEY.hash_one(address) as u32
@@ -36,7 +39,11 @@ impl Addresses {
     /// Updates the index, if there is one, for a client that publishes `now` instead of `before`.
     fn replace(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
         let Some(entries) = &mut self.0 else { return };
-        if before.iter().map(Instance::address).eq(now.iter().map(Instance::address)) {
+        if before
+            .iter()
+            .map(Instance::address)
+            .eq(now.iter().map(Instance::address))
+        {
             return;
         }
         let [before, now] = [before, now].map(|instances| entries_of(client, instances));
@@ -47,17 +54,20 @@ impl Addresses {
     }
 }
 
-/// The index entries of a publication, one for each address. If a batch repeats an address, only its last instance is
-/// indexed, because lists show only that one.
+/// The index entries of a publication, one for each address. If a batch repeats an address, only
+/// its last instance is indexed, because lists show only that one.
 fn entries_of(client: ClientNo, instances: &[Instance]) -> BTreeSet<AddressEntry> {
     let mut last = BTreeMap::new();
     last.extend(instances.iter().map(Instance::address).zip(0..));
-    last.into_iter().map(|(address, place)| (hash(address), client, place)).collect()
+    last.into_iter()
+        .map(|(address, place)| (hash(address), client, place))
+        .collect()
 }
 
 impl ServiceView {
-    /// Updates the address index for a client that publishes `now` instead of `before`, and builds or drops the index
-    /// as the service grows or shrinks. Call it after updating `publications` and `instances`.
+    /// Updates the address index for a client that publishes `now` instead of `before`, and builds
+    /// or drops the index as the service grows or shrinks. Call it after updating `publications`
+    /// and `instances`.
     pub(super) fn index(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
         if self.instances <= MAX_UNINDEXED {
             self.addresses = Addresses::default();
@@ -66,14 +76,15 @@ impl ServiceView {
         } else {
             self.addresses = Addresses(Some(OrdSet::new()));
             for publisher in self.publications.values() {
-                self.addresses.replace(publisher.client.number, &[], publisher.instances());
+                self.addresses
+                    .replace(publisher.client.number, &[], publisher.instances());
             }
         }
     }
 
-    /// The published instances at an address, each with its publisher, without overrides. Several clients may publish
-    /// one address, and unused standby sites are included. If a batch repeats the address, all but its last instance
-    /// may be left out.
+    /// The published instances at an address, each with its publisher, without overrides. Several
+    /// clients may publish one address, and unused standby sites are included. If a batch repeats
+    /// the address, all but its last instance may be left out.
     pub(super) fn at<'a>(
         &'a self,
         address: InstanceAddress<'a>,
@@ -90,30 +101,55 @@ impl ServiceView {
         let hash = hash(address);
         let first = (hash, *clients.start(), 0);
         let last = (hash, *clients.end(), u32::MAX);
-        let indexed = self.addresses.0.iter().flat_map(move |entries| entries.range(first..=last));
+        let indexed = self
+            .addresses
+            .0
+            .iter()
+            .flat_map(move |entries| entries.range(first..=last));
         let indexed = indexed.filter_map(|(_, client, place)| {
             let publisher = self.publications.get(client)?;
             Some((&**publisher, publisher.instances().get(*place as usize)?))
         });
-        let searched = self.addresses.0.is_none().then(|| self.publications.range(clients)).into_iter().flatten();
-        let searched = searched.flat_map(|(_, of)| of.instances().iter().map(move |one| (&**of, one)));
-        indexed.chain(searched).inspect(|_| steps::count(1)).filter(move |(_, instance)| instance.address() == address)
+        let searched = self
+            .addresses
+            .0
+            .is_none()
+            .then(|| self.publications.range(clients))
+            .into_iter()
+            .flatten();
+        let searched =
+            searched.flat_map(|(_, of)| of.instances().iter().map(move |one| (&**of, one)));
+        indexed
+            .chain(searched)
+            .inspect(|_| steps::count(1))
+            .filter(move |(_, instance)| instance.address() == address)
     }
 
     /// Panics unless the index has each address of each client once.
     pub(super) fn assert_address_invariants(&self) {
-        assert_eq!(self.addresses.0.is_some(), self.instances > MAX_UNINDEXED, "large services have an index");
-        let Some(entries) = &self.addresses.0 else { return };
-        let published =
-            self.publications.iter().flat_map(|(client, publisher)| entries_of(*client, publisher.instances()));
-        assert!(BTreeSet::from_iter(published).iter().eq(entries), "the index follows the publications");
+        assert_eq!(
+            self.addresses.0.is_some(),
+            self.instances > MAX_UNINDEXED,
+            "large services have an index"
+        );
+        let Some(entries) = &self.addresses.0 else {
+            return;
+        };
+        let published = self
+            .publications
+            .iter()
+            .flat_map(|(client, publisher)| entries_of(*client, publisher.instances()));
+        assert!(
+            BTreeSet::from_iter(published).iter().eq(entries),
+            "the index follows the publications"
+        );
     }
 }
 
 impl Registry {
-    /// The publications of clients other than `client` that share an address with one of `instances`. They are often of
-    /// the same application, before or after it reconnected. Checks at most [`limits::OVERLAPPING`] for each address,
-    /// to bound the work.
+    /// The publications of clients other than `client` that share an address with one of
+    /// `instances`. They are often of the same application, before or after it reconnected. Checks
+    /// at most [`limits::OVERLAPPING`] for each address, to bound the work.
     pub(crate) fn overlapping(
         &self,
         service: ServiceNo,
@@ -123,9 +159,19 @@ impl Registry {
         let view = self.service(service).lock();
         let mut others = BTreeSet::new();
         for instance in instances {
-            let found = view.at(instance.address()).take(limits::OVERLAPPING).map(|(publisher, _)| &publisher.client);
-            others.extend(found.filter(|other| other.id != *client).map(|other| other.number));
+            let found = view
+                .at(instance.address())
+                .take(limits::OVERLAPPING)
+                .map(|(publisher, _)| &publisher.client);
+            others.extend(
+                found
+                    .filter(|other| other.id != *client)
+                    .map(|other| other.number),
+            );
         }
-        others.iter().map(|other| view.publications[other].clone()).collect()
+        others
+            .iter()
+            .map(|other| view.publications[other].clone())
+            .collect()
     }
 }

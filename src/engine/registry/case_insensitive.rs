@@ -1,7 +1,8 @@
 //! Case-insensitive lookup of services, for DNS queries.
 //!
-//! The search jumps through the sorted names: from each name that it meets, it computes the next spelling that could
-//! exist. So it needs no second index, and a few steps in a registry of any size.
+//! The search jumps through the sorted names: from each name that it meets, it computes the next
+//! spelling that could exist. So it needs no second index, and a few steps in a registry of any
+//! size.
 
 use std::{
     collections::BTreeMap,
@@ -26,13 +27,27 @@ pub enum CaseInsensitiveMatch {
 }
 
 impl Views {
-    /// Finds a listed service for a DNS query, ignoring the ASCII case of its group and name. The namespace must match
-    /// exactly. The result also says whether a second service matches or, if none does, whether the group exists.
-    pub(crate) fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> CaseInsensitiveMatch {
+    /// Finds a listed service for a DNS query, ignoring the ASCII case of its group and name. The
+    /// namespace must match exactly. The result also says whether a second service matches or, if
+    /// none does, whether the group exists.
+    pub(crate) fn find_in_any_case(
+        &self,
+        namespace: &str,
+        group: &str,
+        name: &str,
+    ) -> CaseInsensitiveMatch {
         let index = self.index.read();
-        let groups = || index.directory.groups(namespace).into_iter().flat_map(|groups| spellings(groups, group));
+        let groups = || {
+            index
+                .directory
+                .groups(namespace)
+                .into_iter()
+                .flat_map(|groups| spellings(groups, group))
+        };
         let named = groups().flat_map(|(_, group)| spellings(&group.names, name));
-        let mut listed = named.map(|(_, service)| service).filter(|service| service.lock().listed);
+        let mut listed = named
+            .map(|(_, service)| service)
+            .filter(|service| service.lock().listed);
         if let Some(service) = listed.next() {
             return CaseInsensitiveMatch::Service(service.clone(), listed.next().cloned());
         }
@@ -44,8 +59,8 @@ impl Views {
     }
 }
 
-/// The entries whose key equals `key` if ASCII case is ignored, in byte order. The search gives up after [`SCAN_BATCH`]
-/// other keys, because the index is locked meanwhile.
+/// The entries whose key equals `key` if ASCII case is ignored, in byte order. The search gives up
+/// after [`SCAN_BATCH`] other keys, because the index is locked meanwhile.
 fn spellings<'a, V>(
     entries: &'a BTreeMap<CompactString, V>,
     key: &'a str,
@@ -54,7 +69,9 @@ fn spellings<'a, V>(
     let mut others = 0;
     iter::from_fn(move || {
         while others < SCAN_BATCH {
-            let (found, value) = entries.range::<str, _>((Included(&*from.take()?), Unbounded)).next()?;
+            let (found, value) = entries
+                .range::<str, _>((Included(&*from.take()?), Unbounded))
+                .next()?;
             from = spelling_after(key, found);
             if found.eq_ignore_ascii_case(key) {
                 return Some((found, value));
@@ -69,14 +86,26 @@ fn spellings<'a, V>(
 fn spelling_after(key: &str, before: &str) -> Option<String> {
     let key = key.as_bytes();
     let before = before.as_bytes();
-    let same = key.iter().zip(before).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
+    let same = key
+        .iter()
+        .zip(before)
+        .take_while(|(a, b)| a.eq_ignore_ascii_case(b))
+        .count();
     let last = key.len().checked_sub(1)?;
     let spelled = (0..=same.min(last)).rev().find_map(|at| {
         let least = before.get(at).map_or(0, |byte| byte + 1);
-        let byte =
-            [key[at].to_ascii_uppercase(), key[at].to_ascii_lowercase()].into_iter().find(|byte| *byte >= least)?;
+        let byte = [key[at].to_ascii_uppercase(), key[at].to_ascii_lowercase()]
+            .into_iter()
+            .find(|byte| *byte >= least)?;
         let rest = key[at + 1..].iter().map(u8::to_ascii_uppercase);
-        Some(before[..at].iter().copied().chain([byte]).chain(rest).collect::<Vec<u8>>())
+        Some(
+            before[..at]
+                .iter()
+                .copied()
+                .chain([byte])
+                .chain(rest)
+                .collect::<Vec<u8>>(),
+        )
     });
     // Only the case of ASCII letters differs from `key`.
     spelled.and_then(|bytes| String::from_utf8(bytes).ok())
@@ -89,18 +118,28 @@ mod tests {
     #[test]
     fn all_spellings_are_found_in_byte_order_among_any_neighbours() {
         let letters = ["a", "A", "b", "B", "-", "é"];
-        let all =
-            letters.iter().flat_map(|x| letters.iter().flat_map(move |y| [format!("{x}{y}"), format!("{y}{x}a")]));
+        let all = letters.iter().flat_map(|x| {
+            letters
+                .iter()
+                .flat_map(move |y| [format!("{x}{y}"), format!("{y}{x}a")])
+        });
         let all: Vec<String> = all.chain([String::new(), "a".to_owned()]).collect();
         // Each name is there or not, depending on one bit of a number.
         for seed in 0..2_000_u64 {
             let bits = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-            let kept = all.iter().enumerate().filter(|(at, _)| bits.rotate_left(*at as u32) & 1 == 1);
-            let entries: BTreeMap<CompactString, ()> = kept.map(|(_, name)| (name.into(), ())).collect();
+            let kept = all
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| bits.rotate_left(*at as u32) & 1 == 1);
+            let entries: BTreeMap<CompactString, ()> =
+                kept.map(|(_, name)| (name.into(), ())).collect();
             for key in &all {
-                let found: Vec<&CompactString> = spellings(&entries, key).map(|(name, ())| name).collect();
-                let wanted: Vec<&CompactString> =
-                    entries.keys().filter(|name| name.eq_ignore_ascii_case(key)).collect();
+                let found: Vec<&CompactString> =
+                    spellings(&entries, key).map(|(name, ())| name).collect();
+                let wanted: Vec<&CompactString> = entries
+                    .keys()
+                    .filter(|name| name.eq_ignore_ascii_case(key))
+                    .collect();
                 assert_eq!(found, wanted, "{key} in {entries:?}");
             }
         }
@@ -108,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_search_jumps_over_other_names() {
-        let names = (0..100_000).map(|number| CompactString::from(format!("com.example.Service{number}")));
+        let names =
+            (0..100_000).map(|number| CompactString::from(format!("com.example.Service{number}")));
         let entries: BTreeMap<CompactString, ()> = names.map(|name| (name, ())).collect();
         // With more than 1,000 steps it would give up.
         assert_eq!(spellings(&entries, "COM.EXAMPLE.SERVICE77777").count(), 1);

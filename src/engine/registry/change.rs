@@ -15,7 +15,8 @@ pub(crate) struct ChangeBatch {
     pub ended: Vec<(ServiceNo, SharedPublisher)>,
     /// Clients without a connection that have nothing but publications now.
     pub orphaned: Vec<ClientNo>,
-    /// Services with new entries in the history but unchanged lists: watchers must be woken, but no push is needed.
+    /// Services with new entries in the history but unchanged lists: watchers must be woken, but no
+    /// push is needed.
     pub unpushed: Vec<Arc<ServiceKey>>,
 }
 
@@ -26,18 +27,32 @@ pub(crate) struct ChangeBatch {
 pub enum Change {
     /// A client was added.
     ClientConnected,
-    /// A client was removed, with all that it published and subscribed to. Its number may be reused.
+    /// A client was removed, with all that it published and subscribed to. Its number may be
+    /// reused.
     ClientDisconnected,
     /// A client published something new for a service.
     ClientRegistered,
     /// What a client publishes for a service changed in any way.
-    ClientChanged { service: ServiceNo, client: ClientNo },
+    ClientChanged {
+        service: ServiceNo,
+        client: ClientNo,
+    },
     /// A client does not publish for a service any more.
-    ClientDeregistered { service: ServiceNo, client: ClientNo },
+    ClientDeregistered {
+        service: ServiceNo,
+        client: ClientNo,
+    },
     /// A client subscribed, or changed its subscription if this is not the `first` one.
-    ClientSubscribed { service: ServiceNo, client: ClientNo, first: bool },
+    ClientSubscribed {
+        service: ServiceNo,
+        client: ClientNo,
+        first: bool,
+    },
     /// A client unsubscribed.
-    ClientUnsubscribed { service: ServiceNo, client: ClientNo },
+    ClientUnsubscribed {
+        service: ServiceNo,
+        client: ClientNo,
+    },
     /// Readers may see a service differently.
     ServiceChanged(ServiceNo),
     /// A service was removed. Its number may be reused.

@@ -57,9 +57,22 @@ impl Client {
         let publishes = NumberSet::new();
         let subscribes = NumberSet::new();
         let listens = NumberSet::new();
-        let activity = Activity { updated: now, is_orphan: false, kept: 0, publishes, subscribes, listens };
+        let activity = Activity {
+            updated: now,
+            is_orphan: false,
+            kept: 0,
+            publishes,
+            subscribes,
+            listens,
+        };
         let attributes = (attributes != Attributes::default()).then(|| Box::new(attributes));
-        Self { id, attributes, since: now, number, activity: Mutex::new(activity) }
+        Self {
+            id,
+            attributes,
+            since: now,
+            number,
+            activity: Mutex::new(activity),
+        }
     }
 
     /// What the client reported about itself when it connected.
@@ -73,14 +86,16 @@ impl Client {
         !self.lock().subscribes.is_empty()
     }
 
-    /// Locks the mutable state of the client. Hold the guard only briefly, and take no other lock meanwhile.
+    /// Locks the mutable state of the client. Hold the guard only briefly, and take no other lock
+    /// meanwhile.
     pub(super) fn lock(&self) -> MutexGuard<'_, Activity> {
         self.activity.lock()
     }
 }
 
 impl Registry {
-    /// Adds a client and returns its number. A known client keeps its number and its old attributes.
+    /// Adds a client and returns its number. A known client keeps its number and its old
+    /// attributes.
     pub(crate) fn connect(&mut self, id: &ClientId, attributes: Attributes) -> ClientNo {
         if let Some(known) = self.client_no(id) {
             return known;
@@ -96,21 +111,24 @@ impl Registry {
             client
         });
         let number = ClientNo(slot as u32);
-        self.client_index.insert(number, |number| self.hasher.hash_one(&self.clients[number.0 as usize].id));
+        self.client_index.insert(number, |number| {
+            self.hasher.hash_one(&self.clients[number.0 as usize].id)
+        });
         self.changes.events.push(Change::ClientConnected);
         number
     }
 
-    /// Removes a client, if it exists, with its publications and subscriptions. Lookups by id fail at once. A client
-    /// with very many entries is cleaned up later, in batches, by [`Registry::expire`], because hundreds of such
-    /// clients may disconnect at once.
+    /// Removes a client, if it exists, with its publications and subscriptions. Lookups by id fail
+    /// at once. A client with very many entries is cleaned up later, in batches, by
+    /// [`Registry::expire`], because hundreds of such clients may disconnect at once.
     pub(crate) fn disconnect(&mut self, id: &ClientId) {
         let mut index = self.views.change();
         index.subscribers.remove(id);
         let client = index.clients.remove(id);
         drop(index);
         let Some(client) = client else { return };
-        self.client_index.remove(self.hasher.hash_one(id), client.number);
+        self.client_index
+            .remove(self.hasher.hash_one(id), client.number);
         let activity = client.lock();
         let topics = activity.publishes.len() + activity.subscribes.len() + activity.listens.len();
         drop(activity);
@@ -121,15 +139,17 @@ impl Registry {
         }
     }
 
-    /// The number of a client that makes a request. Fails if its connection has ended, which can happen while the
-    /// request waits to be handled.
+    /// The number of a client that makes a request. Fails if its connection has ended, which can
+    /// happen while the request waits to be handled.
     pub(crate) fn connected(&self, id: &ClientId) -> Result<ClientNo, RegistryError> {
-        let client = self.client_no(id).filter(|client| !self.client(*client).lock().is_orphan);
+        let client = self
+            .client_no(id)
+            .filter(|client| !self.client(*client).lock().is_orphan);
         client.ok_or_else(|| RegistryError::ClientGone(id.clone()))
     }
 
-    /// Removes a client if it neither publishes nor subscribes. Clients that are known by their address need this,
-    /// because they have no connection whose end would remove them.
+    /// Removes a client if it neither publishes nor subscribes. Clients that are known by their
+    /// address need this, because they have no connection whose end would remove them.
     pub(crate) fn disconnect_idle(&mut self, client: ClientNo) {
         let client = self.shared_client(client);
         let activity = client.lock();
@@ -140,8 +160,9 @@ impl Registry {
         }
     }
 
-    /// Marks a client as having lost its connection, and removes its subscriptions and config listeners. Its
-    /// publications stay until they are deregistered, for example when their lease ends.
+    /// Marks a client as having lost its connection, and removes its subscriptions and config
+    /// listeners. Its publications stay until they are deregistered, for example when their lease
+    /// ends.
     pub(crate) fn orphan(&mut self, id: &ClientId) {
         if let Some(client) = self.client_no(id) {
             self.client(client).lock().is_orphan = true;
@@ -149,15 +170,19 @@ impl Registry {
         }
     }
 
-    /// Removes one batch of the publications, subscriptions and listeners of a disconnected client, and the client
-    /// itself once nothing is left. An orphan stays, with its publications. [`Registry::expire`] continues with the
-    /// next batch.
+    /// Removes one batch of the publications, subscriptions and listeners of a disconnected client,
+    /// and the client itself once nothing is left. An orphan stays, with its publications.
+    /// [`Registry::expire`] continues with the next batch.
     pub(super) fn leave(&mut self, client: ClientNo) {
         let gone = self.shared_client(client);
         // An orphan is still found by its id. What it publishes stays.
         let is_orphan = self.client_no(&gone.id) == Some(client);
         for _ in 0..limits::REMOVED_AT_ONCE {
-            let published = if is_orphan { None } else { gone.lock().publishes.remove_min() };
+            let published = if is_orphan {
+                None
+            } else {
+                gone.lock().publishes.remove_min()
+            };
             if let Some(service) = published {
                 self.forget_publisher(service, client);
                 continue;
@@ -185,13 +210,17 @@ impl Registry {
         self.leave_later(&gone);
     }
 
-    /// Queues a disconnected client for cleanup by [`Registry::expire`]. Clients with instances go first, because
-    /// subscribers still see those instances.
+    /// Queues a disconnected client for cleanup by [`Registry::expire`]. Clients with instances go
+    /// first, because subscribers still see those instances.
     fn leave_later(&mut self, client: &Client) {
         let cause = self.cause().clone();
         let activity = client.lock();
         let has_instances = !activity.is_orphan && !activity.publishes.is_empty();
-        let queue = if has_instances { &mut self.leaving_providers } else { &mut self.leaving };
+        let queue = if has_instances {
+            &mut self.leaving_providers
+        } else {
+            &mut self.leaving
+        };
         queue.push_back((client.number, cause));
     }
 }

@@ -1,13 +1,13 @@
 //! Changes that Raft committed: persistent instances, and what operators set on services.
 //!
-//! They are never refused here, because nodes must come to agree. Whoever proposes one has it checked first
-//! ([`Registry::validate`]).
+//! They are never refused here, because nodes must come to agree. Whoever proposes one has it
+//! checked first ([`Registry::validate`]).
 
 use std::sync::Arc;
 
 use roster_model::{
-    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication, Published, ServiceKey,
-    ServiceMetadata,
+    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication,
+    Published, ServiceKey, ServiceMetadata,
 };
 
 use crate::registry::{
@@ -17,8 +17,8 @@ use crate::registry::{
 };
 
 impl Registry {
-    /// Applies a change that Raft committed. Skips the removal of an override that a deregistration has already ended
-    /// on this node.
+    /// Applies a change that Raft committed. Skips the removal of an override that a deregistration
+    /// has already ended on this node.
     pub(crate) fn apply_committed(&mut self, change: CommittedChange) {
         match &change {
             CommittedChange::Gone(key) if self.ended_overrides.remove(key).is_some() => {}
@@ -26,24 +26,42 @@ impl Registry {
         }
     }
 
-    /// Applies a committed change to services, overrides or persistent instances. Ignores other kinds of data.
+    /// Applies a committed change to services, overrides or persistent instances. Ignores other
+    /// kinds of data.
     pub(super) fn apply_change(&mut self, change: CommittedChange) {
         match change {
-            CommittedChange::Put(CommittedValue::Service { service, ephemeral, metadata }) => {
+            CommittedChange::Put(CommittedValue::Service {
+                service,
+                ephemeral,
+                metadata,
+            }) => {
                 let number = self.find_or_create(&service);
                 if !self.service(number).lock().listed {
                     self.service(number).lock().ephemeral = ephemeral;
                     self.set_listed(number, true);
-                    self.empty.add(number, (), self.now + self.limits.empty_service_expiry);
+                    self.empty
+                        .add(number, (), self.now + self.limits.empty_service_expiry);
                 }
-                self.set(number, &CommittedKey::Service(service), |_, record| record.metadata = metadata);
+                self.set(number, &CommittedKey::Service(service), |_, record| {
+                    record.metadata = metadata
+                });
             }
-            CommittedChange::Put(CommittedValue::Cluster { service, cluster, metadata }) => {
+            CommittedChange::Put(CommittedValue::Cluster {
+                service,
+                cluster,
+                metadata,
+            }) => {
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Cluster(service, cluster.clone());
-                self.set(number, &key, |_, record| drop(record.clusters.insert(cluster, metadata)));
+                self.set(number, &key, |_, record| {
+                    drop(record.clusters.insert(cluster, metadata))
+                });
             }
-            CommittedChange::Put(CommittedValue::Override { service, address, value }) => {
+            CommittedChange::Put(CommittedValue::Override {
+                service,
+                address,
+                value,
+            }) => {
                 let now = self.now;
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Override(service, address.clone());
@@ -54,14 +72,26 @@ impl Registry {
                     set.heir = None;
                 });
             }
-            CommittedChange::Put(CommittedValue::Drained { service, address, at }) => {
+            CommittedChange::Put(CommittedValue::Drained {
+                service,
+                address,
+                at,
+            }) => {
                 let now = self.now;
                 let number = self.find_or_create(&service);
                 let before = self.revision;
                 let read_until = self.service(number).read_until();
-                self.set(number, &CommittedKey::Drained(service, address.clone()), |service, record| {
-                    record.on_instance(now, service, address).drained = Some(DrainMark { at, before, read_until });
-                });
+                self.set(
+                    number,
+                    &CommittedKey::Drained(service, address.clone()),
+                    |service, record| {
+                        record.on_instance(now, service, address).drained = Some(DrainMark {
+                            at,
+                            before,
+                            read_until,
+                        });
+                    },
+                );
             }
             CommittedChange::Put(CommittedValue::Instance { service, instance }) => {
                 self.register_persistent(&service, *instance);
@@ -76,13 +106,24 @@ impl Registry {
         }
     }
 
-    /// Stores a persistent instance as the publication of a client that is named after its IP and port.
+    /// Stores a persistent instance as the publication of a client that is named after its IP and
+    /// port.
     fn register_persistent(&mut self, service: &ServiceKey, instance: Instance) {
         let client = ClientId::persistent(&instance.ip, instance.port);
-        // No other client publishes the same address, so it hides no instance and need not be newer than any.
+        // No other client publishes the same address, so it hides no instance and need not be newer
+        // than any.
         let published = HybridTime::default();
         let content = Published::One(instance);
-        self.replicate(&client, service, Publication { published, rank: Default::default(), beating: false, content });
+        self.replicate(
+            &client,
+            service,
+            Publication {
+                published,
+                rank: Default::default(),
+                beating: false,
+                content,
+            },
+        );
     }
 
     /// Removes a persistent instance, and its client if that publishes nothing else.
@@ -93,8 +134,8 @@ impl Registry {
         }
     }
 
-    /// Runs `set` on the persistent settings of a service, creating them if needed, and commits that as a change of
-    /// `key`. Returns whether nothing is set on the service any more.
+    /// Runs `set` on the persistent settings of a service, creating them if needed, and commits
+    /// that as a change of `key`. Returns whether nothing is set on the service any more.
     fn set(
         &mut self,
         number: ServiceNo,
@@ -102,7 +143,10 @@ impl Registry {
         set: impl FnOnce(&ServiceView, &mut ServiceRecord),
     ) -> bool {
         let idle_since = self.now;
-        let new = || ServiceRecord { idle_since, ..ServiceRecord::default() };
+        let new = || ServiceRecord {
+            idle_since,
+            ..ServiceRecord::default()
+        };
         let is_bare = self.commit(number, |commit| {
             let view = &mut *commit.view;
             let mut record = view.record.take().map_or_else(new, Arc::unwrap_or_clone);
@@ -124,10 +168,13 @@ impl Registry {
         is_bare
     }
 
-    /// Removes the service settings, cluster settings, override or drain mark that `key` names. Removing the service
-    /// settings also unlists an empty service. A service that nothing uses any more is dropped.
+    /// Removes the service settings, cluster settings, override or drain mark that `key` names.
+    /// Removing the service settings also unlists an empty service. A service that nothing uses any
+    /// more is dropped.
     fn unset(&mut self, key: &CommittedKey) {
-        let Some(number) = key.service().and_then(|service| self.find(service)) else { return };
+        let Some(number) = key.service().and_then(|service| self.find(service)) else {
+            return;
+        };
         let is_bare = self.set(number, key, |_, record| match key {
             CommittedKey::Service(_) => record.metadata = ServiceMetadata::default(),
             CommittedKey::Cluster(_, cluster) => drop(record.clusters.remove(cluster)),
@@ -147,7 +194,8 @@ impl Registry {
 }
 
 impl ServiceView {
-    /// The entry for the change history when the setting `key` of this service is written or removed.
+    /// The entry for the change history when the setting `key` of this service is written or
+    /// removed.
     fn delta_for(&self, key: &CommittedKey) -> ServiceDelta {
         match key {
             CommittedKey::Service(_) => ServiceDelta::Settings,

@@ -1,8 +1,9 @@
-//! Overrides and service metadata: they win over the values of clients, outlast an absence, and end with their service.
+//! Overrides and service metadata: they win over the values of clients, outlast an absence, and end
+//! with their service.
 
 use roster_model::{
-    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, Instance, Metadata, MetadataOperation, Published,
-    RegistryError, ServiceMetadata,
+    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, Instance, Metadata,
+    MetadataOperation, Published, RegistryError, ServiceMetadata,
 };
 
 use super::{
@@ -13,11 +14,17 @@ use super::{
 const MINUTE: u64 = 60_000;
 
 fn labels(pairs: &[(&str, &str)]) -> Metadata {
-    pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
+    pairs
+        .iter()
+        .map(|(key, value)| ((*key).into(), (*value).into()))
+        .collect()
 }
 
 fn with_threshold(threshold: f64) -> ServiceMetadata {
-    ServiceMetadata { protect_threshold: Some(threshold), ..ServiceMetadata::default() }
+    ServiceMetadata {
+        protect_threshold: Some(threshold),
+        ..ServiceMetadata::default()
+    }
 }
 
 impl Checked {
@@ -29,7 +36,11 @@ impl Checked {
             ..Amendment::default()
         };
         let amendments = vec![(address(&instance(port)), amendment)];
-        self.operate(MetadataOperation::Override { service: key("s"), amendments }).expect("never refused");
+        self.operate(MetadataOperation::Override {
+            service: key("s"),
+            amendments,
+        })
+        .expect("never refused");
     }
 
     fn detail(&self, service: &ServiceKey) -> Option<ServiceDetail> {
@@ -41,9 +52,14 @@ impl Checked {
         let service = key("s");
         let view = self.registry.views().find(&service).expect("listed").view();
         let mut all = view.visible();
-        let (client, shown) = all.find(|(_, shown)| shown.port == port).expect("published");
+        let (client, shown) = all
+            .find(|(_, shown)| shown.port == port)
+            .expect("published");
         let (client, shown) = (client.clone(), shown.into_owned());
-        assert_eq!(view.instance(&address(&shown)), Some((client, shown.clone())));
+        assert_eq!(
+            view.instance(&address(&shown)),
+            Some((client, shown.clone()))
+        );
         shown
     }
 }
@@ -52,13 +68,29 @@ impl Checked {
 fn an_override_wins_over_the_published_values() {
     let mut registry = Checked::new();
     registry.connect("a");
-    let published = Instance { metadata: labels(&[("a", "1"), ("b", "1")]), weight: 5.0, ..instance(1) };
+    let published = Instance {
+        metadata: labels(&[("a", "1"), ("b", "1")]),
+        weight: 5.0,
+        ..instance(1)
+    };
     registry.register("a", "s", Published::One(published));
-    registry.set(1, 2.0, true, AmendedMetadata::Replace(labels(&[("b", "2"), ("c", "2")])));
+    registry.set(
+        1,
+        2.0,
+        true,
+        AmendedMetadata::Replace(labels(&[("b", "2"), ("c", "2")])),
+    );
     let shown = registry.shown(1);
-    assert_eq!((shown.weight, shown.metadata), (2.0, labels(&[("a", "1"), ("b", "2"), ("c", "2")])));
+    assert_eq!(
+        (shown.weight, shown.metadata),
+        (2.0, labels(&[("a", "1"), ("b", "2"), ("c", "2")]))
+    );
     registry.set(1, 2.0, false, AmendedMetadata::Keep);
-    assert_eq!(registry.ports("s", &Selection::default()), [0; 0], "a disabled one is hidden");
+    assert_eq!(
+        registry.ports("s", &Selection::default()),
+        [0; 0],
+        "a disabled one is hidden"
+    );
     registry.register("a", "s", one(1));
     assert_eq!(
         (registry.shown(1).enabled, registry.shown(1).weight),
@@ -99,7 +131,11 @@ fn an_override_stays_while_another_client_publishes_the_address() {
     registry.register("a", "s", one(2));
     registry.pass(MINUTE);
     registry.register("a", "s", one(1));
-    assert_eq!(registry.shown(1).weight, 1.0, "a replaced publication is gone as well");
+    assert_eq!(
+        registry.shown(1).weight,
+        1.0,
+        "a replaced publication is gone as well"
+    );
 }
 
 #[test]
@@ -107,7 +143,11 @@ fn an_override_applies_to_an_instance_that_registers_later() {
     let mut registry = Checked::new();
     registry.connect("a");
     registry
-        .operate(MetadataOperation::Create { service: key("s"), ephemeral: true, metadata: with_threshold(0.0) })
+        .operate(MetadataOperation::Create {
+            service: key("s"),
+            ephemeral: true,
+            metadata: with_threshold(0.0),
+        })
         .expect("new");
     registry.set(1, 7.0, true, AmendedMetadata::Keep);
     registry.pass(MINUTE / 2);
@@ -121,16 +161,35 @@ fn a_service_is_made_changed_and_removed_once() {
     let mut registry = Checked::new();
     let (service, metadata) = (|| key("s"), || with_threshold(0.5));
     let refused = |result: Result<Vec<Change>, RegistryError>| result.expect_err("refused");
-    let update = || MetadataOperation::Update { service: service(), metadata: with_threshold(0.7) };
+    let update = || MetadataOperation::Update {
+        service: service(),
+        metadata: with_threshold(0.7),
+    };
     let remove = || MetadataOperation::Remove { service: service() };
-    assert_eq!(refused(registry.operate(update())), RegistryError::NoService(service()));
-    assert_eq!(refused(registry.operate(remove())), RegistryError::NoService(service()));
-    let create = || MetadataOperation::Create { service: service(), ephemeral: false, metadata: metadata() };
+    assert_eq!(
+        refused(registry.operate(update())),
+        RegistryError::NoService(service())
+    );
+    assert_eq!(
+        refused(registry.operate(remove())),
+        RegistryError::NoService(service())
+    );
+    let create = || MetadataOperation::Create {
+        service: service(),
+        ephemeral: false,
+        metadata: metadata(),
+    };
     registry.operate(create()).expect("new");
-    assert_eq!(refused(registry.operate(create())), RegistryError::ServiceExists(service()));
+    assert_eq!(
+        refused(registry.operate(create())),
+        RegistryError::ServiceExists(service())
+    );
     registry.operate(update()).expect("there");
     let detail = registry.detail(&service()).expect("listed");
-    assert_eq!((detail.ephemeral, detail.metadata), (false, with_threshold(0.7)));
+    assert_eq!(
+        (detail.ephemeral, detail.metadata),
+        (false, with_threshold(0.7))
+    );
     registry.operate(remove()).expect("empty");
     assert_eq!(registry.detail(&service()), None);
     assert_eq!(registry.registry.find(&service()), None, "nothing is left");
@@ -141,12 +200,26 @@ fn a_service_takes_instances_of_its_kind_only_and_is_not_removed_with_them() {
     let mut registry = Checked::new();
     registry.connect("a");
     let metadata = ServiceMetadata::default();
-    registry.operate(MetadataOperation::Create { service: key("s"), ephemeral: false, metadata }).expect("new");
-    assert_eq!(registry.try_register(&"a".into(), "s", one(1)), Err(RegistryError::IsPersistent(key("s"))));
+    registry
+        .operate(MetadataOperation::Create {
+            service: key("s"),
+            ephemeral: false,
+            metadata,
+        })
+        .expect("new");
+    assert_eq!(
+        registry.try_register(&"a".into(), "s", one(1)),
+        Err(RegistryError::IsPersistent(key("s")))
+    );
     registry.pass(MINUTE);
-    registry.try_register(&"a".into(), "s", one(1)).expect("an empty service is unlisted, and its kind forgotten");
+    registry
+        .try_register(&"a".into(), "s", one(1))
+        .expect("an empty service is unlisted, and its kind forgotten");
     let remove = MetadataOperation::Remove { service: key("s") };
-    assert_eq!(registry.operate(remove), Err(RegistryError::NotEmpty(key("s"))));
+    assert_eq!(
+        registry.operate(remove),
+        Err(RegistryError::NotEmpty(key("s")))
+    );
 }
 
 #[test]
@@ -155,13 +228,22 @@ fn settings_outlive_their_unlisted_service_for_a_while() {
         let mut registry = Checked::new();
         registry.connect("a");
         let metadata = with_threshold(0.5);
-        registry.operate(MetadataOperation::Create { service: key("s"), ephemeral: true, metadata }).expect("new");
+        registry
+            .operate(MetadataOperation::Create {
+                service: key("s"),
+                ephemeral: true,
+                metadata,
+            })
+            .expect("new");
         registry.pass(MINUTE);
         assert_eq!(registry.detail(&key("s")), None, "unlisted");
         registry.pass(away - MINUTE);
         registry.register("a", "s", one(1));
         let detail = registry.detail(&key("s")).expect("listed again");
-        assert_eq!(detail.metadata.protect_threshold, threshold, "after {away} ms");
+        assert_eq!(
+            detail.metadata.protect_threshold, threshold,
+            "after {away} ms"
+        );
     }
 }
 
@@ -169,14 +251,32 @@ fn settings_outlive_their_unlisted_service_for_a_while() {
 fn only_clusters_with_instances_are_listed() {
     let mut registry = Checked::new();
     registry.connect("a");
-    registry.register("a", "s", Published::One(Instance { cluster: "c1".into(), ..instance(1) }));
+    registry.register(
+        "a",
+        "s",
+        Published::One(Instance {
+            cluster: "c1".into(),
+            ..instance(1)
+        }),
+    );
     for cluster in ["c1", "c2"] {
-        let metadata = ClusterMetadata { check_port: 81, ..ClusterMetadata::default() };
-        let operation = MetadataOperation::UpdateCluster { service: key("s"), cluster: cluster.into(), metadata };
+        let metadata = ClusterMetadata {
+            check_port: 81,
+            ..ClusterMetadata::default()
+        };
+        let operation = MetadataOperation::UpdateCluster {
+            service: key("s"),
+            cluster: cluster.into(),
+            metadata,
+        };
         registry.operate(operation).expect("the service is there");
     }
     let detail = registry.detail(&key("s")).expect("listed");
-    let clusters: Vec<(&str, u16)> = detail.clusters.iter().map(|(name, set)| (&**name, set.check_port)).collect();
+    let clusters: Vec<(&str, u16)> = detail
+        .clusters
+        .iter()
+        .map(|(name, set)| (&**name, set.check_port))
+        .collect();
     assert_eq!(clusters, [("c1", 81)]);
 }
 
@@ -189,8 +289,15 @@ fn an_override_for_an_unknown_service_does_nothing() {
         metadata: AmendedMetadata::Keep,
         ..Amendment::default()
     };
-    let address = Address { ip: "10.0.0.1".into(), port: 1, cluster: "DEFAULT".into() };
-    let operation = MetadataOperation::Override { service: key("s"), amendments: vec![(address, amendment)] };
+    let address = Address {
+        ip: "10.0.0.1".into(),
+        port: 1,
+        cluster: "DEFAULT".into(),
+    };
+    let operation = MetadataOperation::Override {
+        service: key("s"),
+        amendments: vec![(address, amendment)],
+    };
     assert_eq!(registry.operate(operation), Ok(Vec::new()));
     assert_eq!(registry.registry.find(&key("s")), None);
 }

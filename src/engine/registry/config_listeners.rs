@@ -1,7 +1,7 @@
 //! gRPC clients listen to configs (Nacos `ConfigChangeListenContext`).
 //!
-//! The listeners are in `listener_table.rs`. This file makes each config that has listeners a topic of the push engine,
-//! and charges their memory to the clients.
+//! The listeners are in `listener_table.rs`. This file makes each config that has listeners a topic
+//! of the push engine, and charges their memory to the clients.
 
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -16,7 +16,8 @@ use crate::registry::{Change, ClientNo, ListeningClient, Registry};
 pub struct ConfigNo(NonZeroU32);
 
 impl ConfigNo {
-    /// The number of the config at this index of the table. It is one higher, so that it is never zero.
+    /// The number of the config at this index of the table. It is one higher, so that it is never
+    /// zero.
     fn of(slot: usize) -> Self {
         let number = u32::try_from(slot + 1).ok().and_then(NonZeroU32::new);
         Self(number.expect("fewer than 2^32 configs"))
@@ -43,8 +44,8 @@ pub(crate) struct ListenedConfig {
 pub(super) const LISTENER_BYTES: usize = 512;
 
 impl Registry {
-    /// Makes a client a listener of these configs, or updates its MD5s. Fails without a change if the client is
-    /// disconnected, or would exceed its memory limit.
+    /// Makes a client a listener of these configs, or updates its MD5s. Fails without a change if
+    /// the client is disconnected, or would exceed its memory limit.
     pub(crate) fn listen(
         &mut self,
         client: &ClientId,
@@ -53,14 +54,24 @@ impl Registry {
     ) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
         let listens = self.client(client).lock().listens.clone();
-        let is_new = |key| self.listened_to.get(key).is_none_or(|config| !listens.contains(*config));
+        let is_new = |key| {
+            self.listened_to
+                .get(key)
+                .is_none_or(|config| !listens.contains(*config))
+        };
         let count = configs.iter().filter(|config| is_new(&config.key)).count();
         self.check_room(client, count * LISTENER_BYTES, 0)?;
         for context in configs {
             let config = self.find_or_add_config(&context.key);
             let Attributes { agent, app, .. } = self.client(client).attributes();
-            let describe = || ListeningClient { recipient: recipient.clone(), agent: agent.clone(), app: app.clone() };
-            self.views.listeners.listen(self.now, &self.client(client).id, context, describe);
+            let describe = || ListeningClient {
+                recipient: recipient.clone(),
+                agent: agent.clone(),
+                app: app.clone(),
+            };
+            self.views
+                .listeners
+                .listen(self.now, &self.client(client).id, context, describe);
             if !self.client(client).lock().listens.contains(config) {
                 self.configs[config.slot()].listeners += 1;
                 let mut activity = self.client(client).lock();
@@ -68,46 +79,60 @@ impl Registry {
                 activity.listens.insert(config);
                 drop(activity);
                 self.size.listeners += 1;
-                self.changes.events.push(Change::ClientListens { config, client });
+                self.changes
+                    .events
+                    .push(Change::ClientListens { config, client });
             }
         }
         Ok(())
     }
 
-    /// The number of a config in the table of configs with listeners. A config that is not there yet is added, with a
-    /// listener count of 0 that the caller must raise.
+    /// The number of a config in the table of configs with listeners. A config that is not there
+    /// yet is added, with a listener count of 0 that the caller must raise.
     fn find_or_add_config(&mut self, key: &ConfigKey) -> ConfigNo {
         self.listened_to.get(key).copied().unwrap_or_else(|| {
             let key = Arc::new(key.clone());
-            let listened = ListenedConfig { key: key.clone(), listeners: 0, version: 0 };
+            let listened = ListenedConfig {
+                key: key.clone(),
+                listeners: 0,
+                version: 0,
+            };
             let config = ConfigNo::of(self.configs.insert_with(|_| listened));
             self.listened_to.insert(key, config);
             config
         })
     }
 
-    /// Removes a client from the listeners of these configs. Ignores an unknown client, and configs that it does not
-    /// listen to.
+    /// Removes a client from the listeners of these configs. Ignores an unknown client, and configs
+    /// that it does not listen to.
     pub(crate) fn unlisten(&mut self, client: &ClientId, keys: &[ConfigKey]) {
-        let Some(client) = self.client_no(client) else { return };
+        let Some(client) = self.client_no(client) else {
+            return;
+        };
         for key in keys {
             let known = self.listened_to.get(key).copied();
-            if let Some(config) = known.filter(|config| self.client(client).lock().listens.remove(*config)) {
+            if let Some(config) =
+                known.filter(|config| self.client(client).lock().listens.remove(*config))
+            {
                 self.forget_listener(config, client);
             }
         }
     }
 
-    /// Removes a listener and refunds its memory. With the last listener, the number of the config is freed. The caller
-    /// must already have removed `config` from the client's own set.
+    /// Removes a listener and refunds its memory. With the last listener, the number of the config
+    /// is freed. The caller must already have removed `config` from the client's own set.
     pub(super) fn forget_listener(&mut self, config: ConfigNo, client: ClientNo) {
         self.client(client).lock().kept -= LISTENER_BYTES;
-        self.views.listeners.unlisten(&self.client(client).id, &self.listened(config).key);
+        self.views
+            .listeners
+            .unlisten(&self.client(client).id, &self.listened(config).key);
         let listened = &mut self.configs[config.slot()];
         listened.listeners -= 1;
         let is_last = listened.listeners == 0;
         self.size.listeners -= 1;
-        self.changes.events.push(Change::ClientIgnores { config, client });
+        self.changes
+            .events
+            .push(Change::ClientIgnores { config, client });
         if is_last {
             let listened = self.configs.remove(config.slot());
             self.listened_to.remove(&listened.key);
@@ -115,8 +140,8 @@ impl Registry {
         }
     }
 
-    /// Emits the event that makes the push engine notify the gRPC listeners of a changed or removed config. Does
-    /// nothing if it has none.
+    /// Emits the event that makes the push engine notify the gRPC listeners of a changed or removed
+    /// config. Does nothing if it has none.
     pub(crate) fn config_changed(&mut self, key: &ConfigKey) {
         if let Some(config) = self.listened_to.get(key).copied() {
             self.configs[config.slot()].version += 1;
@@ -124,25 +149,49 @@ impl Registry {
         }
     }
 
-    /// The key, listener count and change counter of a config with listeners. Panics if the number is not in use.
+    /// The key, listener count and change counter of a config with listeners. Panics if the number
+    /// is not in use.
     pub(crate) fn listened(&self, config: ConfigNo) -> &ListenedConfig {
         &self.configs[config.slot()]
     }
 
-    /// How a client spells the namespace of a config, which a push must repeat. None if it does not listen to the config.
-    pub(crate) fn listener_namespace(&self, config: ConfigNo, client: ClientNo) -> Option<CompactString> {
-        self.views.listeners.namespace(&self.client(client).id, &self.listened(config).key)
+    /// How a client spells the namespace of a config, which a push must repeat. None if it does not
+    /// listen to the config.
+    pub(crate) fn listener_namespace(
+        &self,
+        config: ConfigNo,
+        client: ClientNo,
+    ) -> Option<CompactString> {
+        self.views
+            .listeners
+            .namespace(&self.client(client).id, &self.listened(config).key)
     }
 
     /// Panics unless clients and configs agree on who listens.
     pub(super) fn assert_listener_invariants(&self) {
-        assert_eq!(self.configs.count(), self.listened_to.len(), "each config is found by name");
+        assert_eq!(
+            self.configs.count(),
+            self.listened_to.len(),
+            "each config is found by name"
+        );
         let mut count = 0;
         for (slot, listened) in self.configs.iter() {
-            assert_eq!(self.listened_to.get(&listened.key), Some(&ConfigNo::of(slot)), "found by name");
+            assert_eq!(
+                self.listened_to.get(&listened.key),
+                Some(&ConfigNo::of(slot)),
+                "found by name"
+            );
             count += listened.listeners;
         }
-        let listened: usize = self.clients.iter().map(|(_, client)| client.lock().listens.len()).sum();
-        assert_eq!((count, listened), (self.size.listeners, self.size.listeners), "counts match");
+        let listened: usize = self
+            .clients
+            .iter()
+            .map(|(_, client)| client.lock().listens.len())
+            .sum();
+        assert_eq!(
+            (count, listened),
+            (self.size.listeners, self.size.listeners),
+            "counts match"
+        );
     }
 }

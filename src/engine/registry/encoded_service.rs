@@ -1,7 +1,8 @@
-//! The encoded instances of one service, in one list. The lists of other selections are copied from it.
+//! The encoded instances of one service, in one list. The lists of other selections are copied from
+//! it.
 //!
-//! It is a cursor in the change history: to follow the service, it encodes the instances that changed, and copies the
-//! rest.
+//! It is a cursor in the change history: to follow the service, it encodes the instances that
+//! changed, and copies the rest.
 
 use std::{hash::BuildHasher as _, ops::Range, sync::Arc};
 
@@ -12,7 +13,8 @@ use roster_wire::{CompressedList, Compression, EncodedList, append_as_healthy, e
 use thiserror::Error;
 
 use crate::registry::{
-    RequiredLabels, Selection, Service, ServiceView, Views, address, history::ServiceDelta, view::is_protected,
+    RequiredLabels, Selection, Service, ServiceView, Views, address, history::ServiceDelta,
+    view::is_protected,
 };
 
 /// The encoded hosts of one service for one selection.
@@ -33,25 +35,48 @@ pub struct EncodedHosts {
 impl EncodedHosts {
     /// The hosts of a service that does not exist.
     pub(crate) fn empty() -> Self {
-        Self { hosts: Bytes::from_static(b"[]"), compressed: None, count: 0, protected: false, fingerprint: 0 }
+        Self {
+            hosts: Bytes::from_static(b"[]"),
+            compressed: None,
+            count: 0,
+            protected: false,
+            fingerprint: 0,
+        }
     }
 
     /// Whether the hosts are still to be compressed for a reader that accepts `compression`.
     pub(super) fn lacks(&self, compression: Compression) -> bool {
-        compression == Compression::Gzip && self.compressed.is_none() && CompressedList::pays_for(&self.hosts)
+        compression == Compression::Gzip
+            && self.compressed.is_none()
+            && CompressedList::pays_for(&self.hosts)
     }
 
-    /// Adds the timestamp (`lastRefTime`) and the cache time (`cacheMillis`) that a client gets with the hosts.
+    /// Adds the timestamp (`lastRefTime`) and the cache time (`cacheMillis`) that a client gets
+    /// with the hosts.
     pub(crate) fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
-        let Self { hosts, compressed, count, protected, .. } = self;
-        EncodedList { hosts, compressed, count, stamp, protected, cache }
+        let Self {
+            hosts,
+            compressed,
+            count,
+            protected,
+            ..
+        } = self;
+        EncodedList {
+            hosts,
+            compressed,
+            count,
+            stamp,
+            protected,
+            cache,
+        }
     }
 }
 
 /// The list is longer than its reader can take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
-    "the list takes {bytes} bytes, which is more than this client reads; ask for some clusters, or split the service"
+    "the list takes {bytes} bytes, which is more than this client reads; ask for some clusters, \
+     or split the service"
 )]
 pub struct ListTooLongError {
     /// The length of its hosts, in bytes.
@@ -68,7 +93,8 @@ struct EncodedHost {
     labels: RequiredLabels,
 }
 
-/// The length of the JSON of a host, and the host. It is small, because each change moves all entries.
+/// The length of the JSON of a host, and the host. It is small, because each change moves all
+/// entries.
 type HostEntry = (usize, Box<EncodedHost>);
 
 /// Sums over all hosts of a service.
@@ -90,7 +116,8 @@ impl HostTotals {
         self.bytes += Self::ENTRY_BYTES + host.labels.bytes();
     }
 
-    /// Subtracts the hash, the health and the memory of a host that leaves the list from the totals.
+    /// Subtracts the hash, the health and the memory of a host that leaves the list from the
+    /// totals.
     fn subtract(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_sub(host.hash);
         self.unhealthy -= usize::from(!host.healthy);
@@ -106,14 +133,16 @@ impl ListWriter {
         Self(Vec::with_capacity(bytes))
     }
 
-    /// Writes the opening bracket or a comma, and returns the buffer for the caller to append the next hosts.
+    /// Writes the opening bracket or a comma, and returns the buffer for the caller to append the
+    /// next hosts.
     fn next(&mut self) -> &mut Vec<u8> {
         self.0.push(if self.0.is_empty() { b'[' } else { b',' });
         &mut self.0
     }
 
-    /// Appends an instance as JSON, and returns its length and index entry. Writes nothing and returns `None` if
-    /// callers do not get the instance, because it is disabled or hidden by a failover.
+    /// Appends an instance as JSON, and returns its length and index entry. Writes nothing and
+    /// returns `None` if callers do not get the instance, because it is disabled or hidden by a
+    /// failover.
     fn encode(
         &mut self,
         key: &ServiceKey,
@@ -123,16 +152,31 @@ impl ListWriter {
     ) -> Option<HostEntry> {
         let json = view.serves(instance).then(|| self.next())?;
         let start = json.len();
-        encode_host(json, key, instance, instance.healthy, !client.is_persistent());
+        encode_host(
+            json,
+            key,
+            instance,
+            instance.healthy,
+            !client.is_persistent(),
+        );
         let labels = RequiredLabels::new(view.common_labels(), [instance]);
         let bytes = json.len() - start;
         let hash = FixedState::default().hash_one(&json[start..]);
-        Some((bytes, Box::new(EncodedHost { address: address(instance), hash, healthy: instance.healthy, labels })))
+        Some((
+            bytes,
+            Box::new(EncodedHost {
+                address: address(instance),
+                hash,
+                healthy: instance.healthy,
+                labels,
+            }),
+        ))
     }
 
     /// Closes the array, and frees spare capacity if there is much.
     fn finish(mut self) -> Bytes {
-        self.0.extend_from_slice(if self.0.is_empty() { b"[]" } else { b"]" });
+        self.0
+            .extend_from_slice(if self.0.is_empty() { b"[]" } else { b"]" });
         // The cache budget counts only the length, so the capacity must not be much larger.
         if self.0.capacity() > self.0.len() + self.0.len() / 8 {
             self.0.shrink_to_fit();
@@ -144,8 +188,8 @@ impl ListWriter {
 /// All instances that lists of a service may show, at one revision.
 #[derive(Debug, Default)]
 pub(super) struct EncodedService {
-    /// The number of the last change that is encoded here. `None` if the service is unlisted, because the history then
-    /// does not record its changes.
+    /// The number of the last change that is encoded here. `None` if the service is unlisted,
+    /// because the history then does not record its changes.
     cursor: Option<u64>,
     threshold: Option<f64>,
     /// In the order of lists.
@@ -156,7 +200,8 @@ pub(super) struct EncodedService {
 }
 
 impl EncodedService {
-    /// The approximate memory of the JSON and of the host entries, which counts against the cache budget.
+    /// The approximate memory of the JSON and of the host entries, which counts against the cache
+    /// budget.
     pub(super) fn bytes(&self) -> usize {
         self.json.len() + self.totals.bytes
     }
@@ -166,12 +211,15 @@ impl EncodedService {
         self.json.as_ptr() == list.hosts.as_ptr()
     }
 
-    /// Brings the encoding to the state of `view`, which may be newer or older. Encodes only the instances that differ
-    /// if the history names them, and all instances otherwise.
+    /// Brings the encoding to the state of `view`, which may be newer or older. Encodes only the
+    /// instances that differ if the history names them, and all instances otherwise.
     pub(super) fn follow(&mut self, views: &Views, service: &Service, view: &ServiceView) {
         let key = &*service.key;
         let cursor = view.listed.then_some(view.last_change);
-        let changed = self.cursor.zip(cursor).and_then(|(from, to)| changed_between(views, from.min(to), from.max(to)));
+        let changed = self
+            .cursor
+            .zip(cursor)
+            .and_then(|(from, to)| changed_between(views, from.min(to), from.max(to)));
         self.cursor = cursor;
         self.threshold = view.threshold();
         match changed {
@@ -179,8 +227,10 @@ impl EncodedService {
             Some(changed) => self.replace(key, view, &changed),
             None => {
                 let mut list = ListWriter::with_capacity(self.json.len());
-                self.hosts =
-                    view.visible().filter_map(|(client, shown)| list.encode(key, view, client, &shown)).collect();
+                self.hosts = view
+                    .visible()
+                    .filter_map(|(client, shown)| list.encode(key, view, client, &shown))
+                    .collect();
                 self.json = list.finish();
                 self.totals = HostTotals::default();
                 for entry in &self.hosts {
@@ -190,33 +240,45 @@ impl EncodedService {
         }
     }
 
-    /// Rebuilds the list: encodes the instances at the `changed` addresses, which must be sorted, and copies the bytes
-    /// of all others.
+    /// Rebuilds the list: encodes the instances at the `changed` addresses, which must be sorted,
+    /// and copies the bytes of all others.
     fn replace(&mut self, key: &ServiceKey, view: &ServiceView, changed: &[Address]) {
         let old = std::mem::take(&mut self.hosts);
         let json = std::mem::take(&mut self.json);
         self.hosts.reserve_exact(old.len() + changed.len());
         // With room for new hosts that are twice as long as the others.
-        let mut list = ListWriter::with_capacity(json.len() + 2 * changed.len() * json.len() / old.len().max(1));
+        let mut list = ListWriter::with_capacity(
+            json.len() + 2 * changed.len() * json.len() / old.len().max(1),
+        );
         // Where the rest of the old hosts begins.
         let mut old = old.into_iter();
         let mut start = 0;
         for address in changed.iter().map(Some).chain([None]) {
-            let same =
-                old.as_slice().partition_point(|(_, host)| address.is_none_or(|address| host.address < *address));
+            let same = old
+                .as_slice()
+                .partition_point(|(_, host)| address.is_none_or(|address| host.address < *address));
             let mut end = start;
-            self.hosts.extend(old.by_ref().take(same).inspect(|(bytes, _)| end += 1 + bytes));
+            self.hosts.extend(
+                old.by_ref()
+                    .take(same)
+                    .inspect(|(bytes, _)| end += 1 + bytes),
+            );
             if same > 0 {
                 list.next().extend_from_slice(&json[start + 1..end]);
             }
             let Some(address) = address else { break };
-            let is_replaced = old.as_slice().first().is_some_and(|(_, host)| host.address == *address);
+            let is_replaced = old
+                .as_slice()
+                .first()
+                .is_some_and(|(_, host)| host.address == *address);
             start = end;
             if is_replaced && let Some(replaced) = old.next() {
                 self.totals.subtract(&replaced);
                 start += 1 + replaced.0;
             }
-            let new = view.instance(address).and_then(|(client, shown)| list.encode(key, view, &client, &shown));
+            let new = view
+                .instance(address)
+                .and_then(|(client, shown)| list.encode(key, view, &client, &shown));
             if let Some(entry) = new {
                 self.totals.add(&entry);
                 self.hosts.push(entry);
@@ -225,24 +287,38 @@ impl EncodedService {
         self.json = list.finish();
     }
 
-    /// Selects hosts by cluster and health, and then by labels, without copying their JSON. The labels are ignored if
-    /// no healthy host has them. If the result reaches the protection threshold, its unhealthy hosts are shown as
-    /// healthy, as in Nacos.
+    /// Selects hosts by cluster and health, and then by labels, without copying their JSON. The
+    /// labels are ignored if no healthy host has them. If the result reaches the protection
+    /// threshold, its unhealthy hosts are shown as healthy, as in Nacos.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
         let json = &self.json;
         let count = self.hosts.len();
-        if *selection == Selection::default() && !is_protected(self.threshold, count - self.totals.unhealthy, count) {
+        if *selection == Selection::default()
+            && !is_protected(self.threshold, count - self.totals.unhealthy, count)
+        {
             let bytes = json.len();
             let fingerprint = self.totals.hash;
-            return SelectedHosts { json, runs: vec![], healed: vec![], count, protected: false, bytes, fingerprint };
+            return SelectedHosts {
+                json,
+                runs: vec![],
+                healed: vec![],
+                count,
+                protected: false,
+                bytes,
+                fingerprint,
+            };
         }
         let is_asked = |host: &EncodedHost| {
-            selection.filter.matches(&host.address.cluster) && (host.healthy || !selection.healthy_only)
+            selection.filter.matches(&host.address.cluster)
+                && (host.healthy || !selection.healthy_only)
         };
         let has_labels = |host: &EncodedHost| host.labels == selection.labels;
         // If none with the labels is healthy, all stay.
         let by_labels = !selection.labels.is_empty()
-            && self.hosts.iter().any(|(_, host)| host.healthy && has_labels(host) && is_asked(host));
+            && self
+                .hosts
+                .iter()
+                .any(|(_, host)| host.healthy && has_labels(host) && is_asked(host));
         let mut runs = Vec::<Range<usize>>::new();
         let mut unhealthy = Vec::new();
         let mut count = 0;
@@ -268,7 +344,15 @@ impl EncodedService {
         let healed = if protected { unhealthy } else { Vec::new() };
         let bytes = runs.iter().map(|run| 1 + run.len()).sum::<usize>().max(1) + 1;
         let bytes = bytes - healed.len() * ("false".len() - "true".len());
-        SelectedHosts { json, runs, healed, count, protected, bytes, fingerprint: hash ^ u64::from(protected) }
+        SelectedHosts {
+            json,
+            runs,
+            healed,
+            count,
+            protected,
+            bytes,
+            fingerprint: hash ^ u64::from(protected),
+        }
     }
 
     /// Panics unless following the history gave the same as encoding everything.
@@ -284,9 +368,9 @@ impl EncodedService {
     }
 }
 
-/// The sorted addresses of the instances of a service that changed after change `first`, up to its change `last`.
-/// `None` if the whole service must be encoded again, for example because its settings changed or the history no longer
-/// goes back that far.
+/// The sorted addresses of the instances of a service that changed after change `first`, up to its
+/// change `last`. `None` if the whole service must be encoded again, for example because its
+/// settings changed or the history no longer goes back that far.
 fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>> {
     let mut addresses = Vec::new();
     let changes = views.history.lock().of_service(first, last)?;
@@ -306,8 +390,8 @@ fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>>
 pub(super) struct SelectedHosts<'a> {
     /// The list of all hosts.
     json: &'a Bytes,
-    /// The byte ranges of the selected hosts in `json`, with adjacent hosts merged. May be empty if all hosts are
-    /// selected.
+    /// The byte ranges of the selected hosts in `json`, with adjacent hosts merged. May be empty if
+    /// all hosts are selected.
     runs: Vec<Range<usize>>,
     /// The byte ranges of the unhealthy hosts that the protection threshold shows as healthy.
     healed: Vec<Range<usize>>,
@@ -320,9 +404,14 @@ pub(super) struct SelectedHosts<'a> {
 }
 
 impl SelectedHosts<'_> {
-    /// Builds the JSON array of the selected hosts. If it equals the full list, the buffer is shared instead of copied.
+    /// Builds the JSON array of the selected hosts. If it equals the full list, the buffer is
+    /// shared instead of copied.
     pub(super) fn join(self) -> EncodedHosts {
-        let hosts = if self.bytes == self.json.len() { self.json.clone() } else { self.copy() };
+        let hosts = if self.bytes == self.json.len() {
+            self.json.clone()
+        } else {
+            self.copy()
+        };
         debug_assert_eq!(hosts.len(), self.bytes);
         EncodedHosts {
             hosts,

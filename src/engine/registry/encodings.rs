@@ -1,7 +1,8 @@
 //! The cache of encoded instance lists.
 //!
-//! Each service has its own entry, with a lock that the node never takes. All entries share a budget. When it is full,
-//! entries go in the order of their creation, but one that was read again gets a second chance.
+//! Each service has its own entry, with a lock that the node never takes. All entries share a
+//! budget. When it is full, entries go in the order of their creation, but one that was read again
+//! gets a second chance.
 
 use std::{
     collections::VecDeque,
@@ -16,7 +17,8 @@ use roster_model::{HybridTime, Tick, limits};
 use roster_wire::{CompressedList, Compression};
 
 use crate::registry::{
-    EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views, encoded_service::EncodedService,
+    EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views,
+    encoded_service::EncodedService,
 };
 
 /// The budget of the cache, and the services that have an entry.
@@ -30,7 +32,11 @@ pub(super) struct Encodings {
 
 impl Encodings {
     pub(super) fn new(budget: usize) -> Self {
-        Self { budget, bytes: Arc::default(), services: Mutex::default() }
+        Self {
+            budget,
+            bytes: Arc::default(),
+            services: Mutex::default(),
+        }
     }
 
     /// The approximate memory that all cache entries use now.
@@ -38,18 +44,28 @@ impl Encodings {
         self.bytes.load(Relaxed)
     }
 
-    /// Removes the oldest cache entry. If `stays` returns true or a reader is using the entry, moves it to the back of
-    /// the queue instead.
+    /// Removes the oldest cache entry. If `stays` returns true or a reader is using the entry,
+    /// moves it to the back of the queue instead.
     fn sweep_one(&self, stays: impl FnOnce(&mut CacheEntry) -> bool) {
-        let Some(service) = self.services.lock().pop_front().and_then(|service| service.upgrade()) else { return };
-        let is_removed =
-            service.cached.try_lock().is_some_and(|mut entry| entry.take_if(|entry| !stays(entry)).is_some());
+        let Some(service) = self
+            .services
+            .lock()
+            .pop_front()
+            .and_then(|service| service.upgrade())
+        else {
+            return;
+        };
+        let is_removed = service
+            .cached
+            .try_lock()
+            .is_some_and(|mut entry| entry.take_if(|entry| !stays(entry)).is_some());
         if !is_removed {
             self.services.lock().push_back(Arc::downgrade(&service));
         }
     }
 
-    /// Removes cache entries until the rest fits the budget. An entry that was read again gets a second chance.
+    /// Removes cache entries until the rest fits the budget. An entry that was read again gets a
+    /// second chance.
     fn evict(&self) {
         if self.bytes() > self.budget {
             let turns = 2 * self.services.lock().len();
@@ -78,7 +94,10 @@ struct Charge {
 impl Charge {
     /// Changes the charge to `bytes`, and adjusts the total of the cache by the difference.
     fn set(&mut self, bytes: usize) {
-        self.sum.fetch_add(bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes)), Relaxed);
+        self.sum.fetch_add(
+            bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes)),
+            Relaxed,
+        );
     }
 }
 
@@ -94,11 +113,12 @@ pub(super) struct CacheEntry {
     revision: HybridTime,
     /// None if the service is larger than the budget.
     hosts: Option<EncodedService>,
-    /// The lists that were made last, the oldest first. Of one that was too long for its reader only the length is
-    /// kept.
+    /// The lists that were made last, the oldest first. Of one that was too long for its reader
+    /// only the length is kept.
     lists: VecDeque<(Selection, Result<EncodedHosts, ListTooLongError>)>,
-    /// The long list that was compressed last for each selection, the oldest first. It outlasts a change of the service,
-    /// because the next list of that selection copies the parts that have not changed.
+    /// The long list that was compressed last for each selection, the oldest first. It outlasts a
+    /// change of the service, because the next list of that selection copies the parts that have
+    /// not changed.
     last_compressed: VecDeque<(Selection, Arc<CompressedList>)>,
     read: Tick,
     is_read_again: bool,
@@ -106,17 +126,27 @@ pub(super) struct CacheEntry {
 }
 
 impl CacheEntry {
-    /// The cached result for a selection and a reader that accepts at most `max_bytes`. `None` on a cache miss.
-    fn find(&self, selection: &Selection, max_bytes: usize) -> Option<Result<EncodedHosts, ListTooLongError>> {
-        self.lists.iter().filter(|(known, _)| known == selection).find_map(|(_, list)| match list {
-            Ok(list) if list.hosts.len() <= max_bytes => Some(Ok(list.clone())),
-            Ok(list) => Some(Err(ListTooLongError { bytes: list.hosts.len() })),
-            Err(long) => (long.bytes > max_bytes).then_some(Err(*long)),
-        })
+    /// The cached result for a selection and a reader that accepts at most `max_bytes`. `None` on a
+    /// cache miss.
+    fn find(
+        &self,
+        selection: &Selection,
+        max_bytes: usize,
+    ) -> Option<Result<EncodedHosts, ListTooLongError>> {
+        self.lists
+            .iter()
+            .filter(|(known, _)| known == selection)
+            .find_map(|(_, list)| match list {
+                Ok(list) if list.hosts.len() <= max_bytes => Some(Ok(list.clone())),
+                Ok(list) => Some(Err(ListTooLongError {
+                    bytes: list.hosts.len(),
+                })),
+                Err(long) => (long.bytes > max_bytes).then_some(Err(*long)),
+            })
     }
 
-    /// Builds and caches the list for a selection, or the error that it exceeds `max_bytes`. Selections with the same
-    /// instances share one buffer.
+    /// Builds and caches the list for a selection, or the error that it exceeds `max_bytes`.
+    /// Selections with the same instances share one buffer.
     fn make(
         &mut self,
         hosts: &EncodedService,
@@ -125,9 +155,14 @@ impl CacheEntry {
     ) -> Result<EncodedHosts, ListTooLongError> {
         let selected = hosts.select(selection);
         let list = if selected.bytes > max_bytes {
-            Err(ListTooLongError { bytes: selected.bytes })
+            Err(ListTooLongError {
+                bytes: selected.bytes,
+            })
         } else {
-            let same = self.made().find(|made| made.fingerprint == selected.fingerprint).cloned();
+            let same = self
+                .made()
+                .find(|made| made.fingerprint == selected.fingerprint)
+                .cloned();
             Ok(same.unwrap_or_else(|| selected.join()))
         };
         if self.lists.len() == limits::ENCODINGS_PER_SERVICE {
@@ -137,19 +172,30 @@ impl CacheEntry {
         list
     }
 
-    /// Adds the compressed form to the `list` of a selection, and to all cached lists with the same hosts.
+    /// Adds the compressed form to the `list` of a selection, and to all cached lists with the same
+    /// hosts.
     fn compress(&mut self, selection: &Selection, list: &mut EncodedHosts) {
-        let place = self.last_compressed.iter().position(|(known, _)| known == selection);
+        let place = self
+            .last_compressed
+            .iter()
+            .position(|(known, _)| known == selection);
         let previous = place.and_then(|place| self.last_compressed.remove(place));
-        let compressed = Arc::new(CompressedList::new(&list.hosts, previous.as_ref().map(|(_, list)| &**list)));
+        let compressed = Arc::new(CompressedList::new(
+            &list.hosts,
+            previous.as_ref().map(|(_, list)| &**list),
+        ));
         if compressed.is_reusable() {
             if self.last_compressed.len() == limits::ENCODINGS_PER_SERVICE {
                 self.last_compressed.pop_front();
             }
-            self.last_compressed.push_back((selection.clone(), compressed.clone()));
+            self.last_compressed
+                .push_back((selection.clone(), compressed.clone()));
         }
         list.compressed = Some(compressed);
-        let made = self.lists.iter_mut().filter_map(|(_, made)| made.as_mut().ok());
+        let made = self
+            .lists
+            .iter_mut()
+            .filter_map(|(_, made)| made.as_mut().ok());
         for same in made.filter(|made| made.fingerprint == list.fingerprint) {
             same.compressed.clone_from(&list.compressed);
         }
@@ -160,32 +206,50 @@ impl CacheEntry {
         self.lists.iter().filter_map(|(_, list)| list.as_ref().ok())
     }
 
-    /// The approximate memory of the entry, which counts against the cache budget. A buffer that several lists share is
-    /// counted once.
+    /// The approximate memory of the entry, which counts against the cache budget. A buffer that
+    /// several lists share is counted once.
     fn bytes(&self) -> usize {
         let is_first = |(place, list): &(usize, &EncodedHosts)| {
-            self.made().take(*place).all(|earlier| earlier.fingerprint != list.fingerprint)
+            self.made()
+                .take(*place)
+                .all(|earlier| earlier.fingerprint != list.fingerprint)
         };
         let list_bytes = |(_, list): (usize, &EncodedHosts)| {
             let is_copy = self.hosts.as_ref().is_none_or(|all| !all.shares(list));
-            let compressed = list.compressed.as_ref().map_or(0, |compressed| compressed.blocks().len());
+            let compressed = list
+                .compressed
+                .as_ref()
+                .map_or(0, |compressed| compressed.blocks().len());
             compressed + if is_copy { list.hosts.len() } else { 0 }
         };
         let lists = self.made().enumerate().filter(is_first).map(list_bytes);
         let is_outdated = |last: &&Arc<CompressedList>| {
-            self.made().filter_map(|list| list.compressed.as_ref()).all(|current| !Arc::ptr_eq(current, last))
+            self.made()
+                .filter_map(|list| list.compressed.as_ref())
+                .all(|current| !Arc::ptr_eq(current, last))
         };
-        let outdated = self.last_compressed.iter().map(|(_, last)| last).filter(is_outdated);
+        let outdated = self
+            .last_compressed
+            .iter()
+            .map(|(_, last)| last)
+            .filter(is_outdated);
         let lists = lists.chain(outdated.map(|last| last.plain().len() + last.blocks().len()));
-        let selections = self.lists.iter().map(|kept| size_of_val(kept) + kept.0.bytes());
-        let selections = selections.chain(self.last_compressed.iter().map(|kept| size_of_val(kept) + kept.0.bytes()));
+        let selections = self
+            .lists
+            .iter()
+            .map(|kept| size_of_val(kept) + kept.0.bytes());
+        let selections = selections.chain(
+            self.last_compressed
+                .iter()
+                .map(|kept| size_of_val(kept) + kept.0.bytes()),
+        );
         size_of::<Self>()
             + lists.chain(selections).sum::<usize>()
             + self.hosts.as_ref().map_or(0, EncodedService::bytes)
     }
 
-    /// Updates the charge of the entry. An entry larger than the whole budget first drops its data, so that it does not
-    /// evict all other entries.
+    /// Updates the charge of the entry. An entry larger than the whole budget first drops its data,
+    /// so that it does not evict all other entries.
     fn fit(&mut self, budget: usize) {
         self.hosts.take_if(|hosts| hosts.bytes() > budget);
         if self.bytes() > budget {
@@ -200,9 +264,14 @@ impl CacheEntry {
 }
 
 impl Service {
-    /// Whether a list of `view` is cheap to build: no other reader holds the cache entry, the hosts are encoded, and
-    /// nothing is left to compress.
-    pub(crate) fn is_encoded(&self, view: &ServiceView, selection: &Selection, compression: Compression) -> bool {
+    /// Whether a list of `view` is cheap to build: no other reader holds the cache entry, the hosts
+    /// are encoded, and nothing is left to compress.
+    pub(crate) fn is_encoded(
+        &self,
+        view: &ServiceView,
+        selection: &Selection,
+        compression: Compression,
+    ) -> bool {
         let is_cached = |entry: &CacheEntry| match compression {
             Compression::None => entry.hosts.is_some(),
             Compression::Gzip if entry.revision != view.revision => false,
@@ -210,13 +279,16 @@ impl Service {
                 matches!(entry.find(selection, usize::MAX), Some(Ok(list)) if !list.lacks(compression))
             }
         };
-        self.cached.try_lock().is_some_and(|entry| entry.as_deref().is_some_and(is_cached))
+        self.cached
+            .try_lock()
+            .is_some_and(|entry| entry.as_deref().is_some_and(is_cached))
     }
 }
 
 impl Views {
-    /// The encoded list of a service, from the cache if possible. Fails if it exceeds `max_bytes` without
-    /// compression. Readers of one service wait for each other, so never call this under the node's lock.
+    /// The encoded list of a service, from the cache if possible. Fails if it exceeds `max_bytes`
+    /// without compression. Readers of one service wait for each other, so never call this under
+    /// the node's lock.
     pub(crate) fn encoded(
         &self,
         now: Tick,
@@ -230,7 +302,10 @@ impl Views {
         let is_read_again = cached.is_some();
         let entry = cached.get_or_insert_with(|| {
             cache.services.lock().push_back(Arc::downgrade(service));
-            let charge = Charge { sum: cache.bytes.clone(), bytes: 0 };
+            let charge = Charge {
+                sum: cache.bytes.clone(),
+                bytes: 0,
+            };
             let lists = VecDeque::new();
             Box::new(CacheEntry {
                 revision: view.revision,
@@ -270,14 +345,18 @@ impl Views {
         list
     }
 
-    /// Panics if the cached encoding of the service's current revision differs from a fresh encoding, or if its memory
-    /// is not charged correctly.
+    /// Panics if the cached encoding of the service's current revision differs from a fresh
+    /// encoding, or if its memory is not charged correctly.
     pub(super) fn assert_encoding_invariants(&self, service: &Service) {
         let view = service.view();
         let cached = service.cached.lock();
         let Some(entry) = cached.as_ref() else { return };
         assert_eq!(entry.charge.bytes, entry.bytes(), "bytes are counted");
-        if let Some(hosts) = entry.hosts.as_ref().filter(|_| entry.revision == view.revision) {
+        if let Some(hosts) = entry
+            .hosts
+            .as_ref()
+            .filter(|_| entry.revision == view.revision)
+        {
             hosts.assert_invariants(self, service, &view);
         }
     }

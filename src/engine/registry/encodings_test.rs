@@ -9,29 +9,57 @@ use super::*;
 use crate::task::steps;
 
 fn registry(budget: usize) -> Registry {
-    Registry::new(RegistryLimits { empty_service_expiry: 1, encodings: budget, client: 1 << 30, metadata: 1 << 10 })
+    Registry::new(RegistryLimits {
+        empty_service_expiry: 1,
+        encodings: budget,
+        client: 1 << 30,
+        metadata: 1 << 10,
+    })
 }
 
 /// Registers an instance in one of ten clusters.
 fn register(registry: &mut Registry, service: &str, port: u16, weight: f64) -> ServiceNo {
-    let instance = Instance { port, weight, cluster: format!("c{}", port % 10).into(), ..Instance::default() };
-    let (client, key) = (ClientId::address("", port), ServiceKey::new("", "", service).expect("legal"));
-    registry.register(&client, &key, Publication::newest(Published::One(instance))).expect("not refused").0
+    let instance = Instance {
+        port,
+        weight,
+        cluster: format!("c{}", port % 10).into(),
+        ..Instance::default()
+    };
+    let (client, key) = (
+        ClientId::address("", port),
+        ServiceKey::new("", "", service).expect("legal"),
+    );
+    registry
+        .register(&client, &key, Publication::newest(Published::One(instance)))
+        .expect("not refused")
+        .0
 }
 
 fn fill(registry: &mut Registry, service: &str, instances: u16) -> ServiceNo {
-    (0..instances).map(|port| register(registry, service, port, 1.0)).last().expect("some")
+    (0..instances)
+        .map(|port| register(registry, service, port, 1.0))
+        .last()
+        .expect("some")
 }
 
 fn clusters(names: &str) -> Selection {
-    Selection { filter: ClusterFilter::parse(names), ..Selection::default() }
+    Selection {
+        filter: ClusterFilter::parse(names),
+        ..Selection::default()
+    }
 }
 
 fn read(registry: &Registry, service: ServiceNo, names: &str) -> EncodedHosts {
     let (service, view) = registry.shared(service);
     registry
         .views
-        .encoded(Tick(0), (&service, &view), &clusters(names), usize::MAX, Compression::None)
+        .encoded(
+            Tick(0),
+            (&service, &view),
+            &clusters(names),
+            usize::MAX,
+            Compression::None,
+        )
         .expect("of any length")
 }
 
@@ -48,13 +76,25 @@ fn a_change_encodes_only_what_changed_also_for_a_slow_reader() {
     register(&mut registry, "s", 700, 1.0);
     steps::take();
     let after = read(&registry, number, "");
-    assert_eq!((after.count, after.fingerprint == before.fingerprint), (501, false));
+    assert_eq!(
+        (after.count, after.fingerprint == before.fingerprint),
+        (501, false)
+    );
     let again = registry
         .views
-        .encoded(Tick(0), (&service, &old), &clusters(""), usize::MAX, Compression::None)
+        .encoded(
+            Tick(0),
+            (&service, &old),
+            &clusters(""),
+            usize::MAX,
+            Compression::None,
+        )
         .expect("of any length");
     assert!(steps::take() < 10);
-    assert_eq!((again.hosts, again.fingerprint), (before.hosts, before.fingerprint));
+    assert_eq!(
+        (again.hosts, again.fingerprint),
+        (before.hosts, before.fingerprint)
+    );
     assert_eq!(read(&registry, number, "").hosts, after.hosts);
     registry.assert_invariants();
 }
@@ -63,11 +103,22 @@ fn a_change_encodes_only_what_changed_also_for_a_slow_reader() {
 fn filters_that_select_the_same_instances_share_their_bytes() {
     let mut registry = registry(1 << 30);
     let service = fill(&mut registry, "s", 100);
-    let (first, bytes) = (read(&registry, service, "c1"), registry.size().encoded_bytes);
+    let (first, bytes) = (
+        read(&registry, service, "c1"),
+        registry.size().encoded_bytes,
+    );
     for number in 0..100 {
-        assert_eq!(read(&registry, service, &format!("c1,other{number}")).hosts.as_ptr(), first.hosts.as_ptr());
+        assert_eq!(
+            read(&registry, service, &format!("c1,other{number}"))
+                .hosts
+                .as_ptr(),
+            first.hosts.as_ptr()
+        );
     }
-    assert!(registry.size().encoded_bytes < bytes + first.hosts.len(), "and only a few filters are kept");
+    assert!(
+        registry.size().encoded_bytes < bytes + first.hosts.len(),
+        "and only a few filters are kept"
+    );
 }
 
 #[test]
@@ -77,10 +128,16 @@ fn a_full_cache_evicts_a_service_that_was_not_read_again() {
     for service in [hot, cold, hot, new] {
         read(&registry, service, "");
     }
-    assert_eq!([hot, cold, new].map(|service| is_cached(&registry, service)), [true, false, true]);
+    assert_eq!(
+        [hot, cold, new].map(|service| is_cached(&registry, service)),
+        [true, false, true]
+    );
     let huge = fill(&mut registry, "d", 100);
     let bytes = read(&registry, huge, "").hosts.len();
-    assert!(is_cached(&registry, hot) && is_cached(&registry, new), "what never fits drives nothing out");
+    assert!(
+        is_cached(&registry, hot) && is_cached(&registry, new),
+        "what never fits drives nothing out"
+    );
 
     read(&registry, huge, "none");
     steps::take();
@@ -88,11 +145,25 @@ fn a_full_cache_evicts_a_service_that_was_not_read_again() {
     assert!(steps::take() < 10, "its short lists are kept");
 
     let (service, view) = registry.shared(huge);
-    let refused =
-        || registry.views.encoded(Tick(0), (&service, &view), &clusters(""), bytes - 1, Compression::None).map(drop);
+    let refused = || {
+        registry
+            .views
+            .encoded(
+                Tick(0),
+                (&service, &view),
+                &clusters(""),
+                bytes - 1,
+                Compression::None,
+            )
+            .map(drop)
+    };
     assert_eq!(refused(), Err(ListTooLongError { bytes }));
     steps::take();
-    assert_eq!((refused(), steps::take()), (Err(ListTooLongError { bytes }), 0), "its length is kept");
+    assert_eq!(
+        (refused(), steps::take()),
+        (Err(ListTooLongError { bytes }), 0),
+        "its length is kept"
+    );
     assert_eq!(read(&registry, huge, "").hosts.len(), bytes);
     registry.assert_invariants();
 }
@@ -107,24 +178,43 @@ fn nothing_is_counted_after_concurrent_readers_have_left() {
         for reader in 0..4 {
             scope.spawn(move || {
                 for turn in reader..reader + 300 {
-                    assert_eq!(read(registry, services[turn / 50 % 3], &format!("c{}", turn % filters)).count, 4);
+                    assert_eq!(
+                        read(
+                            registry,
+                            services[turn / 50 % 3],
+                            &format!("c{}", turn % filters)
+                        )
+                        .count,
+                        4
+                    );
                 }
             });
         }
     });
-    registry.views.forget_unread(Tick(limits::ENCODING_IDLE_MILLIS - 1));
+    registry
+        .views
+        .forget_unread(Tick(limits::ENCODING_IDLE_MILLIS - 1));
     assert!(registry.size().encoded_bytes > 0);
-    registry.views.forget_unread(Tick(limits::ENCODING_IDLE_MILLIS));
+    registry
+        .views
+        .forget_unread(Tick(limits::ENCODING_IDLE_MILLIS));
     assert_eq!(registry.size().encoded_bytes, 0);
 }
 
 #[test]
 fn a_list_is_compressed_once_and_only_for_readers_that_accept_gzip() {
     let mut registry = registry(1 << 30);
-    let [long, short] = [("long", 600), ("short", 1)].map(|(name, instances)| fill(&mut registry, name, instances));
+    let [long, short] =
+        [("long", 600), ("short", 1)].map(|(name, instances)| fill(&mut registry, name, instances));
     let compressed = |registry: &Registry, service, names| {
         let (service, view) = registry.shared(service);
-        let list = registry.views.encoded(Tick(0), (&service, &view), &clusters(names), usize::MAX, Compression::Gzip);
+        let list = registry.views.encoded(
+            Tick(0),
+            (&service, &view),
+            &clusters(names),
+            usize::MAX,
+            Compression::Gzip,
+        );
         list.expect("of any length").compressed
     };
     assert!(read(&registry, long, "").compressed.is_none());
@@ -132,14 +222,25 @@ fn a_list_is_compressed_once_and_only_for_readers_that_accept_gzip() {
     let first = compressed(&registry, long, "").expect("long enough");
     assert!(registry.size().encoded_bytes >= bytes + first.blocks().len());
     for same_instances in ["", "c0,c1,c2,c3,c4,c5,c6,c7,c8,c9"] {
-        assert!(Arc::ptr_eq(&compressed(&registry, long, same_instances).expect("long enough"), &first));
+        assert!(Arc::ptr_eq(
+            &compressed(&registry, long, same_instances).expect("long enough"),
+            &first
+        ));
     }
     assert!(compressed(&registry, short, "").is_none());
 
     register(&mut registry, "long", 7, 2.0);
     let changed = read(&registry, long, "");
     assert!(changed.compressed.is_none());
-    assert!(registry.size().encoded_bytes > bytes + first.plain().len(), "the previous list is kept, and counted");
-    assert_eq!(compressed(&registry, long, "").expect("long enough").plain(), &changed.hosts);
+    assert!(
+        registry.size().encoded_bytes > bytes + first.plain().len(),
+        "the previous list is kept, and counted"
+    );
+    assert_eq!(
+        compressed(&registry, long, "")
+            .expect("long enough")
+            .plain(),
+        &changed.hosts
+    );
     registry.assert_invariants();
 }

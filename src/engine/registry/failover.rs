@@ -1,7 +1,7 @@
 //! Decides which site the callers of a service get (decision 54).
 //!
-//! Each node has the instances of all linked sites, and hides those that are not in use. It decides in the same commit
-//! that changes the service. So no reader sees an empty list between two sites.
+//! Each node has the instances of all linked sites, and hides those that are not in use. It decides
+//! in the same commit that changes the service. So no reader sees an empty list between two sites.
 
 use std::{
     cmp::Reverse,
@@ -11,13 +11,14 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::{
-    Address, Cause, ClientId, ClusterFilter, EventKind, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy,
-    Tick,
+    Address, Cause, ClientId, ClusterFilter, EventKind, Fingerprint, Instance, Millis, Origin,
+    ServiceKey, SitePolicy, Tick,
 };
 
 use crate::{
     registry::{
-        Registry, Service, ServiceNo, ServiceView, Views, address, commit::ServiceCommit, history::ServiceDelta,
+        Registry, Service, ServiceNo, ServiceView, Views, address, commit::ServiceCommit,
+        history::ServiceDelta,
     },
     task::DelayedTasks,
 };
@@ -35,21 +36,29 @@ pub(super) enum ServedSites {
 }
 
 impl ServedSites {
-    /// Whether operators and watchers see what a client publishes. They always see the own site, and a linked site only
-    /// while callers get its instances.
+    /// Whether operators and watchers see what a client publishes. They always see the own site,
+    /// and a linked site only while callers get its instances.
     pub(super) fn shows(&self, client: &ClientId) -> bool {
-        client.site().is_none_or(|site| *self == Self::All || self.standby_site() == Some(site))
+        client
+            .site()
+            .is_none_or(|site| *self == Self::All || self.standby_site() == Some(site))
     }
 
     /// The standby site that callers get instead of the own site, if any.
     fn standby_site(&self) -> Option<&str> {
-        if let Self::Standby(site) = self { Some(site) } else { None }
+        if let Self::Standby(site) = self {
+            Some(site)
+        } else {
+            None
+        }
     }
 
-    /// What the choice of a standby site adds to the state hash; zero without one. The site policy is hashed with the
-    /// service's metadata.
+    /// What the choice of a standby site adds to the state hash; zero without one. The site policy
+    /// is hashed with the service's metadata.
     fn hash(&self, service: &ServiceKey) -> u64 {
-        let Some(site) = self.standby_site() else { return 0 };
+        let Some(site) = self.standby_site() else {
+            return 0;
+        };
         let mut hash = Fingerprint::default();
         hash.service(service);
         hash.text(site);
@@ -58,44 +67,66 @@ impl ServedSites {
 }
 
 impl ServiceView {
-    /// The standby site that callers get instead of their own. `None` unless the service has failed over.
+    /// The standby site that callers get instead of their own. `None` unless the service has failed
+    /// over.
     pub fn standby_site(&self) -> Option<&str> {
         self.sites.standby_site()
     }
 
-    /// Whether callers that ask for these clusters get instances of an origin, and would have none to call without it.
-    /// Such callers block the end of a migration or of a site link.
+    /// Whether callers that ask for these clusters get instances of an origin, and would have none
+    /// to call without it. Such callers block the end of a migration or of a site link.
     pub fn depends_on(&self, origin: &str, clusters: &ClusterFilter) -> bool {
         if self.imports == 0 {
             return false;
         }
         let is_asked = |instance: &Instance| clusters.matches(&instance.cluster);
         let policy = SitePolicy::of(self.record.as_ref().map(|record| &record.metadata.metadata));
-        let others = self.publications.values().filter(|by| by.client.id.origin() != Some(origin));
-        let mut usable = others.filter(|by| by.client.id.site().is_none() || policy != SitePolicy::Local);
-        !usable.any(|by| by.instances().iter().any(|one| is_asked(one) && self.shown(by, one).is_callable()))
-            && self
-                .visible()
-                .any(|(client, one)| client.origin() == Some(origin) && is_asked(&one) && self.serves(&one))
+        let others = self
+            .publications
+            .values()
+            .filter(|by| by.client.id.origin() != Some(origin));
+        let mut usable =
+            others.filter(|by| by.client.id.site().is_none() || policy != SitePolicy::Local);
+        !usable.any(|by| {
+            by.instances()
+                .iter()
+                .any(|one| is_asked(one) && self.shown(by, one).is_callable())
+        }) && self.visible().any(|(client, one)| {
+            client.origin() == Some(origin) && is_asked(&one) && self.serves(&one)
+        })
     }
 
-    /// Whether callers get this visible instance in their lists: it is enabled and, during a failover, the standby site
-    /// publishes its address.
+    /// Whether callers get this visible instance in their lists: it is enabled and, during a
+    /// failover, the standby site publishes its address.
     pub fn serves(&self, instance: &Instance) -> bool {
-        let has_it = |site| self.at(instance.address()).any(|(publisher, _)| publisher.client.id.site() == Some(site));
+        let has_it = |site| {
+            self.at(instance.address())
+                .any(|(publisher, _)| publisher.client.id.site() == Some(site))
+        };
         instance.enabled && self.standby_site().is_none_or(has_it)
     }
 }
 
 impl Views {
-    /// Records a query for a service with imported instances, so that the blockers of their origin count the caller.
-    /// Some SDKs also poll what they subscribe to. Those queries are skipped, so such callers stop counting as soon as
-    /// they leave.
-    pub(crate) fn note_query(&self, now: Tick, consumer: &ClientId, service: &Service, view: &ServiceView) {
+    /// Records a query for a service with imported instances, so that the blockers of their origin
+    /// count the caller. Some SDKs also poll what they subscribe to. Those queries are skipped, so
+    /// such callers stop counting as soon as they leave.
+    pub(crate) fn note_query(
+        &self,
+        now: Tick,
+        consumer: &ClientId,
+        service: &Service,
+        view: &ServiceView,
+    ) {
         if view.imports == 0 {
             return;
         }
-        let client = self.index.read().clients.get(consumer).map(|client| client.number);
+        let client = self
+            .index
+            .read()
+            .clients
+            .get(consumer)
+            .map(|client| client.number);
         if !client.is_some_and(|client| view.subscribers.contains_key(&client)) {
             service.note_read(now);
         }
@@ -117,8 +148,8 @@ struct LinkedSite {
     name: CompactString,
     /// How long another site must stay the better choice before callers leave this one.
     failback_delay: Millis,
-    /// Whether the site's data is out of date, so the site may be dead. Then any other site with an instance is
-    /// preferred, and callers leave it without the failback delay.
+    /// Whether the site's data is out of date, so the site may be dead. Then any other site with an
+    /// instance is preferred, and callers leave it without the failback delay.
     is_stale: bool,
 }
 
@@ -127,7 +158,8 @@ struct LinkedSite {
 struct ServiceSites {
     /// The addresses that callers could call at each site. Has no sites until they are counted.
     callable: BTreeMap<CompactString, BTreeSet<Address>>,
-    /// A site that is better than the standby site in use, and since when. The failback delay counts from that time.
+    /// A site that is better than the standby site in use, and since when. The failback delay
+    /// counts from that time.
     better: Option<(CompactString, Tick)>,
 }
 
@@ -137,26 +169,31 @@ impl ServiceSites {
         self.callable.get(site).map_or(0, BTreeSet::len)
     }
 
-    /// Updates, for each site, whether `address` is callable there. If the own site also publishes the address, its
-    /// instance decides for all sites.
+    /// Updates, for each site, whether `address` is callable there. If the own site also publishes
+    /// the address, its instance decides for all sites.
     fn recount(&mut self, view: &ServiceView, address: &Address) {
         for addresses in self.callable.values_mut() {
             addresses.remove(address);
         }
-        let own =
-            view.at(address.parts()).filter(|(by, _)| by.client.id.site().is_none()).max_by_key(|(by, _)| by.order());
+        let own = view
+            .at(address.parts())
+            .filter(|(by, _)| by.client.id.site().is_none())
+            .max_by_key(|(by, _)| by.order());
         for found in view.at(address.parts()) {
             let (publisher, instance) = own.unwrap_or(found);
-            let addresses = self.callable.entry(found.0.client.id.site().unwrap_or(OWN).into()).or_default();
+            let addresses = self
+                .callable
+                .entry(found.0.client.id.site().unwrap_or(OWN).into())
+                .or_default();
             if view.shown(publisher, instance).is_callable() {
                 addresses.insert(address.clone());
             }
         }
     }
 
-    /// Chooses the site with the most callable instances, counting at most `min_instances`. Ties go to the own site,
-    /// then by preference. Callers stay at `current`, the standby site in use, for its failback delay if it has as
-    /// many.
+    /// Chooses the site with the most callable instances, counting at most `min_instances`. Ties go
+    /// to the own site, then by preference. Callers stay at `current`, the standby site in use, for
+    /// its failback delay if it has as many.
     ///
     /// Returns the site, and when to decide again if a failback is pending.
     fn choose<'a>(
@@ -167,14 +204,35 @@ impl ServiceSites {
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
         let before = self.better.take();
-        let supply = |site: &LinkedSite| self.count(&site.name).min(if site.is_stale { 1 } else { min_instances });
+        let supply = |site: &LinkedSite| {
+            self.count(&site.name)
+                .min(if site.is_stale { 1 } else { min_instances })
+        };
         let own = (OWN, self.count(OWN).min(min_instances));
-        let all = [own].into_iter().chain(sites.iter().map(|site| (site.name.as_str(), supply(site))));
-        let (best, best_supply) = all.min_by_key(|(_, supply)| Reverse(*supply)).unwrap_or(own);
-        let can_stay = |site: &&LinkedSite| !site.is_stale && site.name != best && supply(site) >= best_supply.max(1);
-        let current = sites.iter().find(|site| current == Some(&site.name)).filter(can_stay);
-        let Some(LinkedSite { name: current, failback_delay, .. }) = current else { return (best, None) };
-        let since = before.filter(|(site, _)| site == best).map_or(now, |(_, since)| since);
+        let all = [own]
+            .into_iter()
+            .chain(sites.iter().map(|site| (site.name.as_str(), supply(site))));
+        let (best, best_supply) = all
+            .min_by_key(|(_, supply)| Reverse(*supply))
+            .unwrap_or(own);
+        let can_stay = |site: &&LinkedSite| {
+            !site.is_stale && site.name != best && supply(site) >= best_supply.max(1)
+        };
+        let current = sites
+            .iter()
+            .find(|site| current == Some(&site.name))
+            .filter(can_stay);
+        let Some(LinkedSite {
+            name: current,
+            failback_delay,
+            ..
+        }) = current
+        else {
+            return (best, None);
+        };
+        let since = before
+            .filter(|(site, _)| site == best)
+            .map_or(now, |(_, since)| since);
         if now >= since + *failback_delay {
             return (best, None);
         }
@@ -184,20 +242,39 @@ impl ServiceSites {
 }
 
 impl Failover {
-    /// Chooses, at the end of a commit, which site the callers of the service get, and records a switch in the same
-    /// commit. `last_change` is the number of the service's last change before the commit.
-    pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: &mut ServiceCommit<'_>, last_change: u64) {
+    /// Chooses, at the end of a commit, which site the callers of the service get, and records a
+    /// switch in the same commit. `last_change` is the number of the service's last change before
+    /// the commit.
+    pub(super) fn follow(
+        &mut self,
+        now: Tick,
+        number: ServiceNo,
+        commit: &mut ServiceCommit<'_>,
+        last_change: u64,
+    ) {
         if commit.view.site_imports == 0 && !self.services.contains_key(&number) {
             return;
         }
         let service = self.services.entry(number).or_default();
-        let ServiceCommit { key, view, revision, history, trace, .. } = commit;
-        let deltas =
-            history.lock().of_service(last_change, view.last_change).unwrap_or_else(|| vec![ServiceDelta::Everything]);
+        let ServiceCommit {
+            key,
+            view,
+            revision,
+            history,
+            trace,
+            ..
+        } = commit;
+        let deltas = history
+            .lock()
+            .of_service(last_change, view.last_change)
+            .unwrap_or_else(|| vec![ServiceDelta::Everything]);
         let mut changed = BTreeSet::new();
         if service.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
             service.callable.clear();
-            let all = view.publications.values().flat_map(|publisher| publisher.instances());
+            let all = view
+                .publications
+                .values()
+                .flat_map(|publisher| publisher.instances());
             changed.extend(all.map(address));
         }
         for delta in deltas {
@@ -209,28 +286,38 @@ impl Failover {
             service.recount(view, address);
         }
         self.due.remove(number);
-        let chosen = match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
-            _ if view.site_imports == 0 => {
-                self.services.remove(&number);
-                ServedSites::Own
-            }
-            SitePolicy::Local => ServedSites::Own,
-            SitePolicy::Merge => ServedSites::All,
-            SitePolicy::Reserve(min_instances) => {
-                // A starting node gets the sites in any order.
-                let current = view.standby_site().filter(|_| trace.cause != Cause::Loaded);
-                let (site, again) = service.choose(now, &self.sites, min_instances, current);
-                if let Some(at) = again {
-                    self.due.add(number, (), at);
+        let chosen =
+            match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
+                _ if view.site_imports == 0 => {
+                    self.services.remove(&number);
+                    ServedSites::Own
                 }
-                if site == OWN { ServedSites::Own } else { ServedSites::Standby(Arc::new(site.into())) }
-            }
-        };
+                SitePolicy::Local => ServedSites::Own,
+                SitePolicy::Merge => ServedSites::All,
+                SitePolicy::Reserve(min_instances) => {
+                    // A starting node gets the sites in any order.
+                    let current = view.standby_site().filter(|_| trace.cause != Cause::Loaded);
+                    let (site, again) = service.choose(now, &self.sites, min_instances, current);
+                    if let Some(at) = again {
+                        self.due.add(number, (), at);
+                    }
+                    if site == OWN {
+                        ServedSites::Own
+                    } else {
+                        ServedSites::Standby(Arc::new(site.into()))
+                    }
+                }
+            };
         if chosen != view.sites {
             let hashes = (view.sites.hash(key), chosen.hash(key));
             view.changed(*revision);
-            if std::mem::replace(&mut view.sites, chosen.clone()).standby_site() != chosen.standby_site() {
-                commit.trace_event(None, EventKind::Failover(chosen.standby_site().map(Into::into)));
+            if std::mem::replace(&mut view.sites, chosen.clone()).standby_site()
+                != chosen.standby_site()
+            {
+                commit.trace_event(
+                    None,
+                    EventKind::Failover(chosen.standby_site().map(Into::into)),
+                );
             }
             commit.note(hashes, vec![ServiceDelta::Everything]);
         }
@@ -238,10 +325,12 @@ impl Failover {
 }
 
 impl Registry {
-    /// Updates the linked sites from the origins, ordered by priority with stale sites last. If they changed, each
-    /// service with instances of other sites chooses its site again.
+    /// Updates the linked sites from the origins, ordered by priority with stale sites last. If
+    /// they changed, each service with instances of other sites chooses its site again.
     pub(crate) fn set_origins<'a>(&mut self, now: Tick, origins: impl Iterator<Item = &'a Origin>) {
-        let mut linked: Vec<_> = origins.filter_map(|origin| Some((origin, origin.link()?))).collect();
+        let mut linked: Vec<_> = origins
+            .filter_map(|origin| Some((origin, origin.link()?)))
+            .collect();
         linked.sort_by_key(|(origin, link)| (origin.stale_since.is_some(), link.priority));
         let linked: Vec<_> = linked
             .into_iter()
@@ -251,7 +340,11 @@ impl Registry {
                 is_stale: origin.stale_since.is_some(),
             })
             .collect();
-        let Failover { sites, services, due } = &mut self.failover;
+        let Failover {
+            sites,
+            services,
+            due,
+        } = &mut self.failover;
         if *sites != linked {
             *sites = linked;
             for number in services.keys() {

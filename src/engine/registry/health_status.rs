@@ -1,17 +1,20 @@
 //! The health statuses that probes produced. They override the registered health.
 //!
-//! A health status belongs to one instance of one publication, and ends with it. It stays when the client publishes the
-//! instance again. Instances that always worked have none, so a healthy registry has no health statuses.
+//! A health status belongs to one instance of one publication, and ends with it. It stays when the
+//! client publishes the instance again. Instances that always worked have none, so a healthy
+//! registry has no health statuses.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use roster_model::{
-    Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus, Instance, InstanceHealth,
-    Probe, ProbePace, PublicationId, ServiceKey,
+    Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus,
+    Instance, InstanceHealth, Probe, ProbePace, PublicationId, ServiceKey,
 };
 
 use crate::{
-    registry::{ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta},
+    registry::{
+        ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta,
+    },
     task::steps,
 };
 
@@ -34,7 +37,8 @@ pub(super) struct HealthStatuses {
     services: BTreeSet<ServiceNo>,
 }
 
-/// Hashes a health status together with the identity of its instance. All nodes compute the same value.
+/// Hashes a health status together with the identity of its instance. All nodes compute the same
+/// value.
 fn hash(client: &ClientId, service: &ServiceKey, address: &Address, status: &HealthStatus) -> u64 {
     let mut hash = Fingerprint::default();
     hash.service(service);
@@ -48,19 +52,29 @@ fn hash(client: &ClientId, service: &ServiceKey, address: &Address, status: &Hea
 }
 
 impl HealthStatuses {
-    /// Removes, after a client's publication changed, the health statuses of its instances that are gone or can no
-    /// longer be probed. Returns the sum of their hashes, which the caller must take out of the service's state hash.
-    pub(super) fn follow(&mut self, view: &mut ServiceView, (service, client): (ServiceNo, ClientNo)) -> u64 {
+    /// Removes, after a client's publication changed, the health statuses of its instances that are
+    /// gone or can no longer be probed. Returns the sum of their hashes, which the caller must take
+    /// out of the service's state hash.
+    pub(super) fn follow(
+        &mut self,
+        view: &mut ServiceView,
+        (service, client): (ServiceNo, ClientNo),
+    ) -> u64 {
         if view.statuses.is_empty() {
             return 0;
         }
         let range = (client, Address::default())..;
-        let own = view.statuses.range(range).take_while(|((of, _), _)| *of == client);
+        let own = view
+            .statuses
+            .range(range)
+            .take_while(|((of, _), _)| *of == client);
         let mut ended: BTreeSet<Address> = own.map(|((_, address), _)| address.clone()).collect();
         steps::count(ended.len());
         let publisher = view.publications.get(&client).filter(|_| !ended.is_empty());
         for instance in publisher.iter().flat_map(|publisher| publisher.instances()) {
-            if instance.can_be_probed(publisher.is_some_and(|publisher| publisher.client.id.is_persistent())) {
+            if instance.can_be_probed(
+                publisher.is_some_and(|publisher| publisher.client.id.is_persistent()),
+            ) {
                 ended.remove(&address(instance));
             }
         }
@@ -68,19 +82,31 @@ impl HealthStatuses {
         self.forget(service, view, &ended)
     }
 
-    /// Removes the health statuses in clusters whose probes were switched off. An operator may then set the health by
-    /// hand, and later probes start from that value. Returns the sum of the removed hashes.
+    /// Removes the health statuses in clusters whose probes were switched off. An operator may then
+    /// set the health by hand, and later probes start from that value. Returns the sum of the
+    /// removed hashes.
     pub(super) fn forget_unprobed(&mut self, service: ServiceNo, view: &mut ServiceView) -> u64 {
         steps::count(view.statuses.len());
-        let ended = view.statuses.keys().filter(|(_, address)| !view.is_probed(&address.cluster));
+        let ended = view
+            .statuses
+            .keys()
+            .filter(|(_, address)| !view.is_probed(&address.cluster));
         let ended: Vec<_> = ended.cloned().collect();
         self.forget(service, view, &ended)
     }
 
-    /// Removes the `ended` health statuses from the service and from the digest. Returns the sum of their hashes. The
-    /// service's state hash still includes that sum, until it is passed to `ServiceCommit::note`.
-    fn forget(&mut self, service: ServiceNo, view: &mut ServiceView, ended: &[(ClientNo, Address)]) -> u64 {
-        let hashes = ended.iter().map(|judged| view.statuses.remove(judged).expect("just found").hash);
+    /// Removes the `ended` health statuses from the service and from the digest. Returns the sum of
+    /// their hashes. The service's state hash still includes that sum, until it is passed to
+    /// `ServiceCommit::note`.
+    fn forget(
+        &mut self,
+        service: ServiceNo,
+        view: &mut ServiceView,
+        ended: &[(ClientNo, Address)],
+    ) -> u64 {
+        let hashes = ended
+            .iter()
+            .map(|judged| view.statuses.remove(judged).expect("just found").hash);
         let forgotten = hashes.fold(0, u64::wrapping_add);
         self.digest = self.digest.wrapping_sub(forgotten);
         if view.statuses.is_empty() {
@@ -91,29 +117,38 @@ impl HealthStatuses {
 }
 
 impl ServiceView {
-    /// Whether probes are on for a cluster. They are unless an operator switched its health checker off.
+    /// Whether probes are on for a cluster. They are unless an operator switched its health checker
+    /// off.
     fn is_probed(&self, cluster: &str) -> bool {
-        self.cluster(cluster).is_none_or(|set| set.checker != HealthChecker::None)
+        self.cluster(cluster)
+            .is_none_or(|set| set.checker != HealthChecker::None)
     }
 
-    /// The last health change that probes found for a client's instance. `None` if they never changed its health.
+    /// The last health change that probes found for a client's instance. `None` if they never
+    /// changed its health.
     pub(crate) fn status(&self, client: ClientNo, instance: &Instance) -> Option<&HealthStatus> {
         if self.statuses.is_empty() {
             return None;
         }
-        self.statuses.get(&(client, address(instance))).map(|hashed| &hashed.status)
+        self.statuses
+            .get(&(client, address(instance)))
+            .map(|hashed| &hashed.status)
     }
 
-    /// The health of an instance as readers see it. Without a health status from probes, its own flag counts. With one,
-    /// that alone decides for a persistent instance, and an ephemeral one must be healthy by both.
+    /// The health of an instance as readers see it. Without a health status from probes, its own
+    /// flag counts. With one, that alone decides for a persistent instance, and an ephemeral one
+    /// must be healthy by both.
     pub(super) fn is_healthy(&self, publisher: &Publisher, instance: &Instance) -> bool {
         match self.status(publisher.client.number, instance) {
             None => instance.healthy,
-            Some(status) => status.healthy && (instance.healthy || publisher.client.id.is_persistent()),
+            Some(status) => {
+                status.healthy && (instance.healthy || publisher.client.id.is_persistent())
+            }
         }
     }
 
-    /// What operators set on a cluster of this service, or the defaults. The cluster need not have instances.
+    /// What operators set on a cluster of this service, or the defaults. The cluster need not have
+    /// instances.
     pub fn settings(&self, cluster: &str) -> ClusterMetadata {
         self.cluster(cluster).cloned().unwrap_or_default()
     }
@@ -125,61 +160,111 @@ impl ServiceView {
 }
 
 impl Registry {
-    /// Returns, for the instance at `index` in a client's publication: its probe (`None` if it is not probed), the
-    /// timing of its probes, and whether probes currently count it as working.
-    pub(crate) fn probe(&self, service: ServiceNo, client: ClientNo, index: usize) -> (Option<Probe>, ProbePace, bool) {
+    /// Returns, for the instance at `index` in a client's publication: its probe (`None` if it is
+    /// not probed), the timing of its probes, and whether probes currently count it as working.
+    pub(crate) fn probe(
+        &self,
+        service: ServiceNo,
+        client: ClientNo,
+        index: usize,
+    ) -> (Option<Probe>, ProbePace, bool) {
         let view = self.service(service).lock();
-        let publisher = view.publications.get(&client).expect("what is checked is published");
+        let publisher = view
+            .publications
+            .get(&client)
+            .expect("what is checked is published");
         let instance = &publisher.instances()[index];
         let is_persistent = publisher.client.id.is_persistent();
         let default = ClusterMetadata::default();
         let cluster = view.cluster(&instance.cluster).unwrap_or(&default);
-        let works = view.status(client, instance).map_or(instance.healthy || !is_persistent, |status| status.healthy);
+        let works = view
+            .status(client, instance)
+            .map_or(instance.healthy || !is_persistent, |status| status.healthy);
         (cluster.probe(instance, is_persistent), cluster.pace, works)
     }
 
-    /// Stores what probes found out about an instance. Returns false if the instance is missing or not probed, or if
-    /// the known status is at least as new.
-    pub(crate) fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
+    /// Stores what probes found out about an instance. Returns false if the instance is missing or
+    /// not probed, or if the known status is at least as new.
+    pub(crate) fn set_health_status(
+        &mut self,
+        (number, client, address): StatusKey,
+        status: &HealthStatus,
+    ) -> bool {
         self.commit(number, |commit| {
             let key = commit.key;
             let view = &mut *commit.view;
             let statuses = &mut *commit.statuses;
-            let Some(publisher) = view.publications.get(&client).cloned() else { return false };
+            let Some(publisher) = view.publications.get(&client).cloned() else {
+                return false;
+            };
             let is_persistent = publisher.client.id.is_persistent();
-            let found =
-                view.at_of_clients(address.parts(), client..=client).find(|(_, one)| one.can_be_probed(is_persistent));
-            // The result may come from a node that does not know yet that the cluster is not probed any more.
-            let Some((_, instance)) = found.filter(|_| view.is_probed(&address.cluster)) else { return false };
+            let found = view
+                .at_of_clients(address.parts(), client..=client)
+                .find(|(_, one)| one.can_be_probed(is_persistent));
+            // The result may come from a node that does not know yet that the cluster is not probed
+            // any more.
+            let Some((_, instance)) = found.filter(|_| view.is_probed(&address.cluster)) else {
+                return false;
+            };
             let instance = &instance.clone();
-            if view.status(client, instance).is_some_and(|known| known.rank() >= status.rank()) {
+            if view
+                .status(client, instance)
+                .is_some_and(|known| known.rank() >= status.rank())
+            {
                 return false;
             }
             let before = view.is_healthy(&publisher, instance);
-            let new = HashedStatus { status: status.clone(), hash: hash(&publisher.client.id, key, &address, status) };
+            let new = HashedStatus {
+                status: status.clone(),
+                hash: hash(&publisher.client.id, key, &address, status),
+            };
             let added = new.hash;
-            let replaced = view.statuses.insert((client, address.clone()), new).map_or(0, |known| known.hash);
+            let replaced = view
+                .statuses
+                .insert((client, address.clone()), new)
+                .map_or(0, |known| known.hash);
             statuses.digest = statuses.digest.wrapping_add(added).wrapping_sub(replaced);
             statuses.services.insert(number);
             if view.is_healthy(&publisher, instance) != before {
                 view.changed(commit.revision);
-                let HealthStatus { healthy, reason, since, by } = status.clone();
-                commit.trace_event(Some(address.clone()), EventKind::Checked { healthy, reason, since, by });
+                let HealthStatus {
+                    healthy,
+                    reason,
+                    since,
+                    by,
+                } = status.clone();
+                commit.trace_event(
+                    Some(address.clone()),
+                    EventKind::Checked {
+                        healthy,
+                        reason,
+                        since,
+                        by,
+                    },
+                );
             }
             // Watchers also see the reason.
-            commit.note((replaced, added), vec![ServiceDelta::Instance(Box::new(address))]);
+            commit.note(
+                (replaced, added),
+                vec![ServiceDelta::Instance(Box::new(address))],
+            );
             true
         })
     }
 
-    /// The sum of the hashes of all health statuses. Nodes with the same health statuses have the same sum.
+    /// The sum of the hashes of all health statuses. Nodes with the same health statuses have the
+    /// same sum.
     pub(crate) fn status_digest(&self) -> u64 {
         self.statuses.digest
     }
 
-    /// One page of at most `limit` health statuses after `after`, in the form that is sent to other nodes. Also returns
-    /// the key to continue from, or `None` at the end.
-    pub(crate) fn statuses(&self, after: Option<&StatusKey>, limit: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
+    /// One page of at most `limit` health statuses after `after`, in the form that is sent to other
+    /// nodes. Also returns the key to continue from, or `None` at the end.
+    pub(crate) fn statuses(
+        &self,
+        after: Option<&StatusKey>,
+        limit: usize,
+    ) -> (Vec<InstanceHealth>, Option<StatusKey>) {
         let mut found = Vec::new();
         let mut last = None;
         let first = after.map_or(Bound::Unbounded, |(service, ..)| Bound::Included(service));
@@ -187,7 +272,9 @@ impl Registry {
             let service = self.service(*number);
             let view = service.lock();
             let start = match after {
-                Some((service, client, address)) if service == number => Bound::Excluded((*client, address.clone())),
+                Some((service, client, address)) if service == number => {
+                    Bound::Excluded((*client, address.clone()))
+                }
                 _ => Bound::Unbounded,
             };
             for ((client, address), hashed) in view.statuses.range((start, Bound::Unbounded)) {
@@ -196,32 +283,49 @@ impl Registry {
                 }
                 steps::count(1);
                 let id = view.publications[client].client.id.clone();
-                let publication = PublicationId { client: id, service: Arc::clone(&service.key) };
+                let publication = PublicationId {
+                    client: id,
+                    service: Arc::clone(&service.key),
+                };
                 let status = hashed.status.clone();
-                found.push(InstanceHealth { publication, address: address.clone(), status });
+                found.push(InstanceHealth {
+                    publication,
+                    address: address.clone(),
+                    status,
+                });
                 last = Some((*number, *client, address.clone()));
             }
         }
         (found, None)
     }
 
-    /// Panics if a health status has no published instance, or if the digest or the set of services with statuses is
-    /// wrong.
+    /// Panics if a health status has no published instance, or if the digest or the set of services
+    /// with statuses is wrong.
     pub(super) fn assert_status_invariants(&self) {
         let mut digest = 0_u64;
         let mut services = BTreeSet::new();
         for (_, service) in self.services.iter() {
             let view = service.view();
             for ((client, judged), hashed) in &view.statuses {
-                let publisher = view.publications.get(client).expect("a health status ends with its publication");
+                let publisher = view
+                    .publications
+                    .get(client)
+                    .expect("a health status ends with its publication");
                 assert!(
-                    publisher.instances().iter().any(|instance| address(instance) == *judged),
+                    publisher
+                        .instances()
+                        .iter()
+                        .any(|instance| address(instance) == *judged),
                     "{judged:?} is there"
                 );
                 digest = digest.wrapping_add(hashed.hash);
                 services.insert(service.number);
             }
         }
-        assert_eq!((digest, &services), (self.statuses.digest, &self.statuses.services), "health statuses are counted");
+        assert_eq!(
+            (digest, &services),
+            (self.statuses.digest, &self.statuses.services),
+            "health statuses are counted"
+        );
     }
 }

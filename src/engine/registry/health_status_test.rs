@@ -1,8 +1,8 @@
 //! The health status from probes stays with its instance, and is removed with it.
 
 use roster_model::{
-    Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker, HealthStatus, Instance,
-    InstanceHealth, NodeId, Published,
+    Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker,
+    HealthStatus, Instance, InstanceHealth, NodeId, Published,
 };
 
 use super::{
@@ -12,7 +12,12 @@ use super::{
 use crate::task::steps;
 
 fn status(healthy: bool, since: u64) -> HealthStatus {
-    HealthStatus { healthy, reason: "connect: refused".into(), since: HybridTime(since), by: NodeId(1) }
+    HealthStatus {
+        healthy,
+        reason: "connect: refused".into(),
+        since: HybridTime(since),
+        by: NodeId(1),
+    }
 }
 
 fn persistent(port: u16) -> ClientId {
@@ -21,29 +26,53 @@ fn persistent(port: u16) -> ClientId {
 
 /// An ephemeral instance that asks for a check.
 fn checked(port: u16) -> Instance {
-    Instance { metadata: [("roster.check".into(), "tcp".into())].into_iter().collect(), ..instance(port) }
+    Instance {
+        metadata: [("roster.check".into(), "tcp".into())]
+            .into_iter()
+            .collect(),
+        ..instance(port)
+    }
 }
 
 impl Checked {
     fn put(&mut self, instance: Instance) {
-        let change =
-            CommittedChange::Put(CommittedValue::Instance { service: key("db"), instance: Box::new(instance) });
+        let change = CommittedChange::Put(CommittedValue::Instance {
+            service: key("db"),
+            instance: Box::new(instance),
+        });
         self.change(|registry| registry.apply_committed(change));
     }
 
     /// Notes a health status. Returns whether it counts, and whether readers see a change.
-    fn judge(&mut self, client: &ClientId, service: &str, port: u16, status: &HealthStatus) -> (bool, bool) {
-        let (service, client) = self.registry.numbers(&key(service), client).expect("both are there");
+    fn judge(
+        &mut self,
+        client: &ClientId,
+        service: &str,
+        port: u16,
+        status: &HealthStatus,
+    ) -> (bool, bool) {
+        let (service, client) = self
+            .registry
+            .numbers(&key(service), client)
+            .expect("both are there");
         let mut counts = false;
         let changes = self.change(|registry| {
-            counts = registry.set_health_status((service, client, address(&instance(port))), status);
+            counts =
+                registry.set_health_status((service, client, address(&instance(port))), status);
         });
         (counts, !changes.is_empty())
     }
 
     fn healthy(&self, service: &str) -> Vec<(u16, bool)> {
-        let view = self.registry.views().find(&key(service)).expect("there").view();
-        view.visible().map(|(_, instance)| (instance.port, instance.healthy)).collect()
+        let view = self
+            .registry
+            .views()
+            .find(&key(service))
+            .expect("there")
+            .view();
+        view.visible()
+            .map(|(_, instance)| (instance.port, instance.healthy))
+            .collect()
     }
 }
 
@@ -53,11 +82,21 @@ fn a_status_in_a_large_batch_takes_no_more_steps_than_in_a_small_one() {
         let mut registry = Checked::new();
         for client in ["a", "b"] {
             registry.connect(client);
-            registry.register(client, "s", Published::Batch((1..=count).map(checked).collect()));
+            registry.register(
+                client,
+                "s",
+                Published::Batch((1..=count).map(checked).collect()),
+            );
         }
-        let (service, client) = registry.registry.numbers(&key("s"), &"b".into()).expect("both are there");
+        let (service, client) = registry
+            .registry
+            .numbers(&key("s"), &"b".into())
+            .expect("both are there");
         steps::take();
-        assert!(registry.registry.set_health_status((service, client, address(&instance(count))), &status(false, 5)));
+        assert!(registry.registry.set_health_status(
+            (service, client, address(&instance(count))),
+            &status(false, 5)
+        ));
         steps::take()
     });
     assert!(large <= small, "{large} steps against {small}");
@@ -68,21 +107,55 @@ fn the_newest_status_wins_over_the_registered_health() {
     let mut registry = Checked::new();
     registry.put(instance(1));
     let empty = registry.registry.status_digest();
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(false, 5)), (true, true));
+    assert_eq!(
+        registry.judge(&persistent(1), "db", 1, &status(false, 5)),
+        (true, true)
+    );
     assert_eq!(registry.healthy("db"), [(1, false)]);
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(true, 5)), (false, false), "a repeated message");
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(true, 4)), (false, false), "a late message");
-    assert_eq!(registry.judge(&persistent(1), "db", 2, &status(false, 9)), (false, false), "no such instance");
-    assert_eq!(registry.judge(&persistent(1), "db", 1, &status(false, 6)), (true, false), "nobody sees a change");
+    assert_eq!(
+        registry.judge(&persistent(1), "db", 1, &status(true, 5)),
+        (false, false),
+        "a repeated message"
+    );
+    assert_eq!(
+        registry.judge(&persistent(1), "db", 1, &status(true, 4)),
+        (false, false),
+        "a late message"
+    );
+    assert_eq!(
+        registry.judge(&persistent(1), "db", 2, &status(false, 9)),
+        (false, false),
+        "no such instance"
+    );
+    assert_eq!(
+        registry.judge(&persistent(1), "db", 1, &status(false, 6)),
+        (true, false),
+        "nobody sees a change"
+    );
     let metadata = [("a".into(), "b".into())].into_iter().collect();
-    registry.put(Instance { metadata, ..instance(1) });
-    assert_eq!(registry.healthy("db"), [(1, false)], "it was registered again");
+    registry.put(Instance {
+        metadata,
+        ..instance(1)
+    });
+    assert_eq!(
+        registry.healthy("db"),
+        [(1, false)],
+        "it was registered again"
+    );
     registry.change(|registry| {
-        registry.apply_committed(CommittedChange::Gone(CommittedKey::Instance(key("db"), "10.0.0.1".into(), 1)));
+        registry.apply_committed(CommittedChange::Gone(CommittedKey::Instance(
+            key("db"),
+            "10.0.0.1".into(),
+            1,
+        )));
     });
     assert_eq!(registry.registry.status_digest(), empty);
     registry.put(instance(1));
-    assert_eq!(registry.healthy("db"), [(1, true)], "nobody has checked the new one");
+    assert_eq!(
+        registry.healthy("db"),
+        [(1, true)],
+        "nobody has checked the new one"
+    );
 }
 
 #[test]
@@ -90,10 +163,18 @@ fn a_new_status_with_the_same_health_wakes_watchers_but_no_subscribers() {
     let mut checked = Checked::new();
     checked.put(instance(1));
     checked.judge(&persistent(1), "db", 1, &status(false, 5));
-    let (service, client) = checked.registry.numbers(&key("db"), &persistent(1)).expect("both are there");
-    checked.registry.set_health_status((service, client, address(&instance(1))), &status(false, 6));
+    let (service, client) = checked
+        .registry
+        .numbers(&key("db"), &persistent(1))
+        .expect("both are there");
+    checked
+        .registry
+        .set_health_status((service, client, address(&instance(1))), &status(false, 6));
     let changes = checked.registry.take_changes();
-    assert_eq!((changes.events, changes.unpushed), (vec![], vec![key("db").into()]));
+    assert_eq!(
+        (changes.events, changes.unpushed),
+        (vec![], vec![key("db").into()])
+    );
 }
 
 #[test]
@@ -101,14 +182,32 @@ fn without_checks_the_registered_health_counts() {
     let mut registry = Checked::new();
     registry.put(instance(1));
     registry.judge(&persistent(1), "db", 1, &status(false, 5));
-    assert!(registry.hosts("db", &Selection::default()).contains(r#""healthy":false"#));
-    let metadata = ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() };
-    let change =
-        CommittedChange::Put(CommittedValue::Cluster { service: key("db"), cluster: "DEFAULT".into(), metadata });
+    assert!(
+        registry
+            .hosts("db", &Selection::default())
+            .contains(r#""healthy":false"#)
+    );
+    let metadata = ClusterMetadata {
+        checker: HealthChecker::None,
+        ..ClusterMetadata::default()
+    };
+    let change = CommittedChange::Put(CommittedValue::Cluster {
+        service: key("db"),
+        cluster: "DEFAULT".into(),
+        metadata,
+    });
     registry.change(|registry| registry.apply_committed(change));
     assert_eq!(registry.healthy("db"), [(1, true)]);
-    assert!(registry.hosts("db", &Selection::default()).contains(r#""healthy":true"#), "the history has the change");
-    registry.put(Instance { healthy: false, ..instance(1) });
+    assert!(
+        registry
+            .hosts("db", &Selection::default())
+            .contains(r#""healthy":true"#),
+        "the history has the change"
+    );
+    registry.put(Instance {
+        healthy: false,
+        ..instance(1)
+    });
     assert_eq!(registry.healthy("db"), [(1, false)]);
 }
 
@@ -116,16 +215,44 @@ fn without_checks_the_registered_health_counts() {
 fn a_status_about_one_of_a_batch_ends_when_the_instance_does_not_ask_for_checks_any_more() {
     let mut registry = Checked::new();
     registry.connect("a");
-    registry.register("a", "s", Published::Batch([checked(1), checked(2), instance(3)].into()));
+    registry.register(
+        "a",
+        "s",
+        Published::Batch([checked(1), checked(2), instance(3)].into()),
+    );
     for port in [1, 2] {
-        assert_eq!(registry.judge(&"a".into(), "s", port, &status(false, 5)), (true, true));
+        assert_eq!(
+            registry.judge(&"a".into(), "s", port, &status(false, 5)),
+            (true, true)
+        );
     }
-    assert_eq!(registry.judge(&"a".into(), "s", 3, &status(false, 5)), (false, false), "nobody checks it");
+    assert_eq!(
+        registry.judge(&"a".into(), "s", 3, &status(false, 5)),
+        (false, false),
+        "nobody checks it"
+    );
     registry.register("a", "s", Published::Batch([instance(1), checked(2)].into()));
     assert_eq!(registry.healthy("s"), [(1, true), (2, false)]);
     registry.judge(&"a".into(), "s", 2, &status(true, 6));
-    registry.register("a", "s", Published::Batch([instance(1), Instance { healthy: false, ..checked(2) }].into()));
-    assert_eq!(registry.healthy("s"), [(1, true), (2, false)], "its client says that it does not work");
+    registry.register(
+        "a",
+        "s",
+        Published::Batch(
+            [
+                instance(1),
+                Instance {
+                    healthy: false,
+                    ..checked(2)
+                },
+            ]
+            .into(),
+        ),
+    );
+    assert_eq!(
+        registry.healthy("s"),
+        [(1, true), (2, false)],
+        "its client says that it does not work"
+    );
     registry.disconnect("a");
     assert_eq!(registry.registry.status_digest(), 0);
 }
@@ -152,8 +279,18 @@ fn pages_have_each_status_once_and_a_copy_has_the_same_digest() {
         let (some, next) = registry.registry.statuses(after.as_ref(), 7);
         pages += 1;
         assert!(some.len() <= 7);
-        for InstanceHealth { publication, address, status } in some {
-            let counts = copy.judge(&publication.client, &publication.service.name, address.port, &status);
+        for InstanceHealth {
+            publication,
+            address,
+            status,
+        } in some
+        {
+            let counts = copy.judge(
+                &publication.client,
+                &publication.service.name,
+                address.port,
+                &status,
+            );
             assert_eq!(counts, (true, true), "{address:?} comes once");
         }
         after = next;
@@ -163,5 +300,8 @@ fn pages_have_each_status_once_and_a_copy_has_the_same_digest() {
     }
     assert_eq!(pages, 58_usize.div_ceil(7));
     assert_ne!(copy.registry.status_digest(), 0);
-    assert_eq!(copy.registry.status_digest(), registry.registry.status_digest());
+    assert_eq!(
+        copy.registry.status_digest(),
+        registry.registry.status_digest()
+    );
 }

@@ -1,11 +1,11 @@
 //! The bounded change history, which watchers and encoded lists follow.
 //!
-//! The history says which instances changed, and not how: a watcher reads them as they are when it gets there. So the
-//! history is small, and nothing is kept for a watcher.
+//! The history says which instances changed, and not how: a watcher reads them as they are when it
+//! gets there. So the history is small, and nothing is kept for a watcher.
 //!
-//! Each change has the *state hash* after it: the sum of the hashes of all that watchers can see. It is the same on all
-//! nodes with the same data. So a watcher that lost its node goes on at another one, if that has been in the same
-//! state.
+//! Each change has the *state hash* after it: the sum of the hashes of all that watchers can see.
+//! It is the same on all nodes with the same data. So a watcher that lost its node goes on at
+//! another one, if that has been in the same state.
 
 use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 
@@ -14,8 +14,8 @@ use thiserror::Error;
 
 use crate::registry::{Publisher, ServiceView, address, commit::ServiceCommit};
 
-/// Identifies a state of all services, or of one. The same data has the same hash on all nodes. Zero if there is
-/// nothing.
+/// Identifies a state of all services, or of one. The same data has the same hash on all nodes.
+/// Zero if there is nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateHash(pub u64);
 
@@ -41,8 +41,9 @@ impl FromStr for StateHash {
 }
 
 impl StateHash {
-    /// XORs the hash with `mask`. Masking twice gives the original hash. Watches use a fingerprint of the user's
-    /// permissions as the mask, so that a watcher cannot resume after its permissions have changed.
+    /// XORs the hash with `mask`. Masking twice gives the original hash. Watches use a fingerprint
+    /// of the user's permissions as the mask, so that a watcher cannot resume after its permissions
+    /// have changed.
     pub fn masked(self, mask: u64) -> Self {
         Self(self.0 ^ mask)
     }
@@ -66,7 +67,8 @@ pub(super) enum ServiceDelta {
     Instance(Box<Address>),
     /// The instance with this address at a standby site that is not in use.
     Standby(Box<Address>),
-    /// A change that watchers cannot see now. It still changes the state hash, because it affects what they see later.
+    /// A change that watchers cannot see now. It still changes the state hash, because it affects
+    /// what they see later.
     Hidden,
 }
 
@@ -110,11 +112,13 @@ impl ChangeHistory {
     /// The change with this number, if it is still in the history.
     fn entry(&self, number: u64) -> Option<&HistoryEntry> {
         let first = self.last + 1 - self.entries.len() as u64;
-        self.entries.get(usize::try_from(number.checked_sub(first)?).ok()?)
+        self.entries
+            .get(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
-    /// Appends changes of a service whose hash was `service_before`, and drops the oldest entries if the history is
-    /// full. `part` is the old and the new hash of what changed; it updates the hash of all services.
+    /// Appends changes of a service whose hash was `service_before`, and drops the oldest entries
+    /// if the history is full. `part` is the old and the new hash of what changed; it updates the
+    /// hash of all services.
     fn append(
         &mut self,
         commit: &mut ServiceCommit<'_>,
@@ -126,46 +130,70 @@ impl ChangeHistory {
         for changed in changes {
             // Remove before adding, or the buffer would double its capacity.
             if self.entries.len() == limits::WATCH_HISTORY {
-                self.first_hash = self.entries.pop_front().map_or(self.first_hash, |oldest| oldest.all);
+                self.first_hash = self
+                    .entries
+                    .pop_front()
+                    .map_or(self.first_hash, |oldest| oldest.all);
             }
             let service = commit.key.clone();
             let before = commit.view.last_change;
-            self.entries.push_back(HistoryEntry { service, changed, before, service_before, all: self.hash });
+            self.entries.push_back(HistoryEntry {
+                service,
+                changed,
+                before,
+                service_before,
+                all: self.hash,
+            });
             self.last += 1;
             commit.view.last_change = self.last;
             service_before = commit.view.hash;
         }
     }
 
-    /// The number of the last change after which all services had this hash, so that a watcher can resume there. `None`
-    /// if that was too long ago, or if this node was never in that state.
+    /// The number of the last change after which all services had this hash, so that a watcher can
+    /// resume there. `None` if that was too long ago, or if this node was never in that state.
     pub(super) fn find(&self, hash: StateHash) -> Option<u64> {
-        let back = self.entries.iter().rev().position(|entry| entry.all == hash);
+        let back = self
+            .entries
+            .iter()
+            .rev()
+            .position(|entry| entry.all == hash);
         let back = back.or_else(|| (hash == self.first_hash).then_some(self.entries.len()))?;
         Some(self.last - back as u64)
     }
 
-    /// The next batch of changes after change `number`, for the services that `matches` accepts. `None` if the history
-    /// no longer goes back that far.
-    pub(super) fn after(&self, number: u64, matches: impl Fn(&ServiceKey) -> bool) -> Option<HistorySlice> {
+    /// The next batch of changes after change `number`, for the services that `matches` accepts.
+    /// `None` if the history no longer goes back that far.
+    pub(super) fn after(
+        &self,
+        number: u64,
+        matches: impl Fn(&ServiceKey) -> bool,
+    ) -> Option<HistorySlice> {
         let forgotten = self.last - self.entries.len() as u64;
         let from = usize::try_from(number.checked_sub(forgotten)?).ok()?;
         let some = self.entries.iter().skip(from).take(limits::WATCHED_AT_ONCE);
         let read = number + some.len() as u64;
         let changed = some.filter(|entry| matches(&entry.service));
-        let changed = changed.map(|entry| (entry.service.clone(), entry.changed.clone())).collect();
-        Some(HistorySlice { changed, read, hash: (read == self.last).then_some(self.hash) })
+        let changed = changed
+            .map(|entry| (entry.service.clone(), entry.changed.clone()))
+            .collect();
+        Some(HistorySlice {
+            changed,
+            read,
+            hash: (read == self.last).then_some(self.hash),
+        })
     }
 
-    /// The changes of one service after change `first` up to its change `last`, newest first. Very many changes
-    /// collapse into `Everything`. `None` if the history no longer goes back that far.
+    /// The changes of one service after change `first` up to its change `last`, newest first. Very
+    /// many changes collapse into `Everything`. `None` if the history no longer goes back that far.
     pub(super) fn of_service(&self, first: u64, last: u64) -> Option<Vec<ServiceDelta>> {
         let mut changed = Vec::new();
         let mut number = last;
         while number > first {
             let entry = self.entry(number)?;
             changed.push(entry.changed.clone());
-            if entry.changed == ServiceDelta::Everything || changed.len() > limits::WATCHED_AT_ONCE {
+            if entry.changed == ServiceDelta::Everything || changed.len() > limits::WATCHED_AT_ONCE
+            {
                 return Some(vec![ServiceDelta::Everything]);
             }
             number = entry.before;
@@ -173,29 +201,51 @@ impl ChangeHistory {
         Some(changed)
     }
 
-    /// The number of the change after which a service had the earlier state `hash`, so that a watcher can resume there.
-    /// The search goes back from `last`, the service's latest change.
+    /// The number of the change after which a service had the earlier state `hash`, so that a
+    /// watcher can resume there. The search goes back from `last`, the service's latest change.
     pub(super) fn find_of_service(&self, hash: StateHash, last: u64) -> Option<u64> {
         let mut entries = std::iter::successors(self.entry(last), |entry| self.entry(entry.before));
-        entries.find(|entry| entry.service_before == hash).map(|entry| entry.before)
+        entries
+            .find(|entry| entry.service_before == hash)
+            .map(|entry| entry.before)
     }
 }
 
 impl ServiceCommit<'_> {
-    /// Records in the history that a client publishes `now` instead of `before`. Call it after updating the view.
-    /// `forgotten` is the sum of the hashes of the health statuses that ended with this change.
-    pub(super) fn note_publisher(&mut self, before: Option<&Publisher>, now: Option<&Publisher>, forgotten: u64) {
-        let instances = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-        let changes = match before.or(now).filter(|one| !self.view.sites.shows(&one.client.id)) {
+    /// Records in the history that a client publishes `now` instead of `before`. Call it after
+    /// updating the view. `forgotten` is the sum of the hashes of the health statuses that ended
+    /// with this change.
+    pub(super) fn note_publisher(
+        &mut self,
+        before: Option<&Publisher>,
+        now: Option<&Publisher>,
+        forgotten: u64,
+    ) {
+        let instances =
+            [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
+        let changes = match before
+            .or(now)
+            .filter(|one| !self.view.sites.shows(&one.client.id))
+        {
             _ if !self.view.listed => Vec::new(),
-            Some(hidden) => hidden.instances().iter().map(|one| ServiceDelta::Standby(address(one).into())).collect(),
+            Some(hidden) => hidden
+                .instances()
+                .iter()
+                .map(|one| ServiceDelta::Standby(address(one).into()))
+                .collect(),
             None => self.view.compare(instances[0], instances[1]),
         };
-        self.note((hash_publisher(self.key, before).wrapping_add(forgotten), hash_publisher(self.key, now)), changes);
+        self.note(
+            (
+                hash_publisher(self.key, before).wrapping_add(forgotten),
+                hash_publisher(self.key, now),
+            ),
+            changes,
+        );
     }
 
-    /// Updates the state hash of the service, and appends `changes` to the history if the service is listed. `part` is
-    /// the old and the new hash of what changed; zero stands for absent.
+    /// Updates the state hash of the service, and appends `changes` to the history if the service
+    /// is listed. `part` is the old and the new hash of what changed; zero stands for absent.
     pub(super) fn note(&mut self, part: (u64, u64), changes: Vec<ServiceDelta>) {
         let before = self.view.hash;
         self.view.hash.replace(part);
@@ -212,7 +262,9 @@ impl ServiceCommit<'_> {
         let own = hash.finish();
         let before = self.view.hash;
         self.view.listed = listed;
-        self.view.hash.replace(if listed { (0, own) } else { (own, 0) });
+        self.view
+            .hash
+            .replace(if listed { (0, own) } else { (own, 0) });
         let (part, change) = if listed {
             ((0, self.view.hash.0), ServiceDelta::Everything)
         } else {
@@ -224,7 +276,13 @@ impl ServiceCommit<'_> {
 
 /// The hash of what a client publishes for a service. Zero if it publishes nothing.
 fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
-    let Some(Publisher { client, publication }) = publisher else { return 0 };
+    let Some(Publisher {
+        client,
+        publication,
+    }) = publisher
+    else {
+        return 0;
+    };
     let mut hash = Fingerprint::default();
     hash.service(service);
     hash.text(client.id.as_str());
@@ -236,14 +294,16 @@ fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
 }
 
 impl ServiceView {
-    /// The history entries for a client that publishes `now` instead of `before`: one for each affected address,
-    /// `Everything` if there are too many, or `Hidden` if watchers see no difference. Call it after updating the view.
+    /// The history entries for a client that publishes `now` instead of `before`: one for each
+    /// affected address, `Everything` if there are too many, or `Hidden` if watchers see no
+    /// difference. Call it after updating the view.
     pub(super) fn compare(&self, before: &[Instance], now: &[Instance]) -> Vec<ServiceDelta> {
         let mut changes = Vec::new();
         for place in 0..before.len().max(now.len()) {
             let before = before.get(place);
             let now = now.get(place);
-            // If two clients publish the same address, watchers see the newer one. A new publication also ends a drain.
+            // If two clients publish the same address, watchers see the newer one. A new
+            // publication also ends a drain.
             let depends_on_time = |instance: &Instance| {
                 self.at(instance.address()).nth(1).is_some() || self.override_of(instance).is_some()
             };
@@ -252,11 +312,17 @@ impl ServiceView {
             }
             let moved = before.map(Instance::address) != now.map(Instance::address);
             let affected = before.filter(|_| moved).into_iter().chain(now);
-            changes.extend(affected.map(|instance| ServiceDelta::Instance(Box::new(address(instance)))));
+            changes.extend(
+                affected.map(|instance| ServiceDelta::Instance(Box::new(address(instance)))),
+            );
             if changes.len() > limits::WATCHED_AT_ONCE {
                 return vec![ServiceDelta::Everything];
             }
         }
-        if changes.is_empty() { vec![ServiceDelta::Hidden] } else { changes }
+        if changes.is_empty() {
+            vec![ServiceDelta::Hidden]
+        } else {
+            changes
+        }
     }
 }

@@ -15,14 +15,21 @@ impl Registry {
     /// Adds an empty, unlisted service and returns its number. The key must not exist yet.
     pub(super) fn create(&mut self, key: &ServiceKey) -> ServiceNo {
         let revision = self.next_revision();
-        let slot = self.services.insert_with(|slot| self.views.change().insert(ServiceNo::of(slot), key, revision));
+        let slot = self.services.insert_with(|slot| {
+            self.views
+                .change()
+                .insert(ServiceNo::of(slot), key, revision)
+        });
         let number = ServiceNo::of(slot);
-        self.service_index.insert(number, |number| self.hasher.hash_one(&self.services[number.slot()].key));
+        self.service_index.insert(number, |number| {
+            self.hasher.hash_one(&self.services[number.slot()].key)
+        });
         number
     }
 
-    /// Makes a service appear in lists of services or disappear from them, and records that for watchers and the flight
-    /// recorder. `listed` must differ from the current value, or the counts go wrong.
+    /// Makes a service appear in lists of services or disappear from them, and records that for
+    /// watchers and the flight recorder. `listed` must differ from the current value, or the counts
+    /// go wrong.
     pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
         self.commit(number, |commit| {
             commit.view.takes_any_kind &= listed;
@@ -30,38 +37,55 @@ impl Registry {
             commit.trace_event(None, EventKind::Listed(listed));
         });
         self.views.change().set_listed(self.service(number), listed);
-        self.size.services = if listed { self.size.services + 1 } else { self.size.services - 1 };
+        self.size.services = if listed {
+            self.size.services + 1
+        } else {
+            self.size.services - 1
+        };
     }
 
     /// Removes a service if it is unlisted and has no publishers, subscribers or settings.
     pub(super) fn forget_if_unused(&mut self, number: ServiceNo) {
         if self.service(number).lock().is_unused() {
             let service = self.services.remove(number.slot());
-            self.service_index.remove(self.hasher.hash_one(&service.key), number);
+            self.service_index
+                .remove(self.hasher.hash_one(&service.key), number);
             self.views.change().remove(&service);
             // The node cannot follow changes of a service that is gone.
-            self.changes.events.retain(|change| *change != Change::ServiceChanged(number));
+            self.changes
+                .events
+                .retain(|change| *change != Change::ServiceChanged(number));
             self.changes.events.push(Change::ServiceRemoved(number));
         }
     }
 
-    /// Does one batch of the work that is due: chooses failover sites again, unlists services that stayed empty, and
-    /// cleans up after disconnected clients. Call it again at `Registry::next_due`.
+    /// Does one batch of the work that is due: chooses failover sites again, unlists services that
+    /// stayed empty, and cleans up after disconnected clients. Call it again at
+    /// `Registry::next_due`.
     pub(crate) fn expire(&mut self) {
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, ())) = self.failover.due.pop_due(self.now) else { break };
+            let Some((number, ())) = self.failover.due.pop_due(self.now) else {
+                break;
+            };
             self.commit(number, |_| ());
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, ())) = self.empty.pop_due(self.now) else { break };
+            let Some((number, ())) = self.empty.pop_due(self.now) else {
+                break;
+            };
             self.set_listed(number, false);
             if let Some(record) = &mut self.service(number).lock().record {
                 Arc::make_mut(record).idle_since = self.now;
             }
             self.forget_if_unused(number);
         }
-        // Last, because a service that this empties must exist until the node has followed its changes.
-        if let Some((client, cause)) = self.leaving_providers.pop_front().or_else(|| self.leaving.pop_front()) {
+        // Last, because a service that this empties must exist until the node has followed its
+        // changes.
+        if let Some((client, cause)) = self
+            .leaving_providers
+            .pop_front()
+            .or_else(|| self.leaving.pop_front())
+        {
             self.set_cause(cause);
             self.leave(client);
         }

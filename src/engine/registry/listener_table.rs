@@ -1,8 +1,8 @@
 //! The table of config listeners: who listens to which config, and which content each of them has.
 //!
-//! The registry enters gRPC clients, and the push engine reads their rows. Long polls over HTTP enter themselves. The
-//! table has a lock of its own, so that long polls, queries and operators do not need the node's lock. The node waits for
-//! this lock, so listings release it after each row.
+//! The registry enters gRPC clients, and the push engine reads their rows. Long polls over HTTP
+//! enter themselves. The table has a lock of its own, so that long polls, queries and operators do
+//! not need the node's lock. The node waits for this lock, so listings release it after each row.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,8 @@ use parking_lot::{Mutex, MutexGuard};
 use roster_model::{ClientId, ConfigKey, Millis, Recipient, Tick};
 use roster_wire::ListenContext;
 
-/// How long a long poll stays in the table after it has reported a change. Its client reads the config meanwhile.
+/// How long a long poll stays in the table after it has reported a change. Its client reads the
+/// config meanwhile.
 const BETWEEN_POLLS_MILLIS: Millis = 10_000;
 /// The limit for the rows of all such polls together.
 const ROWS_BETWEEN_POLLS: usize = 100_000;
@@ -35,7 +36,8 @@ pub struct ListeningClient {
     pub app: CompactString,
 }
 
-/// A client and a config that it listens to. `ConfigListener` in `proto/operator.proto` explains the fields.
+/// A client and a config that it listens to. `ConfigListener` in `proto/operator.proto` explains
+/// the fields.
 #[expect(missing_docs, reason = "described above")]
 pub struct HeldContent {
     pub client: Arc<ListeningClient>,
@@ -60,7 +62,8 @@ struct ListenerRecord {
     since: Tick,
     /// When the long poll reported a change.
     answered: Option<Tick>,
-    /// Whether this is a long poll that followed no answered one here, so that its client may come from another node.
+    /// Whether this is a long poll that followed no answered one here, so that its client may come
+    /// from another node.
     arrived: bool,
 }
 
@@ -88,7 +91,8 @@ struct ListenerIndex {
     last_poll: u64,
 }
 
-/// The entry of a waiting long poll. Dropping it removes the entry, unless the poll was answered with a change.
+/// The entry of a waiting long poll. Dropping it removes the entry, unless the poll was answered
+/// with a change.
 #[derive(Debug)]
 pub struct LongPollEntry {
     table: Arc<ListenerTable>,
@@ -96,13 +100,15 @@ pub struct LongPollEntry {
     is_kept: bool,
 }
 
-/// Cuts a client's MD5 text to [`MD5_BYTES`] at a character boundary, to bound its memory. Does not validate it.
+/// Cuts a client's MD5 text to [`MD5_BYTES`] at a character boundary, to bound its memory. Does not
+/// validate it.
 fn truncate_md5(md5: &str) -> CompactString {
     md5[..md5.floor_char_boundary(MD5_BYTES)].into()
 }
 
 impl ListenerTable {
-    /// Adds or updates the row of a gRPC client. `describe` is called only for the first config of the client.
+    /// Adds or updates the row of a gRPC client. `describe` is called only for the first config of
+    /// the client.
     pub(super) fn listen(
         &self,
         now: Tick,
@@ -118,7 +124,10 @@ impl ListenerTable {
         index.put_row(
             id,
             &config.key,
-            ListenerRow { md5: truncate_md5(&config.md5), namespace: config.namespace.clone() },
+            ListenerRow {
+                md5: truncate_md5(&config.md5),
+                namespace: config.namespace.clone(),
+            },
         );
     }
 
@@ -127,28 +136,44 @@ impl ListenerTable {
         let id = ListenerId::Connection(client.clone());
         let mut index = self.0.lock();
         index.rows.remove(&(key.clone(), id.clone()));
-        if index.listeners.get_mut(&id).is_some_and(|record| record.keys.remove(key) && record.keys.is_empty()) {
+        if index
+            .listeners
+            .get_mut(&id)
+            .is_some_and(|record| record.keys.remove(key) && record.keys.is_empty())
+        {
             index.remove_listener(&id);
         }
     }
 
-    /// How a gRPC client spells the namespace of a config. None if the client does not listen to the config.
-    pub(super) fn namespace(&self, client: &ClientId, key: &Arc<ConfigKey>) -> Option<CompactString> {
-        self.0.lock().rows.get(&(key.clone(), ListenerId::Connection(client.clone()))).map(|row| row.namespace.clone())
+    /// How a gRPC client spells the namespace of a config. None if the client does not listen to
+    /// the config.
+    pub(super) fn namespace(
+        &self,
+        client: &ClientId,
+        key: &Arc<ConfigKey>,
+    ) -> Option<CompactString> {
+        self.0
+            .lock()
+            .rows
+            .get(&(key.clone(), ListenerId::Connection(client.clone())))
+            .map(|row| row.namespace.clone())
     }
 
-    /// Records that a gRPC client has read the content with this MD5, because some SDKs do not report that for minutes.
-    /// Does nothing unless the client listens to the config.
+    /// Records that a gRPC client has read the content with this MD5, because some SDKs do not
+    /// report that for minutes. Does nothing unless the client listens to the config.
     pub fn record_read(&self, client: &ClientId, key: &ConfigKey, md5: &str) {
-        let row_key = (Arc::new(key.clone()), ListenerId::Connection(client.clone()));
+        let row_key = (
+            Arc::new(key.clone()),
+            ListenerId::Connection(client.clone()),
+        );
         if let Some(row) = self.0.lock().rows.get_mut(&row_key) {
             row.md5 = truncate_md5(md5);
         }
     }
 
-    /// Adds a long poll as a listener of these configs, each with the client's MD5, until the returned entry is
-    /// dropped. It replaces one answered poll from the same address that shares a config with it, because that is most
-    /// likely the previous poll of the same client.
+    /// Adds a long poll as a listener of these configs, each with the client's MD5, until the
+    /// returned entry is dropped. It replaces one answered poll from the same address that shares a
+    /// config with it, because that is most likely the previous poll of the same client.
     pub fn begin_long_poll(
         self: &Arc<Self>,
         now: Tick,
@@ -167,7 +192,10 @@ impl ListenerTable {
             self.0.lock().put_row(
                 id.clone(),
                 &key,
-                ListenerRow { md5: truncate_md5(&md5), namespace: CompactString::default() },
+                ListenerRow {
+                    md5: truncate_md5(&md5),
+                    namespace: CompactString::default(),
+                },
             );
         }
         let mut index = self.0.lock();
@@ -176,11 +204,15 @@ impl ListenerTable {
         } else if let Some(record) = index.listeners.get_mut(&id) {
             record.arrived = true;
         }
-        LongPollEntry { table: self.clone(), id, is_kept: false }
+        LongPollEntry {
+            table: self.clone(),
+            id,
+            is_kept: false,
+        }
     }
 
-    /// This node's listeners of a config, each with the MD5 that it has, ordered by address. Includes long polls that
-    /// were just answered, and first removes the expired ones.
+    /// This node's listeners of a config, each with the MD5 that it has, ordered by address.
+    /// Includes long polls that were just answered, and first removes the expired ones.
     pub fn of_config(&self, now: Tick, key: &ConfigKey) -> Vec<HeldContent> {
         self.expire_answered(now);
         let key = Arc::new(key.clone());
@@ -189,23 +221,40 @@ impl ListenerTable {
         loop {
             let index = self.0.lock();
             let next = index.rows.range((Excluded(&cursor), Unbounded)).next();
-            let Some((row, _)) = next.filter(|((of, _), _)| *of == key) else { break };
+            let Some((row, _)) = next.filter(|((of, _), _)| *of == key) else {
+                break;
+            };
             all.extend(index.held_content(now, &key, &row.1));
             cursor = row.clone();
         }
-        all.sort_by(|one, other| one.client.recipient.address.cmp(&other.client.recipient.address));
+        all.sort_by(|one, other| {
+            one.client
+                .recipient
+                .address
+                .cmp(&other.client.recipient.address)
+        });
         all
     }
 
-    /// The configs that the clients at an IP address listen to on this node, one entry for each client and config.
-    /// Includes long polls that were just answered, and first removes the expired ones.
+    /// The configs that the clients at an IP address listen to on this node, one entry for each
+    /// client and config. Includes long polls that were just answered, and first removes the
+    /// expired ones.
     pub fn at_address(&self, now: Tick, address: &str) -> Vec<HeldContent> {
         self.expire_answered(now);
         let ids: Vec<_> = self.0.lock().ids_at(address, false).cloned().collect();
         let mut all = Vec::new();
         for id in ids {
-            let keys = self.0.lock().listeners.get(&id).map(|record| record.keys.clone()).unwrap_or_default();
-            all.extend(keys.iter().filter_map(|key| self.0.lock().held_content(now, key, &id)));
+            let keys = self
+                .0
+                .lock()
+                .listeners
+                .get(&id)
+                .map(|record| record.keys.clone())
+                .unwrap_or_default();
+            all.extend(
+                keys.iter()
+                    .filter_map(|key| self.0.lock().held_content(now, key, &id)),
+            );
         }
         all
     }
@@ -214,13 +263,19 @@ impl ListenerTable {
     fn expire_answered(&self, now: Tick) {
         loop {
             let index = self.0.lock();
-            let expired = index.answered.first().filter(|(at, _)| now.since(*at) >= BETWEEN_POLLS_MILLIS);
-            let Some((_, id)) = expired.cloned() else { return };
+            let expired = index
+                .answered
+                .first()
+                .filter(|(at, _)| now.since(*at) >= BETWEEN_POLLS_MILLIS);
+            let Some((_, id)) = expired.cloned() else {
+                return;
+            };
             self.remove_poll(index, &id);
         }
     }
 
-    /// Removes a long poll. It may have many rows, so the lock is released between them: the node may be waiting for it.
+    /// Removes a long poll. It may have many rows, so the lock is released between them: the node
+    /// may be waiting for it.
     fn remove_poll(&self, mut index: MutexGuard<'_, ListenerIndex>, id: &ListenerId) {
         let keys = index.remove_listener(id);
         drop(index);
@@ -232,7 +287,8 @@ impl ListenerTable {
 
 impl ListenerIndex {
     fn add_listener(&mut self, now: Tick, id: ListenerId, client: ListeningClient) {
-        self.by_address.insert((client.recipient.address.clone(), false, id.clone()));
+        self.by_address
+            .insert((client.recipient.address.clone(), false, id.clone()));
         self.listeners.insert(
             id,
             ListenerRecord {
@@ -247,8 +303,14 @@ impl ListenerIndex {
 
     /// Removes a listener, and returns the configs whose rows the caller must still remove.
     fn remove_listener(&mut self, id: &ListenerId) -> BTreeSet<Arc<ConfigKey>> {
-        let Some(record) = self.listeners.remove(id) else { return BTreeSet::new() };
-        self.by_address.remove(&(record.client.recipient.address.clone(), record.answered.is_some(), id.clone()));
+        let Some(record) = self.listeners.remove(id) else {
+            return BTreeSet::new();
+        };
+        self.by_address.remove(&(
+            record.client.recipient.address.clone(),
+            record.answered.is_some(),
+            id.clone(),
+        ));
         if let Some(at) = record.answered {
             self.answered.remove(&(at, id.clone()));
             self.answered_rows -= record.keys.len();
@@ -256,11 +318,18 @@ impl ListenerIndex {
         record.keys
     }
 
-    /// Adds or replaces a row of a known listener. All rows of a config share one allocation of its name.
+    /// Adds or replaces a row of a known listener. All rows of a config share one allocation of its
+    /// name.
     fn put_row(&mut self, id: ListenerId, key: &ConfigKey, row: ListenerRow) {
-        let Some(record) = self.listeners.get_mut(&id) else { return };
+        let Some(record) = self.listeners.get_mut(&id) else {
+            return;
+        };
         let key = Arc::new(key.clone());
-        let known = self.rows.range((key.clone(), ListenerId::LongPoll(0))..).next().map(|((known, _), _)| known);
+        let known = self
+            .rows
+            .range((key.clone(), ListenerId::LongPoll(0))..)
+            .next()
+            .map(|((known, _), _)| known);
         let key = known.filter(|known| **known == key).cloned().unwrap_or(key);
         record.keys.insert(key.clone());
         self.rows.insert((key, id), row);
@@ -268,8 +337,12 @@ impl ListenerIndex {
 
     /// The listeners at an address: all of them, or only the answered long polls.
     fn ids_at(&self, address: &str, only_answered: bool) -> impl Iterator<Item = &ListenerId> {
-        let from_address = self.by_address.range((address.into(), only_answered, ListenerId::LongPoll(0))..);
-        from_address.take_while(move |(at, ..)| at == address).map(|(.., id)| id)
+        let from_address = self
+            .by_address
+            .range((address.into(), only_answered, ListenerId::LongPoll(0))..);
+        from_address
+            .take_while(move |(at, ..)| at == address)
+            .map(|(.., id)| id)
     }
 
     /// An answered long poll from the same address as the poll `id`, which shares a config with it.
@@ -282,7 +355,12 @@ impl ListenerIndex {
     }
 
     /// A row as operators see it. None if its listener is just being removed.
-    fn held_content(&self, now: Tick, key: &Arc<ConfigKey>, id: &ListenerId) -> Option<HeldContent> {
+    fn held_content(
+        &self,
+        now: Tick,
+        key: &Arc<ConfigKey>,
+        id: &ListenerId,
+    ) -> Option<HeldContent> {
         let record = self.listeners.get(id)?;
         Some(HeldContent {
             client: record.client.clone(),
@@ -296,12 +374,14 @@ impl ListenerIndex {
 }
 
 impl LongPollEntry {
-    /// Ends a poll that has reported a change. If there is room, its entry stays until the client polls again, so that
-    /// operators see that the client does not have the new content yet.
+    /// Ends a poll that has reported a change. If there is room, its entry stays until the client
+    /// polls again, so that operators see that the client does not have the new content yet.
     pub fn keep_until_next_poll(mut self, now: Tick) {
         self.table.expire_answered(now);
         let index = &mut *self.table.0.lock();
-        let Some(record) = index.listeners.get_mut(&self.id) else { return };
+        let Some(record) = index.listeners.get_mut(&self.id) else {
+            return;
+        };
         if index.answered_rows + record.keys.len() > ROWS_BETWEEN_POLLS {
             return;
         }
@@ -309,8 +389,12 @@ impl LongPollEntry {
         index.answered_rows += record.keys.len();
         index.answered.insert((now, self.id.clone()));
         let address = &record.client.recipient.address;
-        index.by_address.remove(&(address.clone(), false, self.id.clone()));
-        index.by_address.insert((address.clone(), true, self.id.clone()));
+        index
+            .by_address
+            .remove(&(address.clone(), false, self.id.clone()));
+        index
+            .by_address
+            .insert((address.clone(), true, self.id.clone()));
         self.is_kept = true;
     }
 }
@@ -331,8 +415,20 @@ mod tests {
     fn a_client_is_listed_between_two_polls_and_not_after_its_last() {
         let table = Arc::new(ListenerTable::default());
         let key = ConfigKey::new("", "", "a").expect("legal");
-        let poll = |md5: &str| table.begin_long_poll(Tick(0), ListeningClient::default(), [(key.clone(), md5.into())]);
-        let held = |now| table.of_config(Tick(now), &key).into_iter().map(|held| held.md5).collect::<Vec<_>>();
+        let poll = |md5: &str| {
+            table.begin_long_poll(
+                Tick(0),
+                ListeningClient::default(),
+                [(key.clone(), md5.into())],
+            )
+        };
+        let held = |now| {
+            table
+                .of_config(Tick(now), &key)
+                .into_iter()
+                .map(|held| held.md5)
+                .collect::<Vec<_>>()
+        };
         for answered in [poll("old"), poll("old")] {
             answered.keep_until_next_poll(Tick(0));
         }

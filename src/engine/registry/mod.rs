@@ -1,15 +1,17 @@
 //! The registry: clients, services and instances, and the indexes between them.
 //!
-//! The methods of [`Registry`] change it. The node then takes the [`Change`]s and passes them on. Readers on any thread
-//! use [`Views`], which show each change at once.
+//! The methods of [`Registry`] change it. The node then takes the [`Change`]s and passes them on.
+//! Readers on any thread use [`Views`], which show each change at once.
 //!
-//! - `commit.rs`: each change of a service goes into `history.rs`, which watchers and `encoded_service.rs` follow.
+//! - `commit.rs`: each change of a service goes into `history.rs`, which watchers and
+//!   `encoded_service.rs` follow.
 //! - `client.rs`: clients connect and disconnect.
 //! - `publish.rs`: clients register and deregister instances, over gRPC and HTTP.
 //! - `health_status.rs`: what health checks found out about instances.
 //! - `subscribe.rs`: clients subscribe to services.
 //! - `config_listeners.rs`: clients listen to configs.
-//! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both before they are proposed.
+//! - `committed.rs`: persistent instances, and what operators set. `proposals.rs` checks both
+//!   before they are proposed.
 //! - `overrides.rs`: what operators set on an instance ends with its deregistration.
 //! - `failover.rs`: which site the callers of a service get.
 //! - `lifecycle.rs`: services are added, listed and removed.
@@ -75,9 +77,13 @@ pub use history::{RevisionError, StateHash};
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
 pub(crate) use quota::InstanceQuota;
 pub use record::address;
-use roster_model::{Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick};
+use roster_model::{
+    Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick,
+};
 pub use selector::RequiredLabels;
-pub use service::{Publisher, Service, ServiceNo, ServiceView, SharedPublisher, Subscriber, Subscription};
+pub use service::{
+    Publisher, Service, ServiceNo, ServiceView, SharedPublisher, Subscriber, Subscription,
+};
 pub use trace::TraceEntry;
 pub use view::{Selection, ServiceDetail, ServiceSummary};
 pub use views::{ClientDetail, Views};
@@ -91,7 +97,8 @@ use crate::{
 /// The limits of a registry.
 #[derive(Clone, Copy, Debug)]
 pub struct RegistryLimits {
-    /// How long lists show a service without instances (`nacos.naming.clean.empty-service.expired-time`).
+    /// How long lists show a service without instances
+    /// (`nacos.naming.clean.empty-service.expired-time`).
     pub empty_service_expiry: Millis,
     /// Bytes of encoded lists that are kept for readers.
     pub encodings: usize,
@@ -138,25 +145,29 @@ pub struct Registry {
     views: Arc<Views>,
     clients: Slots<Arc<Client>>,
     services: Slots<Arc<Service>>,
-    /// Each input looks up its client and its service by name. The sorted index of [`Views`] would compare many names
-    /// for that, under the node's lock.
+    /// Each input looks up its client and its service by name. The sorted index of [`Views`] would
+    /// compare many names for that, under the node's lock.
     client_index: HashIndex<ClientNo>,
     service_index: HashIndex<ServiceNo>,
-    /// Its key is random, so that clients cannot choose names that collide. No result of a lookup depends on the key.
+    /// Its key is random, so that clients cannot choose names that collide. No result of a lookup
+    /// depends on the key.
     hasher: RandomState,
     /// Configs that clients listen to.
     configs: Slots<ListenedConfig>,
     /// The number of each config in `configs`.
     listened_to: BTreeMap<Arc<ConfigKey>, ConfigNo>,
-    /// Disconnected clients whose entries are still being removed in batches, each with the cause of its disconnect.
+    /// Disconnected clients whose entries are still being removed in batches, each with the cause
+    /// of its disconnect.
     leaving: VecDeque<(ClientNo, Cause)>,
-    /// Like `leaving`, for clients that still have instances. They go first, because subscribers see their instances.
+    /// Like `leaving`, for clients that still have instances. They go first, because subscribers
+    /// see their instances.
     leaving_providers: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
     empty: DelayedTasks<ServiceNo, ()>,
     /// Services with something set on them.
     recorded: BTreeSet<ServiceNo>,
-    /// Overrides that have ended here, with their times, until the Raft group removes or replaces them.
+    /// Overrides that have ended here, with their times, until the Raft group removes or replaces
+    /// them.
     ended_overrides: BTreeMap<CommittedKey, SteadyTime>,
     /// Services with a selector.
     selecting: BTreeSet<ServiceNo>,
@@ -210,10 +221,15 @@ impl Registry {
 
     /// The current numbers of clients, services, instances and subscriptions.
     pub(crate) fn size(&self) -> RegistrySize {
-        RegistrySize { clients: self.clients.count(), encoded_bytes: self.views.encodings.bytes(), ..self.size }
+        RegistrySize {
+            clients: self.clients.count(),
+            encoded_bytes: self.views.encodings.bytes(),
+            ..self.size
+        }
     }
 
-    /// Sets the time for the following changes: they happen at `now`, and get revisions greater than `time`.
+    /// Sets the time for the following changes: they happen at `now`, and get revisions greater
+    /// than `time`.
     pub(crate) fn advance(&mut self, now: Tick, time: HybridTime) {
         self.now = now;
         self.revision = self.revision.max(time);
@@ -240,10 +256,13 @@ impl Registry {
         self.services[service.slot()].clone().with_view()
     }
 
-    /// The number of a service that the caller obtained earlier. `None` if the service was removed meanwhile, even if
-    /// another service has its name or its number now.
+    /// The number of a service that the caller obtained earlier. `None` if the service was removed
+    /// meanwhile, even if another service has its name or its number now.
     pub(crate) fn number_of(&self, service: &Arc<Service>) -> Option<ServiceNo> {
-        self.services.get(service.number.slot()).filter(|known| Arc::ptr_eq(known, service)).map(|_| service.number)
+        self.services
+            .get(service.number.slot())
+            .filter(|known| Arc::ptr_eq(known, service))
+            .map(|_| service.number)
     }
 
     /// The current revision of a service. It grows with each change of its instance list.
@@ -263,50 +282,78 @@ impl Registry {
 
     /// The number of a service, if it exists.
     pub(crate) fn find(&self, service: &ServiceKey) -> Option<ServiceNo> {
-        self.service_index.find(self.hasher.hash_one(service), |number| *self.service(number).key == *service)
+        self.service_index
+            .find(self.hasher.hash_one(service), |number| {
+                *self.service(number).key == *service
+            })
     }
 
-    /// The number of a client. `None` as soon as its removal has begun. A disconnected client whose publications are
-    /// held is still found.
+    /// The number of a client. `None` as soon as its removal has begun. A disconnected client whose
+    /// publications are held is still found.
     pub(crate) fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
-        self.client_index.find(self.hasher.hash_one(client), |number| self.client(number).id == *client)
+        self.client_index
+            .find(self.hasher.hash_one(client), |number| {
+                self.client(number).id == *client
+            })
     }
 
     /// The numbers of a service and a client, if both exist.
-    pub(crate) fn numbers(&self, service: &ServiceKey, client: &ClientId) -> Option<(ServiceNo, ClientNo)> {
+    pub(crate) fn numbers(
+        &self,
+        service: &ServiceKey,
+        client: &ClientId,
+    ) -> Option<(ServiceNo, ClientNo)> {
         self.find(service).zip(self.client_no(client))
     }
 
     /// Whether anybody publishes a service.
     pub(crate) fn is_published(&self, service: &ServiceKey) -> bool {
-        self.find(service).is_some_and(|service| !self.service(service).lock().publications.is_empty())
+        self.find(service)
+            .is_some_and(|service| !self.service(service).lock().publications.is_empty())
     }
 
-    /// The number of published instances of a service, including disabled ones, duplicates and those of standby sites.
+    /// The number of published instances of a service, including disabled ones, duplicates and
+    /// those of standby sites.
     pub(crate) fn instances(&self, service: ServiceNo) -> usize {
         self.service(service).lock().instances
     }
 
-    /// How many instances of a service are registered directly, not imported. Only these can expire.
+    /// How many instances of a service are registered directly, not imported. Only these can
+    /// expire.
     pub(crate) fn direct_instances(&self, service: ServiceNo) -> usize {
         let view = self.service(service).lock();
         view.instances - view.imports as usize
     }
 
-    /// Whether a client's publication for a service expires without heartbeats. False if it is missing or empty.
+    /// Whether a client's publication for a service expires without heartbeats. False if it is
+    /// missing or empty.
     pub(crate) fn beats(&self, service: ServiceNo, client: ClientNo) -> bool {
         let publisher = self.publisher(service, client);
-        publisher.is_some_and(|publisher| publisher.publication.beating && !publisher.instances().is_empty())
+        publisher.is_some_and(|publisher| {
+            publisher.publication.beating && !publisher.instances().is_empty()
+        })
     }
 
     /// A client's publication for a service. `None` if the client publishes nothing for it.
-    pub(crate) fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<SharedPublisher> {
-        self.service(service).lock().publications.get(&client).cloned()
+    pub(crate) fn publisher(
+        &self,
+        service: ServiceNo,
+        client: ClientNo,
+    ) -> Option<SharedPublisher> {
+        self.service(service)
+            .lock()
+            .publications
+            .get(&client)
+            .cloned()
     }
 
-    /// The service with the next number after `after` for which a client publishes, or the first one for `None`.
-    /// Returns `None` at the end.
-    pub(crate) fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
+    /// The service with the next number after `after` for which a client publishes, or the first
+    /// one for `None`. Returns `None` at the end.
+    pub(crate) fn next_published(
+        &self,
+        client: ClientNo,
+        after: Option<ServiceNo>,
+    ) -> Option<ServiceNo> {
         self.client(client).lock().publishes.after(after).next()
     }
 
@@ -318,18 +365,30 @@ impl Registry {
         }
     }
 
-    /// Whether no subscription of a service has changed since `view` was taken. May be false although that is so.
+    /// Whether no subscription of a service has changed since `view` was taken. May be false
+    /// although that is so.
     pub(crate) fn has_subscribers_of(&self, service: ServiceNo, view: &ServiceView) -> bool {
-        self.service(service).lock().subscribers.ptr_eq(&view.subscribers)
+        self.service(service)
+            .lock()
+            .subscribers
+            .ptr_eq(&view.subscribers)
     }
 
     /// The subscription of a client to a service.
-    pub(crate) fn subscriber(&self, service: ServiceNo, client: ClientNo) -> Option<Arc<Subscription>> {
-        self.service(service).lock().subscribers.get(&client).cloned()
+    pub(crate) fn subscriber(
+        &self,
+        service: ServiceNo,
+        client: ClientNo,
+    ) -> Option<Arc<Subscription>> {
+        self.service(service)
+            .lock()
+            .subscribers
+            .get(&client)
+            .cloned()
     }
 
-    /// Issues the timestamp (`lastRefTime`) for a list of a service, greater than `above`. `clock` must return a hybrid
-    /// time that is not below its argument.
+    /// Issues the timestamp (`lastRefTime`) for a list of a service, greater than `above`. `clock`
+    /// must return a hybrid time that is not below its argument.
     pub(crate) fn stamp(
         &self,
         service: ServiceNo,
@@ -339,10 +398,14 @@ impl Registry {
         self.service(service).lock().next_stamp(above, clock)
     }
 
-    /// When [`Registry::expire`] must be called next. `Tick(0)`, which means at once, while disconnected clients wait
-    /// for cleanup. `None` if no work is scheduled.
+    /// When [`Registry::expire`] must be called next. `Tick(0)`, which means at once, while
+    /// disconnected clients wait for cleanup. `None` if no work is scheduled.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let leaving = (!self.leaving.is_empty() || !self.leaving_providers.is_empty()).then_some(Tick(0));
-        [leaving, self.empty.next_due(), self.failover.due.next_due()].into_iter().flatten().min()
+        let leaving =
+            (!self.leaving.is_empty() || !self.leaving_providers.is_empty()).then_some(Tick(0));
+        [leaving, self.empty.next_due(), self.failover.due.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

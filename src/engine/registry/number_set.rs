@@ -13,7 +13,10 @@ pub(super) struct NumberSet<N: Ord> {
 
 impl<N: Copy + Ord> NumberSet<N> {
     pub(super) fn new() -> Self {
-        Self { least: None, others: None }
+        Self {
+            least: None,
+            others: None,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -25,7 +28,11 @@ impl<N: Copy + Ord> NumberSet<N> {
     }
 
     pub(super) fn contains(&self, number: N) -> bool {
-        self.least == Some(number) || self.others.as_ref().is_some_and(|others| others.contains(&number))
+        self.least == Some(number)
+            || self
+                .others
+                .as_ref()
+                .is_some_and(|others| others.contains(&number))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = N> {
@@ -34,16 +41,27 @@ impl<N: Copy + Ord> NumberSet<N> {
 
     /// The numbers greater than `after`, in ascending order. All numbers for `None`.
     pub(super) fn after(&self, after: Option<N>) -> impl Iterator<Item = N> {
-        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let others = self.others.iter().flat_map(move |others| others.range(range).copied());
-        self.least.filter(|least| Some(*least) > after).into_iter().chain(others)
+        let range = (
+            after.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let others = self
+            .others
+            .iter()
+            .flat_map(move |others| others.range(range).copied());
+        self.least
+            .filter(|least| Some(*least) > after)
+            .into_iter()
+            .chain(others)
     }
 
     pub(super) fn insert(&mut self, number: N) {
         let least = *self.least.get_or_insert(number);
         if least != number {
             self.least = Some(least.min(number));
-            self.others.get_or_insert_default().insert(least.max(number));
+            self.others
+                .get_or_insert_default()
+                .insert(least.max(number));
         }
     }
 
@@ -52,11 +70,16 @@ impl<N: Copy + Ord> NumberSet<N> {
         if self.least == Some(number) {
             return self.remove_min().is_some();
         }
-        self.others.as_mut().is_some_and(|others| others.remove(&number).is_some())
+        self.others
+            .as_mut()
+            .is_some_and(|others| others.remove(&number).is_some())
     }
 
     pub(super) fn remove_min(&mut self) -> Option<N> {
-        std::mem::replace(&mut self.least, self.others.as_mut().and_then(|others| others.remove_min()))
+        std::mem::replace(
+            &mut self.least,
+            self.others.as_mut().and_then(|others| others.remove_min()),
+        )
     }
 }
 

@@ -1,46 +1,82 @@
 //! Overrides of ephemeral instances end with a deregistration.
 //!
-//! A deregistration needs no quorum. So each node that hears of it ends the override in its own registry at once, and
-//! then has it removed from the Raft group (`cluster/raft/expiry.rs`). After any other end of a registration the same
-//! process may come back, so the override stays, and the next registration *inherits* it.
+//! A deregistration needs no quorum. So each node that hears of it ends the override in its own
+//! registry at once, and then has it removed from the Raft group (`cluster/raft/expiry.rs`). After
+//! any other end of a registration the same process may come back, so the override stays, and the
+//! next registration *inherits* it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use roster_model::{
-    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey, SteadyTime, limits,
+    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey,
+    SteadyTime, limits,
 };
 
 use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address};
 
 impl Registry {
-    /// A client's publication for a service, but only if one of its instances has an override or a drain. The node
-    /// takes it before a write, so that it can afterwards end the overrides of the instances that the write removed.
-    pub(crate) fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<SharedPublisher> {
+    /// A client's publication for a service, but only if one of its instances has an override or a
+    /// drain. The node takes it before a write, so that it can afterwards end the overrides of the
+    /// instances that the write removed.
+    pub(crate) fn overridden(
+        &self,
+        service: &ServiceKey,
+        client: &ClientId,
+    ) -> Option<SharedPublisher> {
         if self.recorded.is_empty() {
             return None;
         }
         let (service, client) = self.numbers(service, client)?;
         let view = self.service(service).lock();
         let publisher = view.publications.get(&client)?;
-        publisher.instances().iter().any(|instance| view.override_of(instance).is_some()).then(|| publisher.clone())
+        publisher
+            .instances()
+            .iter()
+            .any(|instance| view.override_of(instance).is_some())
+            .then(|| publisher.clone())
     }
 
-    /// Ends the overrides of the instances in `before` that their client no longer publishes, and notes them for
-    /// removal from the Raft group.
+    /// Ends the overrides of the instances in `before` that their client no longer publishes, and
+    /// notes them for removal from the Raft group.
     ///
-    /// An override stays if another client already had the address when it was set, or if it was set after `at`. That
-    /// is the time of a deregistration at another node, and `None` for a local one.
-    pub(crate) fn end_overrides(&mut self, service: &ServiceKey, before: &Publisher, at: Option<SteadyTime>) {
-        let Some(view) = self.find(service).map(|number| self.service(number).view()) else { return };
+    /// An override stays if another client already had the address when it was set, or if it was
+    /// set after `at`. That is the time of a deregistration at another node, and `None` for a local
+    /// one.
+    pub(crate) fn end_overrides(
+        &mut self,
+        service: &ServiceKey,
+        before: &Publisher,
+        at: Option<SteadyTime>,
+    ) {
+        let Some(view) = self.find(service).map(|number| self.service(number).view()) else {
+            return;
+        };
         let Some(record) = &view.record else { return };
-        for address in before.instances().iter().map(address).collect::<BTreeSet<_>>() {
-            let Some(value) = record.overrides.get(&address).and_then(|set| set.value.as_ref()) else { continue };
+        for address in before
+            .instances()
+            .iter()
+            .map(address)
+            .collect::<BTreeSet<_>>()
+        {
+            let Some(value) = record
+                .overrides
+                .get(&address)
+                .and_then(|set| set.value.as_ref())
+            else {
+                continue;
+            };
             let was_set_on = |other: &Publisher| other.publication.rank <= value.at;
-            // If very many clients share the address, keep the override instead of checking each of them.
+            // If very many clients share the address, keep the override instead of checking each of
+            // them.
 
-            let is_used = view.at(address.parts()).enumerate().any(|(count, (other, _))| {
-                count == limits::OVERLAPPING || other.client.id == before.client.id || was_set_on(other)
-            });
+            let is_used = view
+                .at(address.parts())
+                .enumerate()
+                .any(|(count, (other, _))| {
+                    count == limits::OVERLAPPING
+                        || other.client.id == before.client.id
+                        || was_set_on(other)
+                });
             if !is_used && at.is_none_or(|at| value.at <= at) {
                 let key = CommittedKey::Override(service.clone(), address);
                 self.apply_committed(CommittedChange::Gone(key.clone()));
@@ -49,14 +85,15 @@ impl Registry {
         }
     }
 
-    /// The overrides that a deregistration has ended on this node, but whose removal Raft has not committed yet. Each
-    /// comes with the time at which it was set.
+    /// The overrides that a deregistration has ended on this node, but whose removal Raft has not
+    /// committed yet. Each comes with the time at which it was set.
     pub(crate) fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         &self.ended_overrides
     }
 
-    /// Timestamps changes of overrides before this node proposes them. Each also names the override that has already
-    /// ended on this node, if any, so that the state machine does not build on its values.
+    /// Timestamps changes of overrides before this node proposes them. Each also names the override
+    /// that has already ended on this node, if any, so that the state machine does not build on its
+    /// values.
     pub(crate) fn stamp_amendments(
         &self,
         now: SteadyTime,
@@ -64,31 +101,56 @@ impl Registry {
         amendments: &mut [(Address, Amendment)],
     ) {
         for (address, amendment) in amendments {
-            amendment.ended =
-                self.ended_overrides.get(&CommittedKey::Override(service.clone(), address.clone())).copied();
+            amendment.ended = self
+                .ended_overrides
+                .get(&CommittedKey::Override(service.clone(), address.clone()))
+                .copied();
             amendment.at = amendment.ended.map_or(now, |ended| now.max(ended.next()));
         }
     }
 
-    /// Records an event for each override that a new registration inherits from an earlier one. `before` is what the
-    /// same process published until now; those addresses inherit nothing.
-    pub(super) fn trace_inherited(&mut self, service: ServiceNo, client: ClientNo, before: Option<&Publisher>) {
+    /// Records an event for each override that a new registration inherits from an earlier one.
+    /// `before` is what the same process published until now; those addresses inherit nothing.
+    pub(super) fn trace_inherited(
+        &mut self,
+        service: ServiceNo,
+        client: ClientNo,
+        before: Option<&Publisher>,
+    ) {
         if !self.recorded.contains(&service) {
             return;
         }
-        let Some(publisher) = self.publisher(service, client) else { return };
+        let Some(publisher) = self.publisher(service, client) else {
+            return;
+        };
         let at = self.next_revision();
         let published = publisher.publication.published;
         let service = &self.services[service.slot()];
         let mut view = service.lock();
-        let Some(record) = view.with_overrides() else { return };
-        let own: BTreeSet<_> = before.into_iter().flat_map(Publisher::instances).map(Instance::address).collect();
-        for address in publisher.instances().iter().filter(|one| !own.contains(&one.address())).map(address) {
+        let Some(record) = view.with_overrides() else {
+            return;
+        };
+        let own: BTreeSet<_> = before
+            .into_iter()
+            .flat_map(Publisher::instances)
+            .map(Instance::address)
+            .collect();
+        for address in publisher
+            .instances()
+            .iter()
+            .filter(|one| !own.contains(&one.address()))
+            .map(address)
+        {
             if let Some(set) = record.overrides.get_mut(&address)
                 && let Some(value) = &set.value
                 && set.heir.replace(published) != Some(published)
             {
-                self.trace.event(at, &service.key, Some(address), EventKind::Inherited(value.clone()));
+                self.trace.event(
+                    at,
+                    &service.key,
+                    Some(address),
+                    EventKind::Inherited(value.clone()),
+                );
             }
         }
     }

@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use roster_model::{
-    Address, AmendedMetadata, Amendment, ClientId, CommittedKey, MetadataOperation, PersistentOperation, Proposal,
-    RegistryError, ServiceKey, Tick, limits,
+    Address, AmendedMetadata, Amendment, ClientId, CommittedKey, MetadataOperation,
+    PersistentOperation, Proposal, RegistryError, ServiceKey, Tick, limits,
 };
 
 use crate::registry::{Registry, ServiceNo};
@@ -13,30 +13,42 @@ use crate::registry::{Registry, ServiceNo};
 const SEARCHED_AT_ONCE: usize = 1_024;
 
 impl Registry {
-    /// Checks a proposal against this node's registry. A persistent registration fails beyond the quota or for an
-    /// ephemeral service, and changes of service settings have their own checks. All other kinds pass. Returns `false`
-    /// if the proposal would change nothing.
+    /// Checks a proposal against this node's registry. A persistent registration fails beyond the
+    /// quota or for an ephemeral service, and changes of service settings have their own checks.
+    /// All other kinds pass. Returns `false` if the proposal would change nothing.
     pub(crate) fn validate(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
         match proposal {
             Proposal::Metadata(operation) => self.validate_operation(operation),
             Proposal::Instance(PersistentOperation::Register { service, instance }) => {
-                let known = self.numbers(service, &ClientId::persistent(&instance.ip, instance.port));
+                let known =
+                    self.numbers(service, &ClientId::persistent(&instance.ip, instance.port));
                 let replaced = known.and_then(|(service, client)| self.publisher(service, client));
-                self.check_quota(service, std::slice::from_ref(instance), usize::from(replaced.is_some()))?;
+                self.check_quota(
+                    service,
+                    std::slice::from_ref(instance),
+                    usize::from(replaced.is_some()),
+                )?;
                 let listed = self.listed(service);
                 let is_ephemeral = listed
                     .map(|number| self.service(number).lock())
                     .is_some_and(|view| view.ephemeral && !view.takes_any_kind);
-                if is_ephemeral { Err(RegistryError::IsEphemeral(service.clone())) } else { Ok(true) }
+                if is_ephemeral {
+                    Err(RegistryError::IsEphemeral(service.clone()))
+                } else {
+                    Ok(true)
+                }
             }
             _ => Ok(true),
         }
     }
 
-    /// Checks an operation on the settings of a service against this node's registry. Returns `false` if it would
-    /// change nothing, and so need not be proposed.
+    /// Checks an operation on the settings of a service against this node's registry. Returns
+    /// `false` if it would change nothing, and so need not be proposed.
     fn validate_operation(&self, operation: &MetadataOperation) -> Result<bool, RegistryError> {
-        let require = |service| self.listed(service).ok_or_else(|| RegistryError::NoService(service.clone()));
+        let require = |service| {
+            self.listed(service)
+                .ok_or_else(|| RegistryError::NoService(service.clone()))
+        };
         match operation {
             MetadataOperation::Create { service, .. } => match self.listed(service) {
                 Some(_) => Err(RegistryError::ServiceExists(service.clone())),
@@ -50,10 +62,19 @@ impl Registry {
             }
             MetadataOperation::Remove { service } => {
                 let is_empty = self.instances(require(service)?) == 0;
-                if is_empty { Ok(true) } else { Err(RegistryError::NotEmpty(service.clone())) }
+                if is_empty {
+                    Ok(true)
+                } else {
+                    Err(RegistryError::NotEmpty(service.clone()))
+                }
             }
-            MetadataOperation::Override { service, amendments } => {
-                let Some(number) = self.listed(service) else { return Ok(false) };
+            MetadataOperation::Override {
+                service,
+                amendments,
+            } => {
+                let Some(number) = self.listed(service) else {
+                    return Ok(false);
+                };
                 self.check_labels(number, amendments)?;
                 Ok(!amendments.is_empty())
             }
@@ -61,13 +82,17 @@ impl Registry {
         }
     }
 
-    /// Fails if the amendments together exceed the metadata bytes for one log entry, or if the override of any instance
-    /// would exceed its metadata limit after them.
-    fn check_labels(&self, service: ServiceNo, amendments: &[(Address, Amendment)]) -> Result<(), RegistryError> {
+    /// Fails if the amendments together exceed the metadata bytes for one log entry, or if the
+    /// override of any instance would exceed its metadata limit after them.
+    fn check_labels(
+        &self,
+        service: ServiceNo,
+        amendments: &[(Address, Amendment)],
+    ) -> Result<(), RegistryError> {
         let new = |amendment: &Amendment| match &amendment.metadata {
-            AmendedMetadata::Merge(labels) | AmendedMetadata::Replace(labels) | AmendedMetadata::Remove(labels) => {
-                labels.bytes()
-            }
+            AmendedMetadata::Merge(labels)
+            | AmendedMetadata::Replace(labels)
+            | AmendedMetadata::Remove(labels) => labels.bytes(),
             AmendedMetadata::Keep => 0,
         };
         let all = amendments.iter().map(|(_, amendment)| new(amendment)).sum();
@@ -75,11 +100,17 @@ impl Registry {
             return Err(RegistryError::TooManyLabels(all));
         }
         let record = self.service(service).lock().record.clone();
-        let adds_labels =
-            |amendment: &Amendment| new(amendment) > 0 && !matches!(amendment.metadata, AmendedMetadata::Remove(_));
-        for (address, amendment) in amendments.iter().filter(|(_, amendment)| adds_labels(amendment)) {
-            let before =
-                record.as_ref().and_then(|record| record.overrides.get(address)).and_then(|set| set.value.clone());
+        let adds_labels = |amendment: &Amendment| {
+            new(amendment) > 0 && !matches!(amendment.metadata, AmendedMetadata::Remove(_))
+        };
+        for (address, amendment) in amendments
+            .iter()
+            .filter(|(_, amendment)| adds_labels(amendment))
+        {
+            let before = record
+                .as_ref()
+                .and_then(|record| record.overrides.get(address))
+                .and_then(|set| set.value.clone());
             let after = amendment.amend(before).metadata.bytes();
             if after > self.limits.metadata {
                 return Err(RegistryError::LabelsTooLong(after, self.limits.metadata));
@@ -88,24 +119,36 @@ impl Registry {
         Ok(())
     }
 
-    /// The number of a service. `None` if it is unknown or unlisted, for example if it has only subscribers.
+    /// The number of a service. `None` if it is unknown or unlisted, for example if it has only
+    /// subscribers.
     fn listed(&self, key: &ServiceKey) -> Option<ServiceNo> {
-        self.find(key).filter(|number| self.service(*number).lock().listed)
+        self.find(key)
+            .filter(|number| self.service(*number).lock().listed)
     }
 
-    /// Scans one batch of services after `after` for expired settings: those of instances and services that have been
-    /// gone for a while. Removes nothing, because that must go through Raft. Returns their keys, and the service to
-    /// continue from, which is `None` once a batch is empty.
-    pub(crate) fn find_expired(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
+    /// Scans one batch of services after `after` for expired settings: those of instances and
+    /// services that have been gone for a while. Removes nothing, because that must go through
+    /// Raft. Returns their keys, and the service to continue from, which is `None` once a batch is
+    /// empty.
+    pub(crate) fn find_expired(
+        &self,
+        now: Tick,
+        after: Option<ServiceNo>,
+    ) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut keys = Vec::new();
         let mut last = None;
-        for number in self.recorded.range((from, Bound::Unbounded)).take(SEARCHED_AT_ONCE) {
+        for number in self
+            .recorded
+            .range((from, Bound::Unbounded))
+            .take(SEARCHED_AT_ONCE)
+        {
             last = Some(*number);
             let service = self.service(*number);
             let view = service.view();
             if let Some(record) = &view.record {
-                let idle = !view.listed && now.since(record.idle_since) >= self.limits.empty_service_expiry;
+                let idle = !view.listed
+                    && now.since(record.idle_since) >= self.limits.empty_service_expiry;
                 record.find_expired(&service.key, now, idle, &mut keys);
             }
         }

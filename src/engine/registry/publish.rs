@@ -5,22 +5,27 @@ use roster_model::{Attributes, ClientId, Publication, Published, RegistryError, 
 use crate::registry::{Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher};
 
 impl Registry {
-    /// Stores a client's publication for a service, replacing its previous one. Creates the service if necessary, and
-    /// also the client if it is identified by its address. Returns the numbers of both. Repeating the same content
-    /// causes no push, unless the instance was drained.
+    /// Stores a client's publication for a service, replacing its previous one. Creates the service
+    /// if necessary, and also the client if it is identified by its address. Returns the numbers of
+    /// both. Repeating the same content causes no push, unless the instance was drained.
     ///
-    /// Fails if the service is persistent, a quota or memory limit is reached, or the client's connection has ended.
-    /// Imports are exempt from these checks.
+    /// Fails if the service is persistent, a quota or memory limit is reached, or the client's
+    /// connection has ended. Imports are exempt from these checks.
     pub(crate) fn register(
         &mut self,
         client: &ClientId,
         service: &ServiceKey,
         publication: Publication,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
-        let found =
-            if client.origin().is_some() { self.find(service) } else { self.find_ephemeral(service, &publication)? };
+        let found = if client.origin().is_some() {
+            self.find(service)
+        } else {
+            self.find_ephemeral(service, &publication)?
+        };
         let known = self.connected(client).ok();
-        let before = found.zip(known).and_then(|(service, client)| self.publisher(service, client));
+        let before = found
+            .zip(known)
+            .and_then(|(service, client)| self.publisher(service, client));
         if client.origin().is_none() {
             self.check_quota(
                 service,
@@ -30,7 +35,9 @@ impl Registry {
         }
         let client = match known {
             Some(client) => {
-                let bytes = before.as_ref().map_or(0, |before| before.publication.content.bytes());
+                let bytes = before
+                    .as_ref()
+                    .map_or(0, |before| before.publication.content.bytes());
                 self.check_room(client, publication.content.bytes(), bytes)?;
                 client
             }
@@ -39,21 +46,39 @@ impl Registry {
         };
         let service = found.unwrap_or_else(|| self.create(service));
         // Over HTTP a new process has the same id as the last one at its address.
-        let same_process = before.clone().filter(|before| !before.client.id.is_address());
-        // After a reconnect clients repeat all their registrations. A repeated one changes nothing, so that no
-        // subscriber and no other node is told of it. But a drained instance that is registered again has started
-        // again.
-        let is_hidden = |before: &Publisher| found.is_some_and(|number| self.service(number).lock().hides(before));
-        let repeated = before.filter(|before| before.publication.content == publication.content && !is_hidden(before));
-        let Publication { published, rank, .. } = *repeated.as_ref().map_or(&publication, |before| &before.publication);
-        self.publish(service, client, Publication { published, rank, ..publication });
+        let same_process = before
+            .clone()
+            .filter(|before| !before.client.id.is_address());
+        // After a reconnect clients repeat all their registrations. A repeated one changes nothing,
+        // so that no subscriber and no other node is told of it. But a drained instance that is
+        // registered again has started again.
+        let is_hidden = |before: &Publisher| {
+            found.is_some_and(|number| self.service(number).lock().hides(before))
+        };
+        let repeated = before.filter(|before| {
+            before.publication.content == publication.content && !is_hidden(before)
+        });
+        let Publication {
+            published, rank, ..
+        } = *repeated
+            .as_ref()
+            .map_or(&publication, |before| &before.publication);
+        self.publish(
+            service,
+            client,
+            Publication {
+                published,
+                rank,
+                ..publication
+            },
+        );
         self.trace_inherited(service, client, same_process.as_deref());
         Ok((service, client))
     }
 
-    /// Stores a publication that came from its owner or from the Raft log. Unlike a registration it is never refused,
-    /// even if it mixes ephemeral and persistent instances, because all nodes must converge. Creates the service and
-    /// the client if necessary, and returns their numbers.
+    /// Stores a publication that came from its owner or from the Raft log. Unlike a registration it
+    /// is never refused, even if it mixes ephemeral and persistent instances, because all nodes
+    /// must converge. Creates the service and the client if necessary, and returns their numbers.
     pub fn replicate(
         &mut self,
         client: &ClientId,
@@ -66,10 +91,16 @@ impl Registry {
         (service, client)
     }
 
-    /// The number of the service for an ephemeral registration, or `None` if it does not exist yet. Fails if the
-    /// service is listed as persistent. `publication` only selects the error message.
-    fn find_ephemeral(&self, key: &ServiceKey, publication: &Publication) -> Result<Option<ServiceNo>, RegistryError> {
-        let Some(number) = self.find(key) else { return Ok(None) };
+    /// The number of the service for an ephemeral registration, or `None` if it does not exist yet.
+    /// Fails if the service is listed as persistent. `publication` only selects the error message.
+    fn find_ephemeral(
+        &self,
+        key: &ServiceKey,
+        publication: &Publication,
+    ) -> Result<Option<ServiceNo>, RegistryError> {
+        let Some(number) = self.find(key) else {
+            return Ok(None);
+        };
         let service = self.service(number).lock();
         if service.listed && !service.ephemeral {
             return Err(match publication.content {
@@ -80,15 +111,26 @@ impl Registry {
         Ok(Some(number))
     }
 
-    /// Stores a publication without any checks, lists the service, and emits the change events. If content and
-    /// registration time are unchanged, subscribers get no push.
+    /// Stores a publication without any checks, lists the service, and emits the change events. If
+    /// content and registration time are unchanged, subscribers get no push.
     fn publish(&mut self, number: ServiceNo, client: ClientNo, publication: Publication) {
-        let changed = Change::ClientChanged { service: number, client };
-        let now = SharedPublisher::new(Publisher { client: self.shared_client(client), publication });
+        let changed = Change::ClientChanged {
+            service: number,
+            client,
+        };
+        let now = SharedPublisher::new(Publisher {
+            client: self.shared_client(client),
+            publication,
+        });
         let mut service = self.services[number.slot()].lock();
-        if let Some(Publisher { publication: known, .. }) =
-            service.publications.get(&client).map(SharedPublisher::as_ref)
-            && (known.published, &known.content) == (now.publication.published, &now.publication.content)
+        if let Some(Publisher {
+            publication: known, ..
+        }) = service
+            .publications
+            .get(&client)
+            .map(SharedPublisher::as_ref)
+            && (known.published, &known.content)
+                == (now.publication.published, &now.publication.content)
         {
             if known.beating != now.publication.beating {
                 service.replace(client, Some(&now));
@@ -103,7 +145,9 @@ impl Registry {
             service.ephemeral = !now.client.id.is_persistent();
         }
         drop(service);
-        self.changes.events.extend([Change::ClientRegistered, changed]);
+        self.changes
+            .events
+            .extend([Change::ClientRegistered, changed]);
         match self.commit_publisher((number, client), Some(&now)) {
             Some(replaced) => self.changes.ended.push((number, replaced)),
             None => now.client.lock().publishes.insert(number),
@@ -126,32 +170,50 @@ impl Registry {
         is_published
     }
 
-    /// Removes a publication from its service, after the caller has removed it from the client. Starts the expiry of
-    /// the service if that is now empty.
+    /// Removes a publication from its service, after the caller has removed it from the client.
+    /// Starts the expiry of the service if that is now empty.
     pub(super) fn forget_publisher(&mut self, number: ServiceNo, client: ClientNo) {
-        self.changes.events.push(Change::ClientDeregistered { service: number, client });
-        let withdrawn = self.commit_publisher((number, client), None).expect("the index agrees with the client");
+        self.changes.events.push(Change::ClientDeregistered {
+            service: number,
+            client,
+        });
+        let withdrawn = self
+            .commit_publisher((number, client), None)
+            .expect("the index agrees with the client");
         self.changes.ended.push((number, withdrawn));
         if self.service(number).lock().publications.is_empty() {
-            self.empty.add(number, (), self.now + self.limits.empty_service_expiry);
+            self.empty
+                .add(number, (), self.now + self.limits.empty_service_expiry);
             self.changes.events.push(Change::ServiceDisappeared(number));
         }
     }
 
-    /// Sets the health of all instances that a client publishes for a service, after its heartbeats stopped or came
-    /// back. Does nothing if they already have this health.
+    /// Sets the health of all instances that a client publishes for a service, after its heartbeats
+    /// stopped or came back. Does nothing if they already have this health.
     ///
-    /// The publication keeps its registration time and rank: a heartbeat brings no newer content, so it must not hide
-    /// another client's instance at the same address.
+    /// The publication keeps its registration time and rank: a heartbeat brings no newer content,
+    /// so it must not hide another client's instance at the same address.
     pub(crate) fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
-        let differs = |before: &SharedPublisher| before.instances().iter().any(|instance| instance.healthy != healthy);
-        let Some(mut now) = self.publisher(number, client).filter(differs).map(SharedPublisher::unwrap_or_clone) else {
+        let differs = |before: &SharedPublisher| {
+            before
+                .instances()
+                .iter()
+                .any(|instance| instance.healthy != healthy)
+        };
+        let Some(mut now) = self
+            .publisher(number, client)
+            .filter(differs)
+            .map(SharedPublisher::unwrap_or_clone)
+        else {
             return;
         };
         for instance in now.publication.content.instances_mut() {
             instance.healthy = healthy;
         }
-        self.changes.events.push(Change::ClientChanged { service: number, client });
+        self.changes.events.push(Change::ClientChanged {
+            service: number,
+            client,
+        });
         self.commit_publisher((number, client), Some(&SharedPublisher::new(now)));
     }
 }

@@ -1,5 +1,5 @@
-//! The quota of instances of each namespace. The node that takes a registration checks it. Replicas are counted, but
-//! never refused.
+//! The quota of instances of each namespace. The node that takes a registration checks it. Replicas
+//! are counted, but never refused.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,10 @@ pub(crate) struct InstanceQuota {
 
 impl InstanceQuota {
     pub(crate) fn new(limits: Arc<NamespaceQuotas>) -> Self {
-        Self { limits, counts: BTreeMap::new() }
+        Self {
+            limits,
+            counts: BTreeMap::new(),
+        }
     }
 
     /// The number of instances in a namespace. Always 0 for a namespace without a quota.
@@ -40,22 +43,29 @@ impl InstanceQuota {
 }
 
 impl Registry {
-    /// Fails if publishing `instances` in place of `replaced` existing ones would make the namespace grow beyond its
-    /// quota. If the service already has all their addresses, as after a reconnect, [`RECONNECT_QUOTA_FACTOR`] times
-    /// the quota is allowed.
+    /// Fails if publishing `instances` in place of `replaced` existing ones would make the
+    /// namespace grow beyond its quota. If the service already has all their addresses, as after a
+    /// reconnect, [`RECONNECT_QUOTA_FACTOR`] times the quota is allowed.
     pub(super) fn check_quota(
         &self,
         service: &ServiceKey,
         instances: &[Instance],
         replaced: usize,
     ) -> Result<(), RegistryError> {
-        let Some(limit) = self.quota.limits.instances.of(&service.namespace) else { return Ok(()) };
-        let count = (self.quota.count(&service.namespace) + instances.len()).saturating_sub(replaced);
-        // A client that has reconnected must get in, although the instances of its last connections still count for
-        // their leases.
+        let Some(limit) = self.quota.limits.instances.of(&service.namespace) else {
+            return Ok(());
+        };
+        let count =
+            (self.quota.count(&service.namespace) + instances.len()).saturating_sub(replaced);
+        // A client that has reconnected must get in, although the instances of its last connections
+        // still count for their leases.
         let is_returning = || {
             let view = self.find(service).map(|number| self.service(number).view());
-            view.is_some_and(|view| instances.iter().all(|instance| view.at(instance.address()).next().is_some()))
+            view.is_some_and(|view| {
+                instances
+                    .iter()
+                    .all(|instance| view.at(instance.address()).next().is_some())
+            })
         };
         if count <= limit
             || instances.len() <= replaced
@@ -63,6 +73,9 @@ impl Registry {
         {
             return Ok(());
         }
-        Err(RegistryError::InstanceQuota((*service.namespace).into(), limit))
+        Err(RegistryError::InstanceQuota(
+            (*service.namespace).into(),
+            limit,
+        ))
     }
 }

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
-    Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override, ServiceKey,
-    ServiceMetadata, Tick,
+    Address, ClusterMetadata, CommittedKey, Fingerprint, HybridTime, Instance, Millis, Override,
+    ServiceKey, ServiceMetadata, Tick,
 };
 use roster_wire::raft::encode;
 
@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// How long the settings of an instance are kept while nobody publishes it (Nacos
-/// `nacos.naming.clean.expired-metadata.expired-time`). An application that restarts comes back with its weight and its
-/// `enabled=false`.
+/// `nacos.naming.clean.expired-metadata.expired-time`). An application that restarts comes back
+/// with its weight and its `enabled=false`.
 const OVERRIDE_EXPIRY: Millis = 60_000;
 
 /// What operators set on a service, its clusters and its instances. Most services have no record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceRecord {
-    /// When the record was created or its service last became unlisted. The record of an unlisted service expires
-    /// counting from this time.
+    /// When the record was created or its service last became unlisted. The record of an unlisted
+    /// service expires counting from this time.
     pub(super) idle_since: Tick,
     pub(super) metadata: ServiceMetadata,
     pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
@@ -36,8 +36,8 @@ pub(super) struct ServiceRecord {
 /// An instance that is about to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainMark {
-    /// The drain hides registrations up to this time. A later registration comes from a restarted process, and is
-    /// shown.
+    /// The drain hides registrations up to this time. A later registration comes from a restarted
+    /// process, and is shown.
     pub at: HybridTime,
     /// Lists of later revisions do not have the instance.
     pub before: HybridTime,
@@ -49,7 +49,8 @@ pub struct DrainMark {
 #[derive(Clone, Debug, Default)]
 pub(super) struct OverrideEntry {
     pub(super) value: Option<Override>,
-    /// The time of the last registration that inherited the override, so that the event is recorded only once.
+    /// The time of the last registration that inherited the override, so that the event is recorded
+    /// only once.
     pub(super) heir: Option<HybridTime>,
     pub(super) drained: Option<DrainMark>,
 }
@@ -74,20 +75,28 @@ impl OverrideEntry {
 impl ServiceRecord {
     /// Whether nothing is set, so that the record can be dropped.
     pub(super) fn is_bare(&self) -> bool {
-        self.clusters.is_empty() && self.overrides.is_empty() && self.metadata == ServiceMetadata::default()
+        self.clusters.is_empty()
+            && self.overrides.is_empty()
+            && self.metadata == ServiceMetadata::default()
     }
 
     /// What the setting `key` adds to the state hash of the service. Zero if it is not set.
     pub(super) fn hash(&self, key: &CommittedKey) -> u64 {
         let encoded = match key {
-            CommittedKey::Service(_) if self.metadata != ServiceMetadata::default() => Some(encode(&self.metadata)),
+            CommittedKey::Service(_) if self.metadata != ServiceMetadata::default() => {
+                Some(encode(&self.metadata))
+            }
             CommittedKey::Cluster(_, cluster) => self.clusters.get(cluster).map(encode),
-            CommittedKey::Override(_, address) => {
-                self.overrides.get(address).and_then(|set| set.value.as_ref()).map(encode)
-            }
-            CommittedKey::Drained(_, address) => {
-                self.overrides.get(address).and_then(|set| set.drained).map(|drained| encode(&drained.at))
-            }
+            CommittedKey::Override(_, address) => self
+                .overrides
+                .get(address)
+                .and_then(|set| set.value.as_ref())
+                .map(encode),
+            CommittedKey::Drained(_, address) => self
+                .overrides
+                .get(address)
+                .and_then(|set| set.drained)
+                .map(|drained| encode(&drained.at)),
             _ => None,
         };
         encoded.map_or(0, |encoded| {
@@ -98,11 +107,22 @@ impl ServiceRecord {
         })
     }
 
-    /// Appends the keys of expired settings to `keys`: overrides and drains of instances that have been absent for
-    /// [`OVERRIDE_EXPIRY`], and, if the service is `idle`, the settings of the service and its clusters.
-    pub(super) fn find_expired(&self, service: &ServiceKey, now: Tick, idle: bool, keys: &mut Vec<CommittedKey>) {
+    /// Appends the keys of expired settings to `keys`: overrides and drains of instances that have
+    /// been absent for [`OVERRIDE_EXPIRY`], and, if the service is `idle`, the settings of the
+    /// service and its clusters.
+    pub(super) fn find_expired(
+        &self,
+        service: &ServiceKey,
+        now: Tick,
+        idle: bool,
+        keys: &mut Vec<CommittedKey>,
+    ) {
         steps::count(self.absent.len());
-        for (address, _) in self.absent.iter().filter(|(_, since)| now.since(**since) >= OVERRIDE_EXPIRY) {
+        for (address, _) in self
+            .absent
+            .iter()
+            .filter(|(_, since)| now.since(**since) >= OVERRIDE_EXPIRY)
+        {
             let set = &self.overrides[address];
             if set.value.is_some() {
                 keys.push(CommittedKey::Override(service.clone(), address.clone()));
@@ -112,19 +132,29 @@ impl ServiceRecord {
             }
         }
         if idle {
-            keys.extend(self.clusters.keys().map(|cluster| CommittedKey::Cluster(service.clone(), cluster.clone())));
+            keys.extend(
+                self.clusters
+                    .keys()
+                    .map(|cluster| CommittedKey::Cluster(service.clone(), cluster.clone())),
+            );
             keys.push(CommittedKey::Service(service.clone()));
         }
     }
 
-    /// The override entry of an address, created if necessary. If nobody publishes the address, its expiry starts now.
-    pub(super) fn on_instance(&mut self, now: Tick, service: &ServiceView, address: Address) -> &mut OverrideEntry {
+    /// The override entry of an address, created if necessary. If nobody publishes the address, its
+    /// expiry starts now.
+    pub(super) fn on_instance(
+        &mut self,
+        now: Tick,
+        service: &ServiceView,
+        address: Address,
+    ) -> &mut OverrideEntry {
         self.note_presence(now, &address, service.has(&address));
         self.overrides.entry(address).or_default()
     }
 
-    /// Starts the expiry of the override at an address that is not published, or cancels it if the address is
-    /// published.
+    /// Starts the expiry of the override at an address that is not published, or cancels it if the
+    /// address is published.
     fn note_presence(&mut self, now: Tick, address: &Address, is_published: bool) {
         if is_published {
             self.absent.remove(address);
@@ -133,9 +163,12 @@ impl ServiceRecord {
         }
     }
 
-    /// Lets `forget` clear the override or the drain of an instance, and removes the entry if neither is left.
+    /// Lets `forget` clear the override or the drain of an instance, and removes the entry if
+    /// neither is left.
     pub(super) fn forget(&mut self, address: &Address, forget: impl FnOnce(&mut OverrideEntry)) {
-        let Some(set) = self.overrides.get_mut(address) else { return };
+        let Some(set) = self.overrides.get_mut(address) else {
+            return;
+        };
         forget(set);
         if set.value.is_none() && set.drained.is_none() {
             self.overrides.remove(address);
@@ -147,34 +180,54 @@ impl ServiceRecord {
 impl ServiceView {
     /// What an operator set on an instance, including a drain.
     pub(super) fn override_of(&self, instance: &Instance) -> Option<&OverrideEntry> {
-        self.record.as_ref().filter(|record| !record.overrides.is_empty())?.overrides.get(&address(instance))
+        self.record
+            .as_ref()
+            .filter(|record| !record.overrides.is_empty())?
+            .overrides
+            .get(&address(instance))
     }
 
-    /// Whether a drain hides at least one instance of a publication. Drains from before its registration do not count.
+    /// Whether a drain hides at least one instance of a publication. Drains from before its
+    /// registration do not count.
     pub(super) fn hides(&self, publisher: &Publisher) -> bool {
-        let mut all = publisher.instances().iter().filter_map(|instance| self.override_of(instance));
+        let mut all = publisher
+            .instances()
+            .iter()
+            .filter_map(|instance| self.override_of(instance));
         all.any(|set| set.hides(publisher.publication.published))
     }
 
-    /// The drain mark of an address, if it has one. A later registration may be visible in spite of it, see
-    /// [`Self::is_drained`].
+    /// The drain mark of an address, if it has one. A later registration may be visible in spite of
+    /// it, see [`Self::is_drained`].
     pub fn drained(&self, address: &Address) -> Option<DrainMark> {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 
-    /// Whether an address was drained and has no later registration. Also true if nobody publishes the drained address
-    /// any more.
+    /// Whether an address was drained and has no later registration. Also true if nobody publishes
+    /// the drained address any more.
     pub fn is_drained(&self, address: &Address) -> bool {
-        let published = self.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
-        self.drained(address).is_some_and(|drained| drained.at >= published)
+        let published = self
+            .publisher_at(address)
+            .map(|publisher| publisher.publication.published)
+            .unwrap_or_default();
+        self.drained(address)
+            .is_some_and(|drained| drained.at >= published)
     }
 
-    /// Whether an address has a drain mark or an override that disables it, whether or not an instance is registered
-    /// there now. The loss tracker counts the end of such an instance as orderly.
+    /// Whether an address has a drain mark or an override that disables it, whether or not an
+    /// instance is registered there now. The loss tracker counts the end of such an instance as
+    /// orderly.
     pub fn is_withdrawn(&self, address: &Address) -> bool {
-        let set = self.record.as_ref().and_then(|record| record.overrides.get(address));
+        let set = self
+            .record
+            .as_ref()
+            .and_then(|record| record.overrides.get(address));
         set.is_some_and(|set| {
-            set.drained.is_some() || set.value.as_ref().is_some_and(|value| value.enabled == Some(false))
+            set.drained.is_some()
+                || set
+                    .value
+                    .as_ref()
+                    .is_some_and(|value| value.enabled == Some(false))
         })
     }
 
@@ -183,14 +236,25 @@ impl ServiceView {
         self.at(address.parts()).next().is_some()
     }
 
-    /// The record of the service for writing, if it has overrides. It is copied first if readers share it.
+    /// The record of the service for writing, if it has overrides. It is copied first if readers
+    /// share it.
     pub(super) fn with_overrides(&mut self) -> Option<&mut ServiceRecord> {
-        self.record.as_mut().filter(|record| !record.overrides.is_empty()).map(Arc::make_mut)
+        self.record
+            .as_mut()
+            .filter(|record| !record.overrides.is_empty())
+            .map(Arc::make_mut)
     }
 
     /// Starts or cancels the expiry of the overrides of instances that were just added or removed.
-    pub(super) fn follow_presence<'a>(&mut self, now: Tick, instances: impl Iterator<Item = &'a Instance>) {
-        let affected: Vec<Address> = instances.filter(|one| self.override_of(one).is_some()).map(address).collect();
+    pub(super) fn follow_presence<'a>(
+        &mut self,
+        now: Tick,
+        instances: impl Iterator<Item = &'a Instance>,
+    ) {
+        let affected: Vec<Address> = instances
+            .filter(|one| self.override_of(one).is_some())
+            .map(address)
+            .collect();
         for address in affected {
             let is_published = self.has(&address);
             if let Some(record) = self.with_overrides() {
@@ -202,5 +266,9 @@ impl ServiceView {
 
 /// An owned copy of the IP, port and cluster of an instance.
 pub fn address(instance: &Instance) -> Address {
-    Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() }
+    Address {
+        ip: instance.ip.clone(),
+        port: instance.port,
+        cluster: instance.cluster.clone(),
+    }
 }

@@ -1,25 +1,34 @@
-//! Random operation sequences against a model that knows only who published what, and the rules of views one by one.
+//! Random operation sequences against a model that knows only who published what, and the rules of
+//! views one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use roster_model::{
-    Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication, Published,
-    RegistryError, limits,
+    Attributes, ClusterFilter, CommittedChange, Instance, MetadataOperation, Proposal, Publication,
+    Published, RegistryError, limits,
 };
 
 use super::*;
 use crate::state_machine::StandaloneMachine;
 
-const LIMITS: RegistryLimits =
-    RegistryLimits { empty_service_expiry: 60_000, encodings: 2_000, client: 64 << 20, metadata: 64 << 10 };
+const LIMITS: RegistryLimits = RegistryLimits {
+    empty_service_expiry: 60_000,
+    encodings: 2_000,
+    client: 64 << 20,
+    metadata: 64 << 10,
+};
 
 pub(super) fn key(name: &str) -> ServiceKey {
     ServiceKey::new("", "", name).expect("legal")
 }
 
 pub(super) fn instance(port: u16) -> Instance {
-    Instance { ip: "10.0.0.1".into(), port, ..Instance::default() }
+    Instance {
+        ip: "10.0.0.1".into(),
+        port,
+        ..Instance::default()
+    }
 }
 
 pub(super) fn one(port: u16) -> Published {
@@ -35,7 +44,11 @@ pub(super) struct Checked {
 
 impl Checked {
     pub(super) fn new() -> Self {
-        Self { registry: Registry::new(LIMITS), now: Tick(0), machine: StandaloneMachine::default() }
+        Self {
+            registry: Registry::new(LIMITS),
+            now: Tick(0),
+            machine: StandaloneMachine::default(),
+        }
     }
 
     /// Runs an operation that may be refused, and returns its changes.
@@ -49,17 +62,24 @@ impl Checked {
         let changes = self.registry.take_changes().events;
         self.registry.assert_invariants();
         let unchanged = changes.is_empty() && self.registry.size() == before;
-        assert!(result.is_ok() || unchanged, "a refused change changes nothing");
+        assert!(
+            result.is_ok() || unchanged,
+            "a refused change changes nothing"
+        );
         result.map(|_| changes)
     }
 
     /// Runs an operation that cannot be refused, and returns its changes.
     pub(super) fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> Vec<Change> {
-        self.attempt(|registry| Ok(change(registry))).expect("never refused")
+        self.attempt(|registry| Ok(change(registry)))
+            .expect("never refused")
     }
 
     /// Runs an operator's operation, which is committed at once, without Raft.
-    pub(super) fn operate(&mut self, operation: MetadataOperation) -> Result<Vec<Change>, RegistryError> {
+    pub(super) fn operate(
+        &mut self,
+        operation: MetadataOperation,
+    ) -> Result<Vec<Change>, RegistryError> {
         self.propose(Proposal::Metadata(operation))
     }
 
@@ -72,7 +92,10 @@ impl Checked {
     }
 
     fn agree(&mut self, changes: Vec<CommittedChange>) -> Vec<Change> {
-        changes.into_iter().flat_map(|change| self.change(|registry| registry.apply_committed(change))).collect()
+        changes
+            .into_iter()
+            .flat_map(|change| self.change(|registry| registry.apply_committed(change)))
+            .collect()
     }
 
     /// Advances time, and removes what has expired.
@@ -92,8 +115,14 @@ impl Checked {
         self.change(|registry| registry.disconnect(&client.into()));
     }
 
-    pub(super) fn register(&mut self, client: &str, service: &str, content: Published) -> Vec<Change> {
-        self.try_register(&client.into(), service, content).expect("the client is there")
+    pub(super) fn register(
+        &mut self,
+        client: &str,
+        service: &str,
+        content: Published,
+    ) -> Vec<Change> {
+        self.try_register(&client.into(), service, content)
+            .expect("the client is there")
     }
 
     pub(super) fn try_register(
@@ -102,7 +131,9 @@ impl Checked {
         service: &str,
         content: Published,
     ) -> Result<Vec<Change>, RegistryError> {
-        self.attempt(|registry| registry.register(client, &key(service), Publication::newest(content)))
+        self.attempt(|registry| {
+            registry.register(client, &key(service), Publication::newest(content))
+        })
     }
 
     /// Does something with a service and a client, if the service is there.
@@ -114,7 +145,9 @@ impl Checked {
     ) -> Result<Vec<Change>, RegistryError> {
         self.attempt(|registry| {
             let client = registry.connected(&client.into())?;
-            Ok(registry.find(&key(service)).map(|service| change(registry, service, client)))
+            Ok(registry
+                .find(&key(service))
+                .map(|service| change(registry, service, client)))
         })
     }
 
@@ -122,14 +155,30 @@ impl Checked {
         self.with(client, service, Registry::deregister)
     }
 
-    fn set_healthy(&mut self, client: &str, service: &str, healthy: bool) -> Result<Vec<Change>, RegistryError> {
-        self.with(client, service, |registry, service, client| registry.set_healthy(service, client, healthy))
+    fn set_healthy(
+        &mut self,
+        client: &str,
+        service: &str,
+        healthy: bool,
+    ) -> Result<Vec<Change>, RegistryError> {
+        self.with(client, service, |registry, service, client| {
+            registry.set_healthy(service, client, healthy)
+        })
     }
 
-    fn subscribe(&mut self, client: &str, service: &str, clusters: &str) -> Result<Vec<Change>, RegistryError> {
+    fn subscribe(
+        &mut self,
+        client: &str,
+        service: &str,
+        clusters: &str,
+    ) -> Result<Vec<Change>, RegistryError> {
         let filter = ClusterFilter::parse(clusters);
-        let subscriber =
-            Subscriber { clusters: clusters.into(), filter, attributes: None, compression: Default::default() };
+        let subscriber = Subscriber {
+            clusters: clusters.into(),
+            filter,
+            attributes: None,
+            compression: Default::default(),
+        };
         self.attempt(|registry| registry.subscribe(&client.into(), &key(service), subscriber))
     }
 
@@ -141,15 +190,27 @@ impl Checked {
         let encoded = self
             .registry
             .views
-            .encoded(self.now, (&service, &view), selection, usize::MAX, Default::default())
+            .encoded(
+                self.now,
+                (&service, &view),
+                selection,
+                usize::MAX,
+                Default::default(),
+            )
             .expect("of any length");
         self.registry.assert_invariants();
         String::from_utf8(encoded.hosts.to_vec()).expect("JSON is UTF-8")
     }
 
     pub(super) fn ports(&mut self, service: &str, selection: &Selection) -> Vec<u64> {
-        let hosts: serde_json::Value = serde_json::from_str(&self.hosts(service, selection)).expect("JSON");
-        hosts.as_array().expect("an array").iter().map(|host| host["port"].as_u64().expect("a port")).collect()
+        let hosts: serde_json::Value =
+            serde_json::from_str(&self.hosts(service, selection)).expect("JSON");
+        hosts
+            .as_array()
+            .expect("an array")
+            .iter()
+            .map(|host| host["port"].as_u64().expect("a port"))
+            .collect()
     }
 }
 
@@ -160,11 +221,19 @@ fn a_second_registration_replaces_the_first_and_a_batch_too() {
     registry.register("a", "s", one(1));
     registry.register("a", "s", one(2));
     assert_eq!(registry.ports("s", &Selection::default()), [2]);
-    registry.register("a", "s", Published::Batch([instance(4), instance(3)].into()));
+    registry.register(
+        "a",
+        "s",
+        Published::Batch([instance(4), instance(3)].into()),
+    );
     assert_eq!(registry.ports("s", &Selection::default()), [3, 4]);
     registry.register("a", "s", Published::Batch([].into()));
     assert_eq!(registry.ports("s", &Selection::default()), [0u64; 0]);
-    assert_eq!(registry.registry.next_due(), None, "an empty batch owns the service");
+    assert_eq!(
+        registry.registry.next_due(),
+        None,
+        "an empty batch owns the service"
+    );
 }
 
 #[test]
@@ -181,18 +250,53 @@ fn health_is_a_change_only_when_it_differs_and_hides_nobody() {
     registry.connect("old");
     registry.connect("new");
     registry.register("old", "s", one(1));
-    registry.register("new", "s", Published::One(Instance { weight: 2.0, ..instance(1) }));
+    registry.register(
+        "new",
+        "s",
+        Published::One(Instance {
+            weight: 2.0,
+            ..instance(1)
+        }),
+    );
     assert_eq!(registry.set_healthy("old", "s", true), Ok(vec![]));
     let number = registry.registry.find(&key("s")).expect("registered");
     let changed = |registry: &Checked, client: &str| {
-        let client = registry.registry.client_no(&client.into()).expect("connected");
-        Ok(vec![Change::ClientChanged { service: number, client }, Change::ServiceChanged(number)])
+        let client = registry
+            .registry
+            .client_no(&client.into())
+            .expect("connected");
+        Ok(vec![
+            Change::ClientChanged {
+                service: number,
+                client,
+            },
+            Change::ServiceChanged(number),
+        ])
     };
-    assert_eq!(registry.set_healthy("old", "s", false), changed(&registry, "old"));
-    assert!(registry.hosts("s", &Selection::default()).contains(r#""weight":2.0"#), "the newer content still shows");
-    assert_eq!(registry.set_healthy("new", "s", false), changed(&registry, "new"));
-    assert!(registry.hosts("s", &Selection::default()).contains(r#""healthy":false"#));
-    assert_eq!(registry.set_healthy("new", "t", false), Ok(vec![]), "a service it does not publish for");
+    assert_eq!(
+        registry.set_healthy("old", "s", false),
+        changed(&registry, "old")
+    );
+    assert!(
+        registry
+            .hosts("s", &Selection::default())
+            .contains(r#""weight":2.0"#),
+        "the newer content still shows"
+    );
+    assert_eq!(
+        registry.set_healthy("new", "s", false),
+        changed(&registry, "new")
+    );
+    assert!(
+        registry
+            .hosts("s", &Selection::default())
+            .contains(r#""healthy":false"#)
+    );
+    assert_eq!(
+        registry.set_healthy("new", "t", false),
+        Ok(vec![]),
+        "a service it does not publish for"
+    );
     assert!(registry.set_healthy("nobody", "s", false).is_err());
 }
 
@@ -201,31 +305,60 @@ fn the_newer_of_two_equal_addresses_hides_the_older() {
     let mut registry = Checked::new();
     registry.connect("old");
     registry.connect("new");
-    let weighted = |weight| Published::One(Instance { weight, ..instance(1) });
+    let weighted = |weight| {
+        Published::One(Instance {
+            weight,
+            ..instance(1)
+        })
+    };
     registry.register("new", "s", weighted(1.0));
     registry.register("old", "s", weighted(2.0));
     registry.register("new", "s", weighted(3.0));
-    assert!(registry.hosts("s", &Selection::default()).contains(r#""weight":3.0"#));
+    assert!(
+        registry
+            .hosts("s", &Selection::default())
+            .contains(r#""weight":3.0"#)
+    );
     assert_eq!(registry.ports("s", &Selection::default()), [1]);
     registry.disconnect("new");
-    assert!(registry.hosts("s", &Selection::default()).contains(r#""weight":2.0"#), "the older shows again");
+    assert!(
+        registry
+            .hosts("s", &Selection::default())
+            .contains(r#""weight":2.0"#),
+        "the older shows again"
+    );
 }
 
 #[test]
 fn selection_follows_cluster_enabled_and_health() {
     let mut registry = Checked::new();
     registry.connect("a");
-    let in_cluster = |port, cluster: &str| Instance { cluster: cluster.into(), ..instance(port) };
+    let in_cluster = |port, cluster: &str| Instance {
+        cluster: cluster.into(),
+        ..instance(port)
+    };
     let batch = [
         in_cluster(1, "c1"),
         in_cluster(2, "c2"),
-        Instance { enabled: false, ..in_cluster(3, "c1") },
-        Instance { healthy: false, ..in_cluster(4, "c2") },
-        Instance { weight: 0.0, ..in_cluster(5, "c3") },
+        Instance {
+            enabled: false,
+            ..in_cluster(3, "c1")
+        },
+        Instance {
+            healthy: false,
+            ..in_cluster(4, "c2")
+        },
+        Instance {
+            weight: 0.0,
+            ..in_cluster(5, "c3")
+        },
     ];
     registry.register("a", "s", Published::Batch(batch.into()));
-    let select =
-        |list, healthy_only| Selection { filter: ClusterFilter::parse(list), healthy_only, ..Selection::default() };
+    let select = |list, healthy_only| Selection {
+        filter: ClusterFilter::parse(list),
+        healthy_only,
+        ..Selection::default()
+    };
     assert_eq!(registry.ports("s", &select("", false)), [1, 2, 4, 5]);
     assert_eq!(registry.ports("s", &select("", true)), [1, 2, 5]);
     assert_eq!(registry.ports("s", &select("c2,c1", false)), [1, 2, 4]);
@@ -236,19 +369,45 @@ fn selection_follows_cluster_enabled_and_health() {
 fn protection_shows_all_as_healthy_from_the_threshold_on() {
     let mut registry = Checked::new();
     registry.connect("a");
-    let unhealthy = |port| Instance { healthy: false, ..instance(port) };
-    registry.register("a", "s", Published::Batch([instance(1), unhealthy(2)].into()));
-    let protect = |threshold| MetadataOperation::Protect { service: key("s"), threshold };
-    let healthy =
-        |registry: &mut Checked| registry.hosts("s", &Selection::default()).matches(r#""healthy":true"#).count();
+    let unhealthy = |port| Instance {
+        healthy: false,
+        ..instance(port)
+    };
+    registry.register(
+        "a",
+        "s",
+        Published::Batch([instance(1), unhealthy(2)].into()),
+    );
+    let protect = |threshold| MetadataOperation::Protect {
+        service: key("s"),
+        threshold,
+    };
+    let healthy = |registry: &mut Checked| {
+        registry
+            .hosts("s", &Selection::default())
+            .matches(r#""healthy":true"#)
+            .count()
+    };
     assert_eq!(healthy(&mut registry), 1);
     registry.operate(protect(Some(0.4))).expect("applies");
     assert_eq!(healthy(&mut registry), 1);
-    assert_eq!(registry.operate(protect(Some(0.5))).expect("applies").len(), 1, "readers see another view");
+    assert_eq!(
+        registry.operate(protect(Some(0.5))).expect("applies").len(),
+        1,
+        "readers see another view"
+    );
     assert_eq!(healthy(&mut registry), 2);
-    registry.register("a", "s", Published::Batch([unhealthy(1), unhealthy(2)].into()));
+    registry.register(
+        "a",
+        "s",
+        Published::Batch([unhealthy(1), unhealthy(2)].into()),
+    );
     registry.operate(protect(Some(0.0))).expect("applies");
-    assert_eq!(healthy(&mut registry), 2, "a threshold of 0 protects when none is healthy");
+    assert_eq!(
+        healthy(&mut registry),
+        2,
+        "a threshold of 0 protects when none is healthy"
+    );
     registry.operate(protect(None)).expect("applies");
     assert_eq!(healthy(&mut registry), 0);
 }
@@ -261,7 +420,10 @@ fn a_service_without_publishers_leaves_the_lists_after_its_time() {
     registry.deregister("a", "s").expect("the client is there");
     registry.now = Tick(59_999);
     registry.change(Registry::expire);
-    assert_eq!(registry.registry.views().names(&key(""), 1, 9), (1, vec!["s".into()]));
+    assert_eq!(
+        registry.registry.views().names(&key(""), 1, 9),
+        (1, vec!["s".into()])
+    );
     registry.now = Tick(60_000);
     let changes = registry.change(Registry::expire);
     assert_eq!(changes.len(), 1, "forgotten: {changes:?}");
@@ -274,14 +436,19 @@ fn a_subscription_neither_lists_a_service_nor_is_lost_with_it() {
     for client in ["a", "b"] {
         registry.connect(client);
     }
-    registry.subscribe("b", "s", "").expect("the client is there");
+    registry
+        .subscribe("b", "s", "")
+        .expect("the client is there");
     assert_eq!(registry.registry.views().names(&key(""), 1, 9).0, 0);
     registry.register("a", "s", one(1));
     registry.disconnect("a");
     registry.now = Tick(60_000);
     registry.change(Registry::expire);
     let number = registry.registry.find(&key("s")).expect("still wanted");
-    assert_eq!(registry.registry.count_subscribers(Topic::Service(number)), 1);
+    assert_eq!(
+        registry.registry.count_subscribers(Topic::Service(number)),
+        1
+    );
 }
 
 #[test]
@@ -294,16 +461,30 @@ fn a_large_client_is_removed_in_batches_and_is_not_found_meanwhile() {
         registry.register("a", &format!("s{number}"), one(1));
     }
     registry.disconnect("a");
-    assert_eq!(registry.registry.size().instances, many, "this takes no time, whatever the client has");
+    assert_eq!(
+        registry.registry.size().instances,
+        many,
+        "this takes no time, whatever the client has"
+    );
     assert!(registry.registry.client_no(&"a".into()).is_none());
-    assert_eq!(registry.registry.next_due(), Some(Tick(0)), "they are removed at once, some at a time");
+    assert_eq!(
+        registry.registry.next_due(),
+        Some(Tick(0)),
+        "they are removed at once, some at a time"
+    );
     // The client may even reconnect before all its old data is removed.
     registry.connect("a");
     registry.register("a", "s0", one(2));
     while registry.registry.next_due() == Some(Tick(0)) {
         registry.change(Registry::expire);
     }
-    assert_eq!((registry.registry.size().instances, registry.registry.size().clients), (1, 2));
+    assert_eq!(
+        (
+            registry.registry.size().instances,
+            registry.registry.size().clients
+        ),
+        (1, 2)
+    );
 }
 
 #[test]
@@ -312,12 +493,24 @@ fn timestamps_grow_only_when_the_view_changes() {
     registry.connect("a");
     registry.register("a", "s", one(1));
     let number = registry.registry.find(&key("s")).expect("there");
-    let stamp = |registry: &mut Checked, above| registry.registry.stamp(number, above, |floor| floor.max(1_000));
+    let stamp = |registry: &mut Checked, above| {
+        registry
+            .registry
+            .stamp(number, above, |floor| floor.max(1_000))
+    };
     assert_eq!(stamp(&mut registry, None), 1_000);
-    assert_eq!(stamp(&mut registry, None), 1_000, "the same view may carry the same stamp");
+    assert_eq!(
+        stamp(&mut registry, None),
+        1_000,
+        "the same view may carry the same stamp"
+    );
     registry.register("a", "s", one(2));
     assert_eq!(stamp(&mut registry, None), 1_001);
-    assert_eq!(stamp(&mut registry, Some(1_001)), 1_002, "a push is always newer than the one before");
+    assert_eq!(
+        stamp(&mut registry, Some(1_001)),
+        1_002,
+        "a push is always newer than the one before"
+    );
     assert_eq!(stamp(&mut registry, None), 1_002);
 }
 
@@ -423,15 +616,24 @@ proptest! {
 #[test]
 fn the_memory_of_a_connection_is_limited() {
     let mut registry = Checked::new();
-    registry.registry = Registry::new(RegistryLimits { client: 10_000, ..LIMITS });
+    registry.registry = Registry::new(RegistryLimits {
+        client: 10_000,
+        ..LIMITS
+    });
     let client = "7_10.0.0.1_80";
     registry.connect(client);
     let content = |bytes: usize| {
-        let metadata = [("k".into(), "v".repeat(bytes).into())].into_iter().collect();
-        Published::One(Instance { metadata, ..instance(1) })
+        let metadata = [("k".into(), "v".repeat(bytes).into())]
+            .into_iter()
+            .collect();
+        Published::One(Instance {
+            metadata,
+            ..instance(1)
+        })
     };
-    let register =
-        |registry: &mut Checked, service, bytes| registry.try_register(&client.into(), service, content(bytes));
+    let register = |registry: &mut Checked, service, bytes| {
+        registry.try_register(&client.into(), service, content(bytes))
+    };
     let refused = Err(RegistryError::NoRoom(10_000));
     register(&mut registry, "a", 8_000).expect("there is room");
     assert_eq!(register(&mut registry, "b", 8_000), refused);
@@ -439,7 +641,11 @@ fn the_memory_of_a_connection_is_limited() {
     assert_eq!(registry.subscribe(client, "c", &"c".repeat(1_000)), refused);
     register(&mut registry, "a", 10).expect("less is always taken");
     register(&mut registry, "b", 6_000).expect("there is room again");
-    registry.subscribe(client, "c", &"c".repeat(1_000)).expect("there is room");
+    registry
+        .subscribe(client, "c", &"c".repeat(1_000))
+        .expect("there is room");
     let other = ClientId::address("10.0.0.1", 80);
-    registry.try_register(&other, "d", content(12_000)).expect("one instance is not limited here");
+    registry
+        .try_register(&other, "d", content(12_000))
+        .expect("one instance is not limited here");
 }

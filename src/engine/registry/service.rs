@@ -1,7 +1,8 @@
-//! A service: who publishes and who subscribes (Nacos `Service` with `ClientServiceIndexesManager`).
+//! A service: who publishes and who subscribes (Nacos `Service` with
+//! `ClientServiceIndexesManager`).
 //!
-//! The node changes a service in place. Readers on any thread take a [`ServiceView`], which never changes. Taking one
-//! copies a few pointers, and a later change copies only what it touches.
+//! The node changes a service in place. Readers on any thread take a [`ServiceView`], which never
+//! changes. Taking one copies a few pointers, and a later change copies only what it touches.
 
 use std::{
     num::NonZeroU32,
@@ -15,14 +16,14 @@ use compact_str::CompactString;
 use imbl::OrdMap;
 use parking_lot::{Mutex, MutexGuard};
 use roster_model::{
-    Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey, SteadyTime,
-    Tick,
+    Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication,
+    ServiceKey, SteadyTime, Tick,
 };
 use roster_wire::Compression;
 
 use crate::registry::{
-    Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, failover::ServedSites,
-    health_status::HashedStatus, record::ServiceRecord,
+    Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry,
+    failover::ServedSites, health_status::HashedStatus, record::ServiceRecord,
 };
 
 /// Number of a service. The registry reuses it when the service is removed.
@@ -30,7 +31,8 @@ use crate::registry::{
 pub struct ServiceNo(NonZeroU32);
 
 impl ServiceNo {
-    /// The number of the service at this index of the table. It is one higher, so that it is never zero.
+    /// The number of the service at this index of the table. It is one higher, so that it is never
+    /// zero.
     pub(super) fn of(slot: usize) -> Self {
         let number = u32::try_from(slot + 1).ok().and_then(NonZeroU32::new);
         Self(number.expect("fewer than 2^32 services"))
@@ -51,7 +53,8 @@ pub struct Subscriber {
     pub filter: ClusterFilter,
     /// How a client describes itself with each poll. A connection does that once for all services.
     pub attributes: Option<Box<Attributes>>,
-    /// What its stream of pushes accepts, so that its lists are compressed before they reach the stream.
+    /// What its stream of pushes accepts, so that its lists are compressed before they reach the
+    /// stream.
     pub compression: Compression,
 }
 
@@ -75,13 +78,18 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// The SDK and application that the client named in this subscription, or else those of its connection.
+    /// The SDK and application that the client named in this subscription, or else those of its
+    /// connection.
     pub fn attributes(&self) -> &Attributes {
-        self.subscriber.attributes.as_deref().unwrap_or(self.client.attributes())
+        self.subscriber
+            .attributes
+            .as_deref()
+            .unwrap_or(self.client.attributes())
     }
 }
 
-/// One client, and what it publishes for one service. A client has at most one publication for each service.
+/// One client, and what it publishes for one service. A client has at most one publication for each
+/// service.
 #[derive(Clone, Debug)]
 pub struct Publisher {
     /// The client.
@@ -90,7 +98,8 @@ pub struct Publisher {
     pub publication: Publication,
 }
 
-/// There is one for each publication. Without the weak count of std's `Arc` it fits into 128 bytes, and not into 160.
+/// There is one for each publication. Without the weak count of std's `Arc` it fits into 128 bytes,
+/// and not into 160.
 pub type SharedPublisher = triomphe::Arc<Publisher>;
 
 const _: () = assert!(size_of::<usize>() + size_of::<Publisher>() <= 128);
@@ -101,11 +110,18 @@ impl Publisher {
         self.publication.content.instances()
     }
 
-    /// The precedence among publishers of the same address: lists show the greatest, on all nodes alike. A direct
-    /// registration outranks an import, the own site outranks a linked site, and then the later registration wins.
+    /// The precedence among publishers of the same address: lists show the greatest, on all nodes
+    /// alike. A direct registration outranks an import, the own site outranks a linked site, and
+    /// then the later registration wins.
     pub(crate) fn order(&self) -> (bool, bool, SteadyTime, HybridTime, &ClientId) {
         let id = &self.client.id;
-        (id.origin().is_none(), id.site().is_none(), self.publication.rank, self.publication.published, id)
+        (
+            id.origin().is_none(),
+            id.site().is_none(),
+            self.publication.rank,
+            self.publication.published,
+            id,
+        )
     }
 }
 
@@ -118,25 +134,41 @@ pub struct Service {
     view: Mutex<ServiceView>,
     /// Its encoded lists. Only readers take this lock.
     pub(super) cached: Mutex<Option<Box<CacheEntry>>>,
-    /// Until when somebody may use a list that was read without a subscription, see [`Service::note_read`].
+    /// Until when somebody may use a list that was read without a subscription, see
+    /// [`Service::note_read`].
     read_until: AtomicU64,
 }
 
 impl Service {
     /// An empty, unlisted service. The timestamps (`lastRefTime`) of its lists start at `stamp`.
-    pub(super) fn new(number: ServiceNo, key: Arc<ServiceKey>, revision: HybridTime, stamp: Millis) -> Self {
-        let view = ServiceView { revision, stamp, ..ServiceView::empty() };
-        Self { key, number, view: Mutex::new(view), cached: Mutex::default(), read_until: AtomicU64::new(0) }
+    pub(super) fn new(
+        number: ServiceNo,
+        key: Arc<ServiceKey>,
+        revision: HybridTime,
+        stamp: Millis,
+    ) -> Self {
+        let view = ServiceView {
+            revision,
+            stamp,
+            ..ServiceView::empty()
+        };
+        Self {
+            key,
+            number,
+            view: Mutex::new(view),
+            cached: Mutex::default(),
+            read_until: AtomicU64::new(0),
+        }
     }
 
-    /// Records that a client without a subscription may use the list until `until`, so that a drain can wait for it.
-    /// Call it before reading the list.
+    /// Records that a client without a subscription may use the list until `until`, so that a drain
+    /// can wait for it. Call it before reading the list.
     pub fn note_read(&self, until: Tick) {
         self.read_until.fetch_max(until.0, Ordering::Relaxed);
     }
 
-    /// Until when clients without a subscription may still use a list that they read, so a drain must wait. It is the
-    /// greatest time given to [`Service::note_read`], or zero.
+    /// Until when clients without a subscription may still use a list that they read, so a drain
+    /// must wait. It is the greatest time given to [`Service::note_read`], or zero.
     pub fn read_until(&self) -> Tick {
         Tick(self.read_until.load(Ordering::Relaxed))
     }
@@ -152,7 +184,8 @@ impl Service {
         (self, view)
     }
 
-    /// Locks the current state of the service. Hold the guard only briefly, and lock nothing but the history meanwhile.
+    /// Locks the current state of the service. Hold the guard only briefly, and lock nothing but
+    /// the history meanwhile.
     pub(super) fn lock(&self) -> MutexGuard<'_, ServiceView> {
         self.view.lock()
     }
@@ -169,17 +202,19 @@ pub struct ServiceView {
     pub subscribers: OrdMap<ClientNo, Arc<Subscription>>,
     /// How many instances are published. Lists may not show all of them.
     pub instances: usize,
-    /// The sum of the weights of its publications, which tells how much work its whole list is to encode. An instance
-    /// counts as 1, or as its KiB if it has much metadata.
+    /// The sum of the weights of its publications, which tells how much work its whole list is to
+    /// encode. An instance counts as 1, or as its KiB if it has much metadata.
     pub(crate) weight: usize,
-    /// How many publications are imported, and how many of those from other sites. Each has one instance.
+    /// How many publications are imported, and how many of those from other sites. Each has one
+    /// instance.
     pub(super) imports: u32,
     pub(super) site_imports: u32,
     /// Whether lists of services show it: from its first instance until it had none for a while.
     pub listed: bool,
     /// Whether its instances are ephemeral.
     pub ephemeral: bool,
-    /// Whether the next direct registration decides `ephemeral`, because the last instances were all imported.
+    /// Whether the next direct registration decides `ephemeral`, because the last instances were
+    /// all imported.
     pub(super) takes_any_kind: bool,
     /// The greatest stamp of its lists so far.
     stamp: Millis,
@@ -201,44 +236,68 @@ impl ServiceView {
     /// The view of an unlisted, ephemeral service without publishers, subscribers or settings.
     pub fn empty() -> Self {
         // Its list has the same stamp as that of a service that does not exist.
-        Self { ephemeral: true, is_stamped: true, ..Self::default() }
+        Self {
+            ephemeral: true,
+            is_stamped: true,
+            ..Self::default()
+        }
     }
 
-    /// Gives the service a new revision after a change that readers can see. Its next list gets a greater timestamp.
+    /// Gives the service a new revision after a change that readers can see. Its next list gets a
+    /// greater timestamp.
     pub(super) fn changed(&mut self, revision: HybridTime) {
         self.revision = revision;
         self.is_stamped = false;
     }
 
-    /// The lowest timestamp (`lastRefTime`) for the next list: that of the last list, plus one if the service has
-    /// changed since.
+    /// The lowest timestamp (`lastRefTime`) for the next list: that of the last list, plus one if
+    /// the service has changed since.
     pub(super) fn least_stamp(&self) -> Millis {
-        if self.is_stamped { self.stamp } else { self.stamp + 1 }
+        if self.is_stamped {
+            self.stamp
+        } else {
+            self.stamp + 1
+        }
     }
 
-    /// Issues the timestamp (`lastRefTime`) for a list, greater than `above`. Different revisions never share a
-    /// timestamp. `clock` must return a hybrid time that is not below its argument.
-    pub(super) fn next_stamp(&mut self, above: Option<Millis>, clock: impl FnOnce(Millis) -> Millis) -> Millis {
+    /// Issues the timestamp (`lastRefTime`) for a list, greater than `above`. Different revisions
+    /// never share a timestamp. `clock` must return a hybrid time that is not below its argument.
+    pub(super) fn next_stamp(
+        &mut self,
+        above: Option<Millis>,
+        clock: impl FnOnce(Millis) -> Millis,
+    ) -> Millis {
         let stamp = clock(self.least_stamp().max(above.map_or(0, |above| above + 1)));
         self.stamp = self.stamp.max(stamp);
         self.is_stamped = true;
         stamp
     }
 
-    /// Sets a client's publication, or removes it for `None`, and updates the counts and the address index, but not the
-    /// revision. Returns the previous publication.
-    pub(super) fn replace(&mut self, client: ClientNo, publisher: Option<&SharedPublisher>) -> Option<SharedPublisher> {
+    /// Sets a client's publication, or removes it for `None`, and updates the counts and the
+    /// address index, but not the revision. Returns the previous publication.
+    pub(super) fn replace(
+        &mut self,
+        client: ClientNo,
+        publisher: Option<&SharedPublisher>,
+    ) -> Option<SharedPublisher> {
         let replaced = match publisher {
             Some(publisher) => self.publications.insert(client, publisher.clone()),
             None => self.publications.remove(&client),
         };
-        let [before, now] = [replaced.as_ref(), publisher].map(|one| one.map_or(&[][..], |one| one.instances()));
+        let [before, now] =
+            [replaced.as_ref(), publisher].map(|one| one.map_or(&[][..], |one| one.instances()));
         self.instances = self.instances + now.len() - before.len();
-        let weight = |one: Option<&SharedPublisher>| one.map_or(0, |one| one.publication.content.weight());
+        let weight =
+            |one: Option<&SharedPublisher>| one.map_or(0, |one| one.publication.content.weight());
         self.weight = self.weight + weight(publisher) - weight(replaced.as_ref());
         self.index(client, before, now);
-        if let Some(id) = publisher.or(replaced.as_ref()).map(|one| &one.client.id).filter(|id| id.origin().is_some()) {
-            let counted = |count| count + u32::from(publisher.is_some()) - u32::from(replaced.is_some());
+        if let Some(id) = publisher
+            .or(replaced.as_ref())
+            .map(|one| &one.client.id)
+            .filter(|id| id.origin().is_some())
+        {
+            let counted =
+                |count| count + u32::from(publisher.is_some()) - u32::from(replaced.is_some());
             self.imports = counted(self.imports);
             if id.site().is_some() {
                 self.site_imports = counted(self.site_imports);
@@ -247,22 +306,30 @@ impl ServiceView {
         replaced
     }
 
-    /// The number of ephemeral instances that are imported from `origin`, or for `None` registered in this cluster.
+    /// The number of ephemeral instances that are imported from `origin`, or for `None` registered
+    /// in this cluster.
     pub fn ephemeral_instances_from(&self, origin: Option<&str>) -> usize {
-        let from_there = self.publications.values().filter(|by| by.client.id.origin() == origin);
-        from_there.filter(|by| !by.client.id.is_persistent()).map(|by| by.instances().len()).sum()
+        let from_there = self
+            .publications
+            .values()
+            .filter(|by| by.client.id.origin() == origin);
+        from_there
+            .filter(|by| !by.client.id.is_persistent())
+            .map(|by| by.instances().len())
+            .sum()
     }
 
-    /// The number of published instances, without those imported from linked sites. Other imports count.
+    /// The number of published instances, without those imported from linked sites. Other imports
+    /// count.
     pub fn local_instances(&self) -> usize {
         self.instances - self.site_imports as usize
     }
 
-    /// Returns whether the service is ephemeral after a change of its publications, for the caller to store, and
-    /// updates `takes_any_kind`. `added` is the new publisher, if any.
+    /// Returns whether the service is ephemeral after a change of its publications, for the caller
+    /// to store, and updates `takes_any_kind`. `added` is the new publisher, if any.
     ///
-    /// The first direct registration decides, not an import, so that all nodes agree in whatever order they received
-    /// settings, imports and registrations.
+    /// The first direct registration decides, not an import, so that all nodes agree in whatever
+    /// order they received settings, imports and registrations.
     pub(super) fn follow_kind(&mut self, added: Option<&ClientId>) -> bool {
         let direct = self.publications.len() - self.imports as usize;
         match added.filter(|client| direct == 1 && client.origin().is_none()) {
@@ -277,8 +344,12 @@ impl ServiceView {
         }
     }
 
-    /// Whether the service can be removed: it is unlisted, and has no settings, publications or subscribers.
+    /// Whether the service can be removed: it is unlisted, and has no settings, publications or
+    /// subscribers.
     pub(super) fn is_unused(&self) -> bool {
-        !self.listed && self.record.is_none() && self.publications.is_empty() && self.subscribers.is_empty()
+        !self.listed
+            && self.record.is_none()
+            && self.publications.is_empty()
+            && self.subscribers.is_empty()
     }
 }

@@ -7,8 +7,9 @@ use roster_model::{ClientId, RegistryError, ServiceKey};
 use crate::registry::{Change, ClientNo, Registry, ServiceNo, Subscriber, Subscription};
 
 impl Registry {
-    /// Subscribes a client to a service, replacing its earlier subscription, and returns the numbers of both. Creates
-    /// an unlisted service if necessary. Fails if the client is disconnected, or would exceed its memory limit.
+    /// Subscribes a client to a service, replacing its earlier subscription, and returns the
+    /// numbers of both. Creates an unlisted service if necessary. Fails if the client is
+    /// disconnected, or would exceed its memory limit.
     pub(crate) fn subscribe(
         &mut self,
         client: &ClientId,
@@ -16,28 +17,51 @@ impl Registry {
         subscriber: Subscriber,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
         let number = self.connected(client)?;
-        let known = self.find(service).and_then(|service| self.subscriber(service, number));
-        self.check_room(number, subscriber.bytes(), known.map_or(0, |known| known.subscriber.bytes()))?;
+        let known = self
+            .find(service)
+            .and_then(|service| self.subscriber(service, number));
+        self.check_room(
+            number,
+            subscriber.bytes(),
+            known.map_or(0, |known| known.subscriber.bytes()),
+        )?;
         let service = self.find_or_create(service);
         let client = self.shared_client(number);
         let bytes = subscriber.bytes();
-        let subscription = Arc::new(Subscription { client: client.clone(), subscriber });
-        let replaced = self.service(service).lock().subscribers.insert(number, subscription);
+        let subscription = Arc::new(Subscription {
+            client: client.clone(),
+            subscriber,
+        });
+        let replaced = self
+            .service(service)
+            .lock()
+            .subscribers
+            .insert(number, subscription);
         let mut activity = client.lock();
         activity.kept += bytes;
-        activity.kept -= replaced.as_ref().map_or(0, |replaced| replaced.subscriber.bytes());
+        activity.kept -= replaced
+            .as_ref()
+            .map_or(0, |replaced| replaced.subscriber.bytes());
         let is_first = activity.subscribes.is_empty();
         activity.subscribes.insert(service);
         drop(activity);
         if is_first {
-            self.views.change().subscribers.insert(client.id.clone(), client);
+            self.views
+                .change()
+                .subscribers
+                .insert(client.id.clone(), client);
         }
         self.size.subscribers += usize::from(replaced.is_none());
-        self.changes.events.push(Change::ClientSubscribed { service, client: number, first: replaced.is_none() });
+        self.changes.events.push(Change::ClientSubscribed {
+            service,
+            client: number,
+            first: replaced.is_none(),
+        });
         Ok((service, number))
     }
 
-    /// Ends the subscription of a client to a service, if there is one. Also removes the service if that is now unused.
+    /// Ends the subscription of a client to a service, if there is one. Also removes the service if
+    /// that is now unused.
     pub(crate) fn unsubscribe(&mut self, service: ServiceNo, client: ClientNo) {
         let subscribed = self.client(client).lock().subscribes.remove(service);
         if subscribed {
@@ -45,23 +69,35 @@ impl Registry {
         }
     }
 
-    /// Removes a subscription from its service, after the caller has removed it from the client. Also removes the
-    /// service if that is now unused.
+    /// Removes a subscription from its service, after the caller has removed it from the client.
+    /// Also removes the service if that is now unused.
     pub(super) fn forget_subscriber(&mut self, service: ServiceNo, client: ClientNo) {
         let removed = self.service(service).lock().subscribers.remove(&client);
         let removed = removed.expect("the index agrees with the client");
         removed.client.lock().kept -= removed.subscriber.bytes();
         self.size.subscribers -= 1;
-        self.changes.events.push(Change::ClientUnsubscribed { service, client });
+        self.changes
+            .events
+            .push(Change::ClientUnsubscribed { service, client });
         self.forget_if_unused(service);
     }
 
-    /// Fails if keeping `more` bytes in place of `instead_of` would make a connection grow beyond its memory limit.
-    /// Reserves nothing. Clients that are identified by their address have no limit.
-    pub(super) fn check_room(&self, client: ClientNo, more: usize, instead_of: usize) -> Result<(), RegistryError> {
+    /// Fails if keeping `more` bytes in place of `instead_of` would make a connection grow beyond
+    /// its memory limit. Reserves nothing. Clients that are identified by their address have no
+    /// limit.
+    pub(super) fn check_room(
+        &self,
+        client: ClientNo,
+        more: usize,
+        instead_of: usize,
+    ) -> Result<(), RegistryError> {
         let client = self.client(client);
         let kept = client.lock().kept + more - instead_of;
         let full = more > instead_of && kept > self.limits.client && !client.id.is_address();
-        if full { Err(RegistryError::NoRoom(self.limits.client)) } else { Ok(()) }
+        if full {
+            Err(RegistryError::NoRoom(self.limits.client))
+        } else {
+            Ok(())
+        }
     }
 }

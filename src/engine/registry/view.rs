@@ -1,4 +1,5 @@
-//! What readers see of one service (Nacos `ServiceStorage` and `ServiceUtil.selectInstancesWithHealthyProtection`).
+//! What readers see of one service (Nacos `ServiceStorage` and
+//! `ServiceUtil.selectInstancesWithHealthyProtection`).
 
 use std::{
     borrow::Cow,
@@ -7,7 +8,8 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::{
-    Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, HybridTime, Instance, ServiceMetadata,
+    Address, ClientId, ClusterFilter, ClusterMetadata, HealthStatus, HybridTime, Instance,
+    ServiceMetadata,
 };
 
 use crate::{
@@ -64,16 +66,18 @@ pub struct ServiceDetail {
 }
 
 impl ServiceView {
-    /// The instances with their publishers, sorted by address, with overrides and probe results applied. Includes
-    /// disabled and unhealthy ones, but not those of unused standby sites. Each address appears once, from the
-    /// publisher with the highest precedence: the C# SDK throws on duplicates.
+    /// The instances with their publishers, sorted by address, with overrides and probe results
+    /// applied. Includes disabled and unhealthy ones, but not those of unused standby sites. Each
+    /// address appears once, from the publisher with the highest precedence: the C# SDK throws on
+    /// duplicates.
     pub fn visible(&self) -> impl Iterator<Item = (&ClientId, Cow<'_, Instance>)> {
         let newest = self.newest().into_values();
         newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
     }
 
-    /// The instances that are healthy by heartbeats and probes, one for each address, each with the time of its
-    /// registration. Overrides are not applied. Disabled instances are included, and those of linked sites are not.
+    /// The instances that are healthy by heartbeats and probes, one for each address, each with the
+    /// time of its registration. Overrides are not applied. Disabled instances are included, and
+    /// those of linked sites are not.
     pub fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
         let healthy = self.newest().into_values().filter(|(publisher, instance)| {
             publisher.client.id.site().is_none() && self.is_healthy(publisher, instance)
@@ -86,11 +90,15 @@ impl ServiceView {
         !self.statuses.is_empty()
     }
 
-    /// For each address, the instance of the publisher with the highest [`Publisher::order`], without overrides. Unused
-    /// standby sites are left out.
+    /// For each address, the instance of the publisher with the highest [`Publisher::order`],
+    /// without overrides. Unused standby sites are left out.
     fn newest(&self) -> BTreeMap<InstanceAddress<'_>, (&Publisher, &Instance)> {
         let mut newest: BTreeMap<_, (&Publisher, &Instance)> = BTreeMap::new();
-        for publisher in self.publications.values().filter(|publisher| self.sites.shows(&publisher.client.id)) {
+        for publisher in self
+            .publications
+            .values()
+            .filter(|publisher| self.sites.shows(&publisher.client.id))
+        {
             steps::count(publisher.instances().len());
             for instance in publisher.instances() {
                 // Within one batch the later one counts.
@@ -105,36 +113,46 @@ impl ServiceView {
         newest
     }
 
-    /// The last health change that probes found for the visible instance at an address. `None` if there is no such
-    /// instance, or probes never changed its health.
+    /// The last health change that probes found for the visible instance at an address. `None` if
+    /// there is no such instance, or probes never changed its health.
     pub fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
         let (publisher, instance) = self.newest_at(address)?;
         self.status(publisher.client.number, instance)
     }
 
-    /// The instance that readers see at an address, with its publisher. If a batch repeats the address, its last
-    /// instance counts.
+    /// The instance that readers see at an address, with its publisher. If a batch repeats the
+    /// address, its last instance counts.
     fn newest_at<'a>(&'a self, address: &'a Address) -> Option<(&'a Publisher, &'a Instance)> {
         self.at(address.parts())
             .filter(|(publisher, _)| self.sites.shows(&publisher.client.id))
             .max_by_key(|(publisher, _)| publisher.order())
     }
 
-    /// The client and publication whose instance readers see at an address. If several clients publish the address, it
-    /// is the one with the highest precedence. Unused standby sites do not count.
+    /// The client and publication whose instance readers see at an address. If several clients
+    /// publish the address, it is the one with the highest precedence. Unused standby sites do not
+    /// count.
     pub fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
         self.newest_at(address).map(|(publisher, _)| publisher)
     }
 
-    /// A copy of the visible instance at an address, even a disabled one, with overrides and probe results applied, and
-    /// the id of its publisher.
+    /// A copy of the visible instance at an address, even a disabled one, with overrides and probe
+    /// results applied, and the id of its publisher.
     pub fn instance(&self, address: &Address) -> Option<(ClientId, Instance)> {
-        self.newest_at(address)
-            .map(|(publisher, instance)| (publisher.client.id.clone(), self.shown(publisher, instance).into_owned()))
+        self.newest_at(address).map(|(publisher, instance)| {
+            (
+                publisher.client.id.clone(),
+                self.shown(publisher, instance).into_owned(),
+            )
+        })
     }
 
-    /// The instance as readers see it: with its override, drain and probe result applied. Borrowed if none applies.
-    pub(super) fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
+    /// The instance as readers see it: with its override, drain and probe result applied. Borrowed
+    /// if none applies.
+    pub(super) fn shown<'a>(
+        &'a self,
+        publisher: &Publisher,
+        instance: &'a Instance,
+    ) -> Cow<'a, Instance> {
         let mut shown = Cow::Borrowed(instance);
         if let Some(set) = self.override_of(instance) {
             set.apply(shown.to_mut(), publisher.publication.published);
@@ -148,7 +166,10 @@ impl ServiceView {
 
     /// Counts the visible instances, the healthy ones and their clusters, for lists of services.
     pub fn summary(&self) -> ServiceSummary {
-        let mut summary = ServiceSummary { threshold: self.threshold(), ..ServiceSummary::default() };
+        let mut summary = ServiceSummary {
+            threshold: self.threshold(),
+            ..ServiceSummary::default()
+        };
         let mut clusters = BTreeSet::new();
         for (_, instance) in self.visible() {
             summary.instances += 1;
@@ -161,42 +182,65 @@ impl ServiceView {
         summary
     }
 
-    /// The protection threshold, if one is set: when the healthy share of a list is at or below it, all instances are
-    /// shown as healthy.
+    /// The protection threshold, if one is set: when the healthy share of a list is at or below it,
+    /// all instances are shown as healthy.
     pub(super) fn threshold(&self) -> Option<f64> {
         self.record.as_ref()?.metadata.protect_threshold
     }
 
-    /// The kind and the settings of the service, with the settings of each cluster that has a visible instance.
+    /// The kind and the settings of the service, with the settings of each cluster that has a
+    /// visible instance.
     pub fn detail(&self) -> ServiceDetail {
         let record = self.record.as_deref();
-        let names: BTreeSet<CompactString> = self.visible().map(|(_, instance)| instance.cluster.clone()).collect();
+        let names: BTreeSet<CompactString> = self
+            .visible()
+            .map(|(_, instance)| instance.cluster.clone())
+            .collect();
         ServiceDetail {
             ephemeral: self.ephemeral,
-            metadata: record.map(|record| record.metadata.clone()).unwrap_or_default(),
-            clusters: names.into_iter().map(|name| (name.clone(), self.settings(&name))).collect(),
+            metadata: record
+                .map(|record| record.metadata.clone())
+                .unwrap_or_default(),
+            clusters: names
+                .into_iter()
+                .map(|name| (name.clone(), self.settings(&name)))
+                .collect(),
         }
     }
 
     /// All subscriptions to the service, sorted by the address of the client.
     pub fn subscriptions(&self) -> Vec<&Subscription> {
-        let mut all: Vec<&Subscription> = self.subscribers.values().map(|subscription| &**subscription).collect();
-        all.sort_by(|a, b| (a.client.id.host_port(), &a.client.id).cmp(&(b.client.id.host_port(), &b.client.id)));
+        let mut all: Vec<&Subscription> = self
+            .subscribers
+            .values()
+            .map(|subscription| &**subscription)
+            .collect();
+        all.sort_by(|a, b| {
+            (a.client.id.host_port(), &a.client.id).cmp(&(b.client.id.host_port(), &b.client.id))
+        });
         all
     }
 
-    /// The instances that clients should call: enabled, at the site in use, with a positive weight, and healthy. Once
-    /// the protection threshold is reached, unhealthy ones are included too.
+    /// The instances that clients should call: enabled, at the site in use, with a positive weight,
+    /// and healthy. Once the protection threshold is reached, unhealthy ones are included too.
     pub fn callable(&self) -> Vec<Cow<'_, Instance>> {
-        let mut shown: Vec<_> = self.visible().map(|(_, instance)| instance).filter(|one| self.serves(one)).collect();
-        let protected = is_protected(self.threshold(), shown.iter().filter(|one| one.healthy).count(), shown.len());
+        let mut shown: Vec<_> = self
+            .visible()
+            .map(|(_, instance)| instance)
+            .filter(|one| self.serves(one))
+            .collect();
+        let protected = is_protected(
+            self.threshold(),
+            shown.iter().filter(|one| one.healthy).count(),
+            shown.len(),
+        );
         shown.retain(|instance| (instance.healthy || protected) && instance.weight > 0.0);
         shown
     }
 }
 
-/// Whether the share `healthy / all` is at or below the protection threshold, so that all instances count as healthy.
-/// False without a threshold, and for an empty list.
+/// Whether the share `healthy / all` is at or below the protection threshold, so that all instances
+/// count as healthy. False without a threshold, and for an empty list.
 pub(super) fn is_protected(threshold: Option<f64>, healthy: usize, all: usize) -> bool {
     threshold.is_some_and(|threshold| all > 0 && healthy as f64 / all as f64 <= threshold)
 }

@@ -1,7 +1,8 @@
 //! Concurrent read access to the registry, without the node's lock.
 //!
-//! The node changes services and clients in place, and an index when one is added or removed. Each lock is held for a
-//! few steps only. Lock the index first, then one service or client. The history comes last.
+//! The node changes services and clients in place, and an index when one is added or removed. Each
+//! lock is held for a few steps only. Lock the index first, then one service or client. The history
+//! comes last.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +14,13 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use roster_model::{
-    Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published, ServiceKey, Tick, WatchedName,
+    Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published,
+    ServiceKey, Tick, WatchedName,
 };
 
 use crate::registry::{
-    Client, ListenerTable, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
-    history::ChangeHistory, number_set::NumberSet,
+    Client, ListenerTable, Service, ServiceNo, ServiceView, StateHash, directory::Directory,
+    encodings::Encodings, history::ChangeHistory, number_set::NumberSet,
 };
 
 /// How many services or clients a scan reads at most before it releases the lock of the index.
@@ -47,20 +49,32 @@ pub(super) struct ViewIndex {
     pub(super) subscribers: BTreeMap<ClientId, Arc<Client>>,
     /// Services that lists do not show. Most of them exist because somebody subscribes to them.
     unlisted: BTreeSet<ServiceNo>,
-    /// The greatest stamp of a list of a service that does not exist. The first list of a new service is newer.
+    /// The greatest stamp of a list of a service that does not exist. The first list of a new
+    /// service is newer.
     absent_stamp: Mutex<Millis>,
 }
 
 impl ViewIndex {
-    /// The service with this number, or `None` if it was removed. Panics for a number that was never in use.
+    /// The service with this number, or `None` if it was removed. Panics for a number that was
+    /// never in use.
     pub(super) fn service(&self, number: ServiceNo) -> Option<&Arc<Service>> {
         self.services[number.slot()].as_ref()
     }
 
-    /// Adds an unlisted service. Its timestamps continue from those of the empty lists that clients got while it did
-    /// not exist.
-    pub(super) fn insert(&mut self, number: ServiceNo, key: &ServiceKey, revision: HybridTime) -> Arc<Service> {
-        let service = Arc::new(Service::new(number, Arc::new(key.clone()), revision, *self.absent_stamp.get_mut()));
+    /// Adds an unlisted service. Its timestamps continue from those of the empty lists that clients
+    /// got while it did not exist.
+    pub(super) fn insert(
+        &mut self,
+        number: ServiceNo,
+        key: &ServiceKey,
+        revision: HybridTime,
+    ) -> Arc<Service> {
+        let service = Arc::new(Service::new(
+            number,
+            Arc::new(key.clone()),
+            revision,
+            *self.absent_stamp.get_mut(),
+        ));
         let slot = number.slot();
         if self.services.len() <= slot {
             self.services.resize(slot + 1, None);
@@ -81,8 +95,8 @@ impl ViewIndex {
         }
     }
 
-    /// Removes a service. The empty lists that clients get from now on must not have older timestamps than its last
-    /// list, or clients would ignore them.
+    /// Removes a service. The empty lists that clients get from now on must not have older
+    /// timestamps than its last list, or clients would ignore them.
     pub(super) fn remove(&mut self, service: &Service) {
         let stamp = self.absent_stamp.get_mut();
         *stamp = service.lock().least_stamp().max(*stamp);
@@ -92,10 +106,18 @@ impl ViewIndex {
     }
 }
 
-/// At most `limit` clients whose ids follow that of `last`, sorted by id. `None` starts at the first.
-fn clients_after(all: &BTreeMap<ClientId, Arc<Client>>, last: Option<&Arc<Client>>, limit: usize) -> Vec<Arc<Client>> {
+/// At most `limit` clients whose ids follow that of `last`, sorted by id. `None` starts at the
+/// first.
+fn clients_after(
+    all: &BTreeMap<ClientId, Arc<Client>>,
+    last: Option<&Arc<Client>>,
+    limit: usize,
+) -> Vec<Arc<Client>> {
     let start = last.map_or(Bound::Unbounded, |last| Bound::Excluded(&last.id));
-    all.range((start, Bound::Unbounded)).take(limit).map(|(_, client)| client.clone()).collect()
+    all.range((start, Bound::Unbounded))
+        .take(limit)
+        .map(|(_, client)| client.clone())
+        .collect()
 }
 
 /// What a client does.
@@ -139,9 +161,9 @@ impl Views {
         self.index.read().directory.find(key).cloned()
     }
 
-    /// Looks up a service with its view, and atomically issues the timestamp (`lastRefTime`) for its list. An unknown
-    /// service gives `None`, with the timestamp for an empty list. `clock` must return a hybrid time that is not below
-    /// its argument.
+    /// Looks up a service with its view, and atomically issues the timestamp (`lastRefTime`) for
+    /// its list. An unknown service gives `None`, with the timestamp for an empty list. `clock`
+    /// must return a hybrid time that is not below its argument.
     pub(crate) fn stamped(
         &self,
         key: &ServiceKey,
@@ -158,55 +180,83 @@ impl Views {
         (None, *stamp)
     }
 
-    /// Scans the services after `after`, ordered by namespace, group and name, until `within` returns false. Services
-    /// that are added or removed during the scan may be missed.
+    /// Scans the services after `after`, ordered by namespace, group and name, until `within`
+    /// returns false. Services that are added or removed during the scan may be missed.
     pub(crate) fn services_behind(
         &self,
         after: ServiceKey,
         within: impl Fn(&ServiceKey) -> bool,
     ) -> impl Iterator<Item = Arc<Service>> {
         let all = self.walk(move |index, last: Option<&Arc<Service>>, limit| {
-            index.directory.behind(last.map_or(&after, |last| &last.key)).take(limit).cloned().collect()
+            index
+                .directory
+                .behind(last.map_or(&after, |last| &last.key))
+                .take(limit)
+                .cloned()
+                .collect()
         });
         all.take_while(move |service| within(&service.key))
     }
 
-    /// Scans the services of one namespace, or of all for `None`, in the order of their keys. Includes unlisted
-    /// services.
+    /// Scans the services of one namespace, or of all for `None`, in the order of their keys.
+    /// Includes unlisted services.
     pub fn services(&self, namespace: Option<&str>) -> impl Iterator<Item = Arc<Service>> {
-        let first = ServiceKey { namespace: namespace.unwrap_or_default().into(), ..ServiceKey::default() };
-        self.services_behind(first, move |key| namespace.is_none_or(|wanted| key.namespace == wanted))
+        let first = ServiceKey {
+            namespace: namespace.unwrap_or_default().into(),
+            ..ServiceKey::default()
+        };
+        self.services_behind(first, move |key| {
+            namespace.is_none_or(|wanted| key.namespace == wanted)
+        })
     }
 
-    /// The hash of all listed services with their instances, settings and health statuses. Nodes with the same data
-    /// have the same hash.
+    /// The hash of all listed services with their instances, settings and health statuses. Nodes
+    /// with the same data have the same hash.
     pub fn state(&self) -> StateHash {
         self.history.lock().hash
     }
 
-    /// Unlisted services with subscribers: somebody waits for them, but nobody publishes them. Checks only the first
-    /// `SCAN_BATCH` unlisted services, so some may be missing.
+    /// Unlisted services with subscribers: somebody waits for them, but nobody publishes them.
+    /// Checks only the first `SCAN_BATCH` unlisted services, so some may be missing.
     pub fn awaited(&self) -> Vec<Arc<Service>> {
         let index = self.index.read();
-        let some: Vec<_> =
-            index.unlisted.iter().take(SCAN_BATCH).filter_map(|number| index.service(*number)).cloned().collect();
+        let some: Vec<_> = index
+            .unlisted
+            .iter()
+            .take(SCAN_BATCH)
+            .filter_map(|number| index.service(*number))
+            .cloned()
+            .collect();
         drop(index);
-        some.into_iter().filter(|service| !service.lock().subscribers.is_empty()).collect()
+        some.into_iter()
+            .filter(|service| !service.lock().subscribers.is_empty())
+            .collect()
     }
 
-    /// The services with this name in any group and namespace, so that `roster doctor` can tell where a missing service
-    /// is registered instead. Searches at most `SCAN_BATCH` groups.
+    /// The services with this name in any group and namespace, so that `roster doctor` can tell
+    /// where a missing service is registered instead. Searches at most `SCAN_BATCH` groups.
     pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
-        self.index.read().directory.named(name, SCAN_BATCH).cloned().collect::<Vec<_>>().into_iter()
+        self.index
+            .read()
+            .directory
+            .named(name, SCAN_BATCH)
+            .cloned()
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 
-    /// The names of the services that have a publisher and match the pattern of a fuzzy watch, sorted by group and
-    /// name.
+    /// The names of the services that have a publisher and match the pattern of a fuzzy watch,
+    /// sorted by group and name.
     pub fn matching(&self, pattern: &NamePattern) -> impl Iterator<Item = WatchedName> {
         let group = pattern.group().unwrap_or_default();
-        let first = ServiceKey { namespace: pattern.namespace.clone(), group: group.into(), ..ServiceKey::default() };
+        let first = ServiceKey {
+            namespace: pattern.namespace.clone(),
+            group: group.into(),
+            ..ServiceKey::default()
+        };
         let within = |key: &ServiceKey| {
-            key.namespace == pattern.namespace && pattern.group().is_none_or(|group| key.group == group)
+            key.namespace == pattern.namespace
+                && pattern.group().is_none_or(|group| key.group == group)
         };
         let matching = self
             .services_behind(first, within)
@@ -216,32 +266,53 @@ impl Views {
             .map(|service| WatchedName::Service(service.key.clone()))
     }
 
-    /// The number of listed services in the namespace and group of `group`, and one page of `size` of their sorted
-    /// names. Pages count from 1, and 0 is taken as 1.
-    pub fn names(&self, group: &ServiceKey, page: usize, size: usize) -> (usize, Vec<CompactString>) {
-        // Not in the last line: the lock would be held while the names are looked up, and the node may ask for it
-        // meanwhile.
+    /// The number of listed services in the namespace and group of `group`, and one page of `size`
+    /// of their sorted names. Pages count from 1, and 0 is taken as 1.
+    pub fn names(
+        &self,
+        group: &ServiceKey,
+        page: usize,
+        size: usize,
+    ) -> (usize, Vec<CompactString>) {
+        // Not in the last line: the lock would be held while the names are looked up, and the node
+        // may ask for it meanwhile.
         let count = self.index.read().directory.listed(group);
-        let first = ServiceKey { name: CompactString::default(), ..group.clone() };
-        let within = |key: &ServiceKey| (&key.namespace, &key.group) == (&group.namespace, &group.group);
-        let listed = self.services_behind(first, within).filter(|service| service.lock().listed);
-        let page = listed.skip(page.saturating_sub(1).saturating_mul(size)).take(size);
-        (count, page.map(|service| service.key.name.clone()).collect())
+        let first = ServiceKey {
+            name: CompactString::default(),
+            ..group.clone()
+        };
+        let within =
+            |key: &ServiceKey| (&key.namespace, &key.group) == (&group.namespace, &group.group);
+        let listed = self
+            .services_behind(first, within)
+            .filter(|service| service.lock().listed);
+        let page = listed
+            .skip(page.saturating_sub(1).saturating_mul(size))
+            .take(size);
+        (
+            count,
+            page.map(|service| service.key.name.clone()).collect(),
+        )
     }
 
-    /// Scans all clients in the order of their ids. Clients that come or go during the scan may be missed.
+    /// Scans all clients in the order of their ids. Clients that come or go during the scan may be
+    /// missed.
     pub fn clients(&self) -> impl Iterator<Item = Arc<Client>> {
         self.walk(|index, last, limit| clients_after(&index.clients, last, limit))
     }
 
     /// Scans the clients that subscribe to at least one service, in the order of their ids.
     pub fn subscribers(&self) -> impl Iterator<Item = Arc<Client>> {
-        self.walk(|index, last, limit| clients_after(&index.subscribers, last, limit)).filter(|one| one.is_subscriber())
+        self.walk(|index, last, limit| clients_after(&index.subscribers, last, limit))
+            .filter(|one| one.is_subscriber())
     }
 
-    /// Scans the index in growing pages, and locks it for one page at a time so that writers do not wait long. `page`
-    /// gets the last item so far and the maximum number of items to return.
-    fn walk<T: Clone>(&self, page: impl Fn(&ViewIndex, Option<&T>, usize) -> Vec<T>) -> impl Iterator<Item = T> {
+    /// Scans the index in growing pages, and locks it for one page at a time so that writers do not
+    /// wait long. `page` gets the last item so far and the maximum number of items to return.
+    fn walk<T: Clone>(
+        &self,
+        page: impl Fn(&ViewIndex, Option<&T>, usize) -> Vec<T>,
+    ) -> impl Iterator<Item = T> {
         let mut last = None;
         let mut limit = 1;
         let pages = iter::from_fn(move || {
@@ -256,19 +327,35 @@ impl Views {
     /// Whether this node has any instance that was imported from `origin`, even a hidden one.
     pub fn has_imports(&self, origin: &str) -> bool {
         let first = ClientId::imported(origin, &Address::default());
-        self.index.read().clients.range(first..).find_map(|(id, _)| id.origin()) == Some(origin)
+        self.index
+            .read()
+            .clients
+            .range(first..)
+            .find_map(|(id, _)| id.origin())
+            == Some(origin)
     }
 
-    /// Whether the instance imported from `origin` at an address equals `wanted`. For `None`, whether no instance is
-    /// imported there. An importer uses this to find where the registry differs from the origin.
-    pub(crate) fn is_imported(&self, origin: &str, key: &ServiceKey, at: &Address, wanted: Option<&Instance>) -> bool {
-        let Some(service) = self.find(key) else { return wanted.is_none() };
+    /// Whether the instance imported from `origin` at an address equals `wanted`. For `None`,
+    /// whether no instance is imported there. An importer uses this to find where the registry
+    /// differs from the origin.
+    pub(crate) fn is_imported(
+        &self,
+        origin: &str,
+        key: &ServiceKey,
+        at: &Address,
+        wanted: Option<&Instance>,
+    ) -> bool {
+        let Some(service) = self.find(key) else {
+            return wanted.is_none();
+        };
         let view = service.lock();
-        view.at(at.parts()).find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found)) == wanted
+        view.at(at.parts())
+            .find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found))
+            == wanted
     }
 
-    /// The number of services for which a client publishes, or 0 for an unknown client. Load shedding uses it to decide
-    /// whether to refuse a registration.
+    /// The number of services for which a client publishes, or 0 for an unknown client. Load
+    /// shedding uses it to decide whether to refuse a registration.
     pub fn count_publications(&self, id: &ClientId) -> usize {
         let client = self.index.read().clients.get(id).cloned();
         client.map_or(0, |client| client.lock().publishes.len())
@@ -279,17 +366,39 @@ impl Views {
         let client = self.index.read().clients.get(id)?.clone();
         let updated = client.lock().updated;
         // What the client took back meanwhile is left out.
-        let publishes = self.published_by(&client).into_iter().filter_map(|service| {
-            let content = service.lock().publications.get(&client.number)?.publication.content.clone();
-            Some((service.key.clone(), content))
-        });
-        let subscribes = self.subscribed_by(&client).into_iter().filter_map(|service| {
-            let attributes = service.lock().subscribers.get(&client.number)?.attributes().clone();
-            Some((service.key.clone(), attributes))
-        });
+        let publishes = self
+            .published_by(&client)
+            .into_iter()
+            .filter_map(|service| {
+                let content = service
+                    .lock()
+                    .publications
+                    .get(&client.number)?
+                    .publication
+                    .content
+                    .clone();
+                Some((service.key.clone(), content))
+            });
+        let subscribes = self
+            .subscribed_by(&client)
+            .into_iter()
+            .filter_map(|service| {
+                let attributes = service
+                    .lock()
+                    .subscribers
+                    .get(&client.number)?
+                    .attributes()
+                    .clone();
+                Some((service.key.clone(), attributes))
+            });
         let publishes = publishes.collect();
         let subscribes = subscribes.collect();
-        Some(ClientDetail { attributes: client.attributes().clone(), updated, publishes, subscribes })
+        Some(ClientDetail {
+            attributes: client.attributes().clone(),
+            updated,
+            publishes,
+            subscribes,
+        })
     }
 
     /// The services that a client publishes, sorted by name.
@@ -304,25 +413,36 @@ impl Views {
         self.numbered(&numbers)
     }
 
-    /// Looks up services by number, and sorts them by name. Skips those that were removed meanwhile.
+    /// Looks up services by number, and sorts them by name. Skips those that were removed
+    /// meanwhile.
     fn numbered(&self, numbers: &NumberSet<ServiceNo>) -> Vec<Arc<Service>> {
         let mut found = Vec::new();
         for some in numbers.iter().collect::<Vec<_>>().chunks(SCAN_BATCH) {
             let index = self.index.read();
-            found.extend(some.iter().filter_map(|number| index.services.get(number.slot())?.clone()));
+            found.extend(
+                some.iter()
+                    .filter_map(|number| index.services.get(number.slot())?.clone()),
+            );
         }
         found.sort_by(|a, b| a.key.cmp(&b.key));
         found
     }
 
-    /// The namespaces that have a listed service, sorted, whether or not somebody created them. Returns only the first
-    /// `SCAN_BATCH`: clients can invent any number of namespaces, and the index is locked during the scan.
+    /// The namespaces that have a listed service, sorted, whether or not somebody created them.
+    /// Returns only the first `SCAN_BATCH`: clients can invent any number of namespaces, and the
+    /// index is locked during the scan.
     pub fn first_namespaces(&self) -> Vec<CompactString> {
-        self.index.read().directory.namespaces().take(SCAN_BATCH).cloned().collect()
+        self.index
+            .read()
+            .directory
+            .namespaces()
+            .take(SCAN_BATCH)
+            .cloned()
+            .collect()
     }
 
-    /// Frees the cached encoded lists of services that nobody has read for `limits::ENCODING_IDLE_MILLIS`. Call it
-    /// periodically.
+    /// Frees the cached encoded lists of services that nobody has read for
+    /// `limits::ENCODING_IDLE_MILLIS`. Call it periodically.
     pub fn forget_unread(&self, now: Tick) {
         self.encodings.expire(now);
     }
@@ -331,12 +451,28 @@ impl Views {
     pub(super) fn assert_invariants(&self, services: usize) {
         let index = self.index.read();
         assert_eq!(index.directory.len(), services, "no name without a service");
-        assert_eq!(index.services.iter().flatten().count(), services, "no number without a service");
-        let unlisted = index.services.iter().flatten().filter(|service| !service.lock().listed);
-        assert!(unlisted.map(|service| service.number).eq(index.unlisted.iter().copied()), "lists show the others");
+        assert_eq!(
+            index.services.iter().flatten().count(),
+            services,
+            "no number without a service"
+        );
+        let unlisted = index
+            .services
+            .iter()
+            .flatten()
+            .filter(|service| !service.lock().listed);
+        assert!(
+            unlisted
+                .map(|service| service.number)
+                .eq(index.unlisted.iter().copied()),
+            "lists show the others"
+        );
         for service in index.services.iter().flatten() {
             assert!(
-                index.directory.find(&service.key).is_some_and(|found| Arc::ptr_eq(found, service)),
+                index
+                    .directory
+                    .find(&service.key)
+                    .is_some_and(|found| Arc::ptr_eq(found, service)),
                 "found by name"
             );
         }

@@ -1,8 +1,10 @@
-//! Listings of services and clients are complete and sorted, also if they are long or the registry changes meanwhile.
+//! Listings of services and clients are complete and sorted, also if they are long or the registry
+//! changes meanwhile.
 
 use compact_str::CompactString;
 use roster_model::{
-    Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Publication, Published, ServiceMetadata,
+    Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Publication, Published,
+    ServiceMetadata,
 };
 
 use super::{directory::Directory, views::SCAN_BATCH, *};
@@ -12,7 +14,11 @@ fn key(namespace: &str, group: &str, name: &str) -> ServiceKey {
 }
 
 fn instance(port: u16) -> Instance {
-    Instance { ip: "10.0.0.1".into(), port, ..Instance::default() }
+    Instance {
+        ip: "10.0.0.1".into(),
+        port,
+        ..Instance::default()
+    }
 }
 
 /// A registry with one client, `a`, at a time.
@@ -47,12 +53,19 @@ impl Scene {
 
     fn register(&mut self, client: &str, service: &ServiceKey, instances: &[Instance]) {
         let publication = Publication::newest(Published::Batch(instances.into()));
-        self.change(|registry| registry.register(&client.into(), service, publication)).expect("not refused");
+        self.change(|registry| registry.register(&client.into(), service, publication))
+            .expect("not refused");
     }
 
     fn deregister(&mut self, client: &str, service: &ServiceKey) {
-        let (service, client) = self.registry.numbers(service, &client.into()).expect("both are there");
-        assert!(self.change(|registry| registry.deregister(service, client)), "it published");
+        let (service, client) = self
+            .registry
+            .numbers(service, &client.into())
+            .expect("both are there");
+        assert!(
+            self.change(|registry| registry.deregister(service, client)),
+            "it published"
+        );
     }
 
     fn subscribe(&mut self, client: &str, service: &ServiceKey, clusters: &str) {
@@ -62,7 +75,8 @@ impl Scene {
             attributes: None,
             compression: Default::default(),
         };
-        self.change(|registry| registry.subscribe(&client.into(), service, subscriber)).expect("not refused");
+        self.change(|registry| registry.subscribe(&client.into(), service, subscriber))
+            .expect("not refused");
     }
 
     fn view(&self, service: &ServiceKey) -> Option<ServiceView> {
@@ -71,14 +85,17 @@ impl Scene {
 }
 
 fn keys(found: impl Iterator<Item = Arc<Service>>) -> Vec<ServiceKey> {
-    found.map(|service| ServiceKey::clone(&service.key)).collect()
+    found
+        .map(|service| ServiceKey::clone(&service.key))
+        .collect()
 }
 
 #[test]
 fn a_scan_returns_every_service_once_and_in_order() {
     let mut scene = Scene::new();
-    let services: Vec<_> =
-        (0..2 * SCAN_BATCH + 1).map(|n| key("n", &format!("g{}", n % 3), &format!("s{n:05}"))).collect();
+    let services: Vec<_> = (0..2 * SCAN_BATCH + 1)
+        .map(|n| key("n", &format!("g{}", n % 3), &format!("s{n:05}")))
+        .collect();
     for service in services.iter().rev() {
         scene.register("a", service, &[instance(1)]);
     }
@@ -97,7 +114,9 @@ fn a_scan_returns_every_service_once_and_in_order() {
 #[test]
 fn a_scan_misses_no_service_that_exists_throughout() {
     let mut scene = Scene::new();
-    let lasting: Vec<_> = (0..2 * SCAN_BATCH).map(|n| key("", "g", &format!("s{n:05}"))).collect();
+    let lasting: Vec<_> = (0..2 * SCAN_BATCH)
+        .map(|n| key("", "g", &format!("s{n:05}")))
+        .collect();
     for service in &lasting {
         scene.register("a", service, &[instance(1)]);
     }
@@ -105,23 +124,38 @@ fn a_scan_misses_no_service_that_exists_throughout() {
     let views = scene.registry.views().clone();
     let met = keys(views.services(None).enumerate().map(|(round, service)| {
         if round % 300 == 0 {
-            // Before and after the service that was found last, which itself is gone and comes again.
+            // Before and after the service that was found last, which itself is gone and comes
+            // again.
             scene.change(|registry| registry.disconnect(&"b".into()));
             scene.connect("b", Attributes::default());
             for name in ["a", "s00999x", "z"] {
-                scene.register("b", &key("", "g", &format!("{name}{round}")), &[instance(2)]);
+                scene.register(
+                    "b",
+                    &key("", "g", &format!("{name}{round}")),
+                    &[instance(2)],
+                );
             }
         }
         service
     }));
-    assert!(lasting.iter().all(|service| met.binary_search(service).is_ok()), "each was met");
-    assert!(met.is_sorted() && met.windows(2).all(|pair| pair[0] != pair[1]), "none twice");
+    assert!(
+        lasting
+            .iter()
+            .all(|service| met.binary_search(service).is_ok()),
+        "each was met"
+    );
+    assert!(
+        met.is_sorted() && met.windows(2).all(|pair| pair[0] != pair[1]),
+        "none twice"
+    );
 }
 
 #[test]
 fn names_come_in_pages_however_long_the_list_is() {
     let mut scene = Scene::new();
-    let all: Vec<CompactString> = (0..2_500).map(|number| format!("s{number:04}").into()).collect();
+    let all: Vec<CompactString> = (0..2_500)
+        .map(|number| format!("s{number:04}").into())
+        .collect();
     for name in &all {
         scene.register("a", &key("", "", name), &[instance(1)]);
     }
@@ -141,14 +175,34 @@ fn names_come_in_pages_however_long_the_list_is() {
 fn a_search_goes_on_after_any_key() {
     let mut directory = Directory::default();
     let parts = ["a", "b", "c"];
-    let all = || parts.into_iter().flat_map(|n| parts.map(|g| parts.map(|s| (n, g, s)))).flatten();
-    let keys: Vec<_> = all().filter(|(n, g, s)| [n, g, s] != [&"b"; 3]).map(|(n, g, s)| key(n, g, s)).collect();
+    let all = || {
+        parts
+            .into_iter()
+            .flat_map(|n| parts.map(|g| parts.map(|s| (n, g, s))))
+            .flatten()
+    };
+    let keys: Vec<_> = all()
+        .filter(|(n, g, s)| [n, g, s] != [&"b"; 3])
+        .map(|(n, g, s)| key(n, g, s))
+        .collect();
     for (number, key) in keys.iter().enumerate() {
-        directory.insert(key, Service::new(ServiceNo::of(number), key.clone().into(), HybridTime::default(), 0).into());
+        directory.insert(
+            key,
+            Service::new(
+                ServiceNo::of(number),
+                key.clone().into(),
+                HybridTime::default(),
+                0,
+            )
+            .into(),
+        );
     }
     let others = [key("0", "0", "0"), key("z", "z", "z"), key("b", "bb", "a")];
     for after in all().map(|(n, g, s)| key(n, g, s)).chain(others) {
-        let behind: Vec<_> = directory.behind(&after).map(|service| &*service.key).collect();
+        let behind: Vec<_> = directory
+            .behind(&after)
+            .map(|service| &*service.key)
+            .collect();
         let expected: Vec<_> = keys.iter().filter(|key| **key > after).collect();
         assert_eq!(behind, expected, "after {after}");
     }
@@ -157,62 +211,129 @@ fn a_search_goes_on_after_any_key() {
 #[test]
 fn services_are_found_by_what_they_have() {
     let mut scene = Scene::new();
-    let (filled, empty, wanted) = (key("", "", "filled"), key("", "", "empty"), key("", "", "wanted"));
+    let (filled, empty, wanted) = (
+        key("", "", "filled"),
+        key("", "", "empty"),
+        key("", "", "wanted"),
+    );
     scene.register("a", &filled, &[instance(1)]);
     scene.register("a", &empty, &[]);
     scene.subscribe("a", &wanted, "");
     let found = |wanted: fn(&ServiceView) -> bool| {
-        keys(scene.registry.views().services(None).filter(|service| wanted(&service.view())))
+        keys(
+            scene
+                .registry
+                .views()
+                .services(None)
+                .filter(|service| wanted(&service.view())),
+        )
     };
     assert_eq!(found(|view| view.listed), [empty.clone(), filled.clone()]);
     assert_eq!(found(|view| view.instances > 0), [filled]);
     assert_eq!(found(|view| !view.subscribers.is_empty()), [wanted]);
-    assert_eq!(scene.view(&empty).expect("listed").summary(), ServiceSummary::default());
+    assert_eq!(
+        scene.view(&empty).expect("listed").summary(),
+        ServiceSummary::default()
+    );
 }
 
 #[test]
 fn a_summary_counts_what_operators_see() {
     let mut scene = Scene::new();
     let service = key("", "", "s");
-    let cluster = |port, cluster: &str| Instance { cluster: cluster.into(), ..instance(port) };
-    let sick = Instance { healthy: false, ..cluster(2, "c1") };
-    let disabled = Instance { enabled: false, ..cluster(3, "c2") };
+    let cluster = |port, cluster: &str| Instance {
+        cluster: cluster.into(),
+        ..instance(port)
+    };
+    let sick = Instance {
+        healthy: false,
+        ..cluster(2, "c1")
+    };
+    let disabled = Instance {
+        enabled: false,
+        ..cluster(3, "c2")
+    };
     scene.register("a", &service, &[cluster(1, "c1"), sick, disabled]);
     scene.connect("b", Attributes::default());
     // Hides the first one, as in every list.
     scene.register("b", &service, &[cluster(1, "c1")]);
-    let summary = ServiceSummary { clusters: 2, instances: 3, healthy: 2, threshold: None };
+    let summary = ServiceSummary {
+        clusters: 2,
+        instances: 3,
+        healthy: 2,
+        threshold: None,
+    };
     assert_eq!(scene.view(&service).expect("listed").summary(), summary);
-    let metadata = ServiceMetadata { protect_threshold: Some(0.5), ..ServiceMetadata::default() };
-    let set = CommittedValue::Service { service: service.clone(), ephemeral: true, metadata };
+    let metadata = ServiceMetadata {
+        protect_threshold: Some(0.5),
+        ..ServiceMetadata::default()
+    };
+    let set = CommittedValue::Service {
+        service: service.clone(),
+        ephemeral: true,
+        metadata,
+    };
     scene.change(|registry| registry.apply_committed(CommittedChange::Put(set)));
-    assert_eq!(scene.view(&service).expect("listed").summary(), ServiceSummary { threshold: Some(0.5), ..summary });
+    assert_eq!(
+        scene.view(&service).expect("listed").summary(),
+        ServiceSummary {
+            threshold: Some(0.5),
+            ..summary
+        }
+    );
 }
 
 #[test]
 fn subscribers_come_by_address_with_what_they_say_of_themselves() {
     let mut scene = Scene::new();
     let service = key("", "", "s");
-    let attributes = |agent: &str| Attributes { agent: agent.into(), app: "shop".into(), ..Attributes::default() };
-    for (client, agent) in [("9_10.0.0.2_80", "x"), ("10_10.0.0.1_90", "y"), ("10.0.0.1:80#true", "z")] {
+    let attributes = |agent: &str| Attributes {
+        agent: agent.into(),
+        app: "shop".into(),
+        ..Attributes::default()
+    };
+    for (client, agent) in [
+        ("9_10.0.0.2_80", "x"),
+        ("10_10.0.0.1_90", "y"),
+        ("10.0.0.1:80#true", "z"),
+    ] {
         scene.connect(client, attributes(agent));
         scene.subscribe(client, &service, "c1,c2");
     }
-    let view = scene.registry.views().find(&service).expect("wanted").view();
+    let view = scene
+        .registry
+        .views()
+        .find(&service)
+        .expect("wanted")
+        .view();
     let found = view.subscriptions();
-    let agents: Vec<_> = found.iter().map(|subscription| subscription.attributes().clone()).collect();
+    let agents: Vec<_> = found
+        .iter()
+        .map(|subscription| subscription.attributes().clone())
+        .collect();
     assert_eq!(agents, ["z", "y", "x"].map(attributes));
-    assert!(found.iter().all(|subscription| subscription.subscriber.clusters == "c1,c2"));
+    assert!(
+        found
+            .iter()
+            .all(|subscription| subscription.subscriber.clusters == "c1,c2")
+    );
 }
 
 #[test]
 fn all_clients_are_listed_in_order() {
     let mut scene = Scene::new();
-    let ids: Vec<CompactString> = (0..SCAN_BATCH + 1).map(|n| format!("c{n:05}").into()).collect();
+    let ids: Vec<CompactString> = (0..SCAN_BATCH + 1)
+        .map(|n| format!("c{n:05}").into())
+        .collect();
     for id in &ids {
         scene.connect(id, Attributes::default());
     }
-    let found: Vec<_> = scene.registry.views().clients().map(|client| client.id.clone()).collect();
+    let found: Vec<_> = scene
+        .registry
+        .views()
+        .clients()
+        .map(|client| client.id.clone())
+        .collect();
     assert_eq!(found.len(), ids.len() + 1, "and the one of the scene");
     assert!(found.is_sorted());
 }
@@ -228,7 +349,10 @@ fn a_client_shows_what_it_does_and_since_when() {
     scene.subscribe("a", &t, "");
     let detail = scene.registry.views().client(&"a".into()).expect("there");
     let batch = |port| Published::Batch([instance(port)].into());
-    assert_eq!(detail.publishes, [(s.clone().into(), batch(1)), (t.clone().into(), batch(2))]);
+    assert_eq!(
+        detail.publishes,
+        [(s.clone().into(), batch(1)), (t.clone().into(), batch(2))]
+    );
     assert_eq!(
         (detail.subscribes, detail.updated),
         (vec![(t.clone().into(), Attributes::default())], Tick(10)),
@@ -249,7 +373,9 @@ fn readers_and_the_node_never_deadlock() {
     let reader = std::thread::spawn(move || {
         while !is_done.load(std::sync::atomic::Ordering::Relaxed) {
             let (_, names) = views.names(&group, 1, 10);
-            let services = views.services(None).map(|service| service.view().subscriptions().len());
+            let services = views
+                .services(None)
+                .map(|service| service.view().subscriptions().len());
             let client = views.clients().last().expect("one is there");
             std::hint::black_box((names, services.sum::<usize>(), views.client(&client.id)));
             views.stamped(&key("", "", "s0"), |floor| floor);
@@ -261,7 +387,10 @@ fn readers_and_the_node_never_deadlock() {
         scene.subscribe("a", &service, "");
         scene.register("a", &service, &[instance(1)]);
         scene.deregister("a", &service);
-        let (service, client) = scene.registry.numbers(&service, &"a".into()).expect("both are there");
+        let (service, client) = scene
+            .registry
+            .numbers(&service, &"a".into())
+            .expect("both are there");
         scene.change(|registry| registry.unsubscribe(service, client));
         scene.now = scene.now + 60_001;
         scene.change(Registry::expire);

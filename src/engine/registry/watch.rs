@@ -1,7 +1,7 @@
 //! Watchers of services: first they get all that exists, and then only what changes.
 //!
-//! A [`Watcher`] is a place in the history, and no queue. Whoever reads slowly gets the newest state of whatever
-//! changed. If the history does not go back that far, the watcher begins anew.
+//! A [`Watcher`] is a place in the history, and no queue. Whoever reads slowly gets the newest
+//! state of whatever changed. If the history does not go back that far, the watcher begins anew.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,7 +63,8 @@ pub enum WatchEvent {
 pub struct WatchUpdate {
     /// The events, in order. Unless this is empty, more may be waiting.
     pub events: Vec<WatchEvent>,
-    /// The state that the watcher has after these events. None if it has parts of a later state already.
+    /// The state that the watcher has after these events. None if it has parts of a later state
+    /// already.
     pub state: Option<StateHash>,
 }
 
@@ -72,8 +73,12 @@ pub struct WatchUpdate {
 enum WatchCursor {
     /// Nothing was reported yet.
     Start,
-    /// The initial listing has reached the service `reported`. The changes after change `since` follow the listing.
-    Listing { reported: Option<Arc<ServiceKey>>, since: u64 },
+    /// The initial listing has reached the service `reported`. The changes after change `since`
+    /// follow the listing.
+    Listing {
+        reported: Option<Arc<ServiceKey>>,
+        since: u64,
+    },
     /// All changes up to this number were reported.
     Following(u64),
     /// Like `Following`, for a watcher of a single service. `None` if the service does not exist.
@@ -85,17 +90,19 @@ enum WatchCursor {
 pub struct Watcher {
     scope: WatchScope,
     cursor: WatchCursor,
-    /// The latest change contained in any view that the watcher received. Views are current, so this may be ahead of
-    /// the cursor.
+    /// The latest change contained in any view that the watcher received. Views are current, so
+    /// this may be ahead of the cursor.
     ahead: u64,
     /// Whether changes at standby sites that are not in use are reported too.
     sees_standby_sites: bool,
 }
 
 impl NamePart {
-    /// Parses a namespace, group or service name of a watch: a prefix if it ends with `*`, and an exact name otherwise.
+    /// Parses a namespace, group or service name of a watch: a prefix if it ends with `*`, and an
+    /// exact name otherwise.
     pub(crate) fn parse(text: &str) -> Self {
-        text.strip_suffix('*').map_or_else(|| Self::Is(text.into()), |start| Self::Begins(start.into()))
+        text.strip_suffix('*')
+            .map_or_else(|| Self::Is(text.into()), |start| Self::Begins(start.into()))
     }
 
     /// Whether this is an exact name and not a prefix.
@@ -118,15 +125,26 @@ impl NamePart {
 }
 
 impl WatchScope {
-    /// Parses the scope of a watch. A part that ends with `*` is a prefix. An empty `namespace` is the default one, and
-    /// an empty `service` means all. An empty `group` is the default one for an exact service name, and all groups
-    /// otherwise. Fails if a name is invalid.
+    /// Parses the scope of a watch. A part that ends with `*` is a prefix. An empty `namespace` is
+    /// the default one, and an empty `service` means all. An empty `group` is the default one for
+    /// an exact service name, and all groups otherwise. Fails if a name is invalid.
     pub fn parse(namespace: &str, group: &str, service: &str) -> Result<Self, ParamError> {
         let name = if service.is_empty() { "*" } else { service };
-        let group = if group.is_empty() && name.ends_with('*') { "*" } else { group };
-        let [plain_namespace, plain_group, plain_name] = [namespace, group, name].map(|it| it.trim_end_matches('*'));
+        let group = if group.is_empty() && name.ends_with('*') {
+            "*"
+        } else {
+            group
+        };
+        let [plain_namespace, plain_group, plain_name] =
+            [namespace, group, name].map(|it| it.trim_end_matches('*'));
         let key = ServiceKey::new(plain_namespace, plain_group, plain_name)?;
-        let pattern = |given: &str, key| if given.ends_with('*') { NamePart::parse(given) } else { NamePart::Is(key) };
+        let pattern = |given: &str, key| {
+            if given.ends_with('*') {
+                NamePart::parse(given)
+            } else {
+                NamePart::Is(key)
+            }
+        };
         Ok(Self {
             namespace: pattern(namespace, key.namespace),
             group: pattern(group, key.group),
@@ -137,7 +155,11 @@ impl WatchScope {
     /// All services.
     pub fn everything() -> Self {
         let [namespace, group, name] = ["*"; 3].map(NamePart::parse);
-        Self { namespace, group, name }
+        Self {
+            namespace,
+            group,
+            name,
+        }
     }
 
     /// Whether a service is in the scope.
@@ -149,13 +171,17 @@ impl WatchScope {
 
     /// The service that the scope names, if it has no wildcards.
     pub fn one(&self) -> Option<ServiceKey> {
-        [&self.namespace, &self.group, &self.name].into_iter().all(NamePart::is_one).then(|| self.first())
+        [&self.namespace, &self.group, &self.name]
+            .into_iter()
+            .all(NamePart::is_one)
+            .then(|| self.first())
     }
 
     /// The lower bound of the scope in the order of names, where a scan starts.
     fn first(&self) -> ServiceKey {
         let group = self.namespace.is_one().then(|| self.group.text().clone());
-        let name = (self.namespace.is_one() && self.group.is_one()).then(|| self.name.text().clone());
+        let name =
+            (self.namespace.is_one() && self.group.is_one()).then(|| self.name.text().clone());
         ServiceKey {
             namespace: self.namespace.text().clone(),
             group: group.unwrap_or_default(),
@@ -163,44 +189,66 @@ impl WatchScope {
         }
     }
 
-    /// Whether a scan in the order of names must go on at `service`, because it or later services may be in the scope.
+    /// Whether a scan in the order of names must go on at `service`, because it or later services
+    /// may be in the scope.
     fn reaches(&self, service: &ServiceKey) -> bool {
         self.namespace.matches(&service.namespace)
             && (!self.namespace.is_one() || self.group.matches(&service.group))
-            && (!self.namespace.is_one() || !self.group.is_one() || self.name.matches(&service.name))
+            && (!self.namespace.is_one()
+                || !self.group.is_one()
+                || self.name.matches(&service.name))
     }
 }
 
 impl Watcher {
     /// A watcher that first receives all existing services in `scope`, and then their changes.
     pub fn new(scope: WatchScope) -> Self {
-        Self { scope, cursor: WatchCursor::Start, ahead: 0, sees_standby_sites: false }
+        Self {
+            scope,
+            cursor: WatchCursor::Start,
+            ahead: 0,
+            sees_standby_sites: false,
+        }
     }
 
-    /// A new watcher of all services that also receives the changes at standby sites that are not in use. An importer
-    /// needs it to keep the instances of a linked site up to date while they are hidden from callers.
+    /// A new watcher of all services that also receives the changes at standby sites that are not
+    /// in use. An importer needs it to keep the instances of a linked site up to date while they
+    /// are hidden from callers.
     pub(crate) fn with_standby_sites() -> Self {
-        Self { sees_standby_sites: true, ..Self::new(WatchScope::everything()) }
+        Self {
+            sees_standby_sites: true,
+            ..Self::new(WatchScope::everything())
+        }
     }
 
-    /// A watcher that continues from `state`, which it may have got from another node. If this node's history does not
-    /// have that state, the watcher starts over with a reset.
+    /// A watcher that continues from `state`, which it may have got from another node. If this
+    /// node's history does not have that state, the watcher starts over with a reset.
     pub fn resume(scope: WatchScope, state: StateHash, views: &Views) -> Self {
         let cursor = match scope.one() {
             Some(key) => views.cursor_for(&key, state),
             None => views.history.lock().find(state).map(WatchCursor::Following),
         };
-        Self { scope, cursor: cursor.unwrap_or(WatchCursor::Start), ahead: 0, sees_standby_sites: false }
+        Self {
+            scope,
+            cursor: cursor.unwrap_or(WatchCursor::Start),
+            ahead: 0,
+            sees_standby_sites: false,
+        }
     }
 
-    /// A watcher that receives only the changes in `scope` from now on, without the initial listing of existing
-    /// services.
+    /// A watcher that receives only the changes in `scope` from now on, without the initial listing
+    /// of existing services.
     pub fn from_now(scope: WatchScope, views: &Views) -> Self {
         let cursor = match scope.one() {
             Some(key) => WatchCursor::One(views.listed(&key).map(|(_, view)| view.last_change)),
             None => WatchCursor::Following(views.history.lock().last),
         };
-        Self { scope, cursor, ahead: 0, sees_standby_sites: false }
+        Self {
+            scope,
+            cursor,
+            ahead: 0,
+            sees_standby_sites: false,
+        }
     }
 
     /// The services that it watches.
@@ -208,8 +256,8 @@ impl Watcher {
         &self.scope
     }
 
-    /// Returns the next batch of events, possibly none, and advances the watcher past them. Never waits. A watcher that
-    /// has fallen behind the history starts over with [`WatchEvent::Reset`].
+    /// Returns the next batch of events, possibly none, and advances the watcher past them. Never
+    /// waits. A watcher that has fallen behind the history starts over with [`WatchEvent::Reset`].
     pub fn next(&mut self, views: &Views) -> WatchUpdate {
         match self.cursor.clone() {
             WatchCursor::Start => match self.scope.one() {
@@ -219,77 +267,118 @@ impl Watcher {
                     update
                 }
                 None => {
-                    self.cursor = WatchCursor::Listing { reported: None, since: views.history.lock().last };
-                    WatchUpdate { events: vec![WatchEvent::Reset], state: None }
+                    self.cursor = WatchCursor::Listing {
+                        reported: None,
+                        since: views.history.lock().last,
+                    };
+                    WatchUpdate {
+                        events: vec![WatchEvent::Reset],
+                        state: None,
+                    }
                 }
             },
-            WatchCursor::Listing { reported, since } => self.list(views, reported.as_deref(), since),
+            WatchCursor::Listing { reported, since } => {
+                self.list(views, reported.as_deref(), since)
+            }
             WatchCursor::Following(since) => self.follow(views, since),
             WatchCursor::One(since) => self.follow_one(views, &self.scope.first(), since),
         }
     }
 
-    /// Continues the initial listing with one batch of services after `reported`. At the end it goes on with the
-    /// changes after change `since`.
+    /// Continues the initial listing with one batch of services after `reported`. At the end it
+    /// goes on with the changes after change `since`.
     fn list(&mut self, views: &Views, reported: Option<&ServiceKey>, since: u64) -> WatchUpdate {
         let mut events = Vec::new();
         let mut instances = 0;
         let first = self.scope.first();
         // A service may have the name that the others begin with.
-        let shortest = if reported.is_none() { views.find(&first) } else { None };
-        let behind = views.services_behind(reported.cloned().unwrap_or(first), |key| self.scope.reaches(key));
+        let shortest = if reported.is_none() {
+            views.find(&first)
+        } else {
+            None
+        };
+        let behind = views.services_behind(reported.cloned().unwrap_or(first), |key| {
+            self.scope.reaches(key)
+        });
         for service in shortest.into_iter().chain(behind) {
             let view = service.view();
-            self.cursor = WatchCursor::Listing { reported: Some(service.key.clone()), since };
+            self.cursor = WatchCursor::Listing {
+                reported: Some(service.key.clone()),
+                since,
+            };
             if view.listed && self.scope.matches(&service.key) {
                 self.ahead = self.ahead.max(view.last_change);
                 instances += view.instances;
                 events.push(WatchEvent::Service(service, view));
             }
             if events.len() + instances >= limits::WATCHED_AT_ONCE {
-                return WatchUpdate { events, state: None };
+                return WatchUpdate {
+                    events,
+                    state: None,
+                };
             }
         }
         let mut update = self.follow(views, since);
         // The watcher must hear that the list is complete, also if it is empty.
         events.append(&mut update.events);
-        WatchUpdate { events, state: update.state }
+        WatchUpdate {
+            events,
+            state: update.state,
+        }
     }
 
-    /// Reads one batch of the history after change `since`, and returns at most one event for each service. Starts over
-    /// with a reset if the history no longer goes back that far.
+    /// Reads one batch of the history after change `since`, and returns at most one event for each
+    /// service. Starts over with a reset if the history no longer goes back that far.
     fn follow(&mut self, views: &Views, since: u64) -> WatchUpdate {
-        let later = views.history.lock().after(since, |key| self.scope.matches(key));
-        let Some(HistorySlice { changed, read, hash }) = later else {
+        let later = views
+            .history
+            .lock()
+            .after(since, |key| self.scope.matches(key));
+        let Some(HistorySlice {
+            changed,
+            read,
+            hash,
+        }) = later
+        else {
             self.cursor = WatchCursor::Start;
             return self.next(views);
         };
         let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<ServiceDelta>> = BTreeMap::new();
         for (service, changed) in changed {
             by_service.entry(service).or_default().push(match changed {
-                ServiceDelta::Standby(address) if self.sees_standby_sites => ServiceDelta::Instance(address),
+                ServiceDelta::Standby(address) if self.sees_standby_sites => {
+                    ServiceDelta::Instance(address)
+                }
                 changed => changed,
             });
         }
         let events = by_service.into_iter().filter_map(|(key, changed)| {
-            let Some(service) = views.find(&key) else { return Some(WatchEvent::Gone(key)) };
+            let Some(service) = views.find(&key) else {
+                return Some(WatchEvent::Gone(key));
+            };
             let view = service.view();
             self.ahead = self.ahead.max(view.last_change);
             event(service, view, changed)
         });
         let events = events.collect();
         self.cursor = WatchCursor::Following(read);
-        WatchUpdate { events, state: hash.filter(|_| self.ahead <= read) }
+        WatchUpdate {
+            events,
+            state: hash.filter(|_| self.ahead <= read),
+        }
     }
 
-    /// Returns what changed in a single watched service after change `since`, or the whole service for `None`, and
-    /// advances the cursor. A service that is no longer listed is reported as gone once. Starts over with a reset if
-    /// the history no longer goes back that far.
+    /// Returns what changed in a single watched service after change `since`, or the whole service
+    /// for `None`, and advances the cursor. A service that is no longer listed is reported as gone
+    /// once. Starts over with a reset if the history no longer goes back that far.
     fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> WatchUpdate {
         let Some((service, view)) = views.listed(key) else {
             self.cursor = WatchCursor::One(None);
             let gone = since.map(|_| WatchEvent::Gone(Arc::new(key.clone())));
-            return WatchUpdate { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
+            return WatchUpdate {
+                events: gone.into_iter().collect(),
+                state: Some(StateHash::default()),
+            };
         };
         let last_change = view.last_change;
         let state = Some(view.hash);
@@ -302,12 +391,19 @@ impl Watcher {
             return self.next(views);
         };
         self.cursor = WatchCursor::One(Some(last_change));
-        WatchUpdate { events: event(service, view, changed).into_iter().collect(), state }
+        WatchUpdate {
+            events: event(service, view, changed).into_iter().collect(),
+            state,
+        }
     }
 }
 
 /// Merges changes of a service into one event. `None` if watchers can see none of them.
-fn event(service: Arc<Service>, view: ServiceView, changed: Vec<ServiceDelta>) -> Option<WatchEvent> {
+fn event(
+    service: Arc<Service>,
+    view: ServiceView,
+    changed: Vec<ServiceDelta>,
+) -> Option<WatchEvent> {
     if !view.listed {
         return Some(WatchEvent::Gone(service.key.clone()));
     } else if changed.contains(&ServiceDelta::Everything) {
@@ -316,28 +412,44 @@ fn event(service: Arc<Service>, view: ServiceView, changed: Vec<ServiceDelta>) -
     let settings = changed.contains(&ServiceDelta::Settings);
     let instances = changed.into_iter();
     let instances: BTreeSet<Address> = instances
-        .filter_map(|it| if let ServiceDelta::Instance(address) = it { Some(*address) } else { None })
+        .filter_map(|it| {
+            if let ServiceDelta::Instance(address) = it {
+                Some(*address)
+            } else {
+                None
+            }
+        })
         .collect();
     let is_visible = settings || !instances.is_empty();
-    is_visible.then_some(WatchEvent::Changed { service, view, settings, instances })
+    is_visible.then_some(WatchEvent::Changed {
+        service,
+        view,
+        settings,
+        instances,
+    })
 }
 
 impl Views {
     /// A service with its current view. `None` if it is unknown or unlisted.
     fn listed(&self, key: &ServiceKey) -> Option<(Arc<Service>, ServiceView)> {
-        self.find(key).map(Service::with_view).filter(|(_, view)| view.listed)
+        self.find(key)
+            .map(Service::with_view)
+            .filter(|(_, view)| view.listed)
     }
 
-    /// The cursor from which a watcher of one service resumes, given the state hash that it has. `None` if this node
-    /// does not remember that state.
+    /// The cursor from which a watcher of one service resumes, given the state hash that it has.
+    /// `None` if this node does not remember that state.
     fn cursor_for(&self, key: &ServiceKey, state: StateHash) -> Option<WatchCursor> {
         if state == StateHash::default() {
             return Some(WatchCursor::One(None));
         }
         // The watcher is told that the service is gone.
-        let Some((_, view)) = self.listed(key) else { return Some(WatchCursor::One(Some(0))) };
+        let Some((_, view)) = self.listed(key) else {
+            return Some(WatchCursor::One(Some(0)));
+        };
         let current = (view.hash == state).then_some(view.last_change);
-        let last_change = current.or_else(|| self.history.lock().find_of_service(state, view.last_change));
+        let last_change =
+            current.or_else(|| self.history.lock().find_of_service(state, view.last_change));
         last_change.map(|last_change| WatchCursor::One(Some(last_change)))
     }
 }

@@ -2,8 +2,8 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis, Outcome, Permission,
-    RegistryError, RoleMember, TokenId, TokenKeys, User, limits,
+    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis,
+    Outcome, Permission, RegistryError, RoleMember, TokenId, TokenKeys, User, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -17,8 +17,9 @@ impl Edit<'_> {
         }
     }
 
-    /// Checks and applies a change of users, roles, permissions or token keys. Fails without changing anything if, for
-    /// example, a user is unknown, a name is taken, a limit is reached, or no admin would be left.
+    /// Checks and applies a change of users, roles, permissions or token keys. Fails without
+    /// changing anything if, for example, a user is unknown, a name is taken, a limit is reached,
+    /// or no admin would be left.
     fn try_access(&mut self, operation: AccessOperation) -> Result<(), AccessError> {
         match operation {
             AccessOperation::CreateUser(user) => self.create_user(user)?,
@@ -26,7 +27,10 @@ impl Edit<'_> {
                 if self.users_with(ADMIN_ROLE).next().is_some() {
                     return Err(AccessError::AdminExists);
                 }
-                let admin = RoleMember { role: ADMIN_ROLE.into(), user: user.name.clone() };
+                let admin = RoleMember {
+                    role: ADMIN_ROLE.into(),
+                    user: user.name.clone(),
+                };
                 self.put(CommittedValue::User(user));
                 self.put(CommittedValue::RoleMember(admin));
             }
@@ -51,18 +55,28 @@ impl Edit<'_> {
                 self.put(CommittedValue::RoleMember(member));
             }
             AccessOperation::RemoveRole(role, user) => self.remove_role(&role, user.as_deref())?,
-            AccessOperation::AddPermission(permission) if self.users_with(&permission.role).next().is_none() => {
+            AccessOperation::AddPermission(permission)
+                if self.users_with(&permission.role).next().is_none() =>
+            {
                 return Err(AccessError::NoRole(permission.role));
             }
-            AccessOperation::AddPermission(permission) | AccessOperation::AddExternalPermission(permission) => {
+            AccessOperation::AddPermission(permission)
+            | AccessOperation::AddExternalPermission(permission) => {
                 self.require_room(CommittedKey::Permission(Permission::default()))?;
                 self.put(CommittedValue::Permission(permission));
             }
-            AccessOperation::LogOutExternal { name, token, now } => self.log_out_external(name, token, now),
-            AccessOperation::RemovePermission(permission) => self.remove(CommittedKey::Permission(permission)),
+            AccessOperation::LogOutExternal { name, token, now } => {
+                self.log_out_external(name, token, now)
+            }
+            AccessOperation::RemovePermission(permission) => {
+                self.remove(CommittedKey::Permission(permission))
+            }
             AccessOperation::FirstKey(key) => {
                 if self.state.get(&CommittedKey::TokenKeys).is_none() {
-                    self.put(CommittedValue::TokenKeys(TokenKeys { current: key, ..TokenKeys::default() }));
+                    self.put(CommittedValue::TokenKeys(TokenKeys {
+                        current: key,
+                        ..TokenKeys::default()
+                    }));
                 }
             }
             AccessOperation::NewKey { key, now, until } => self.change_key(key, now, until),
@@ -72,7 +86,11 @@ impl Edit<'_> {
 
     /// Adds a user. Fails if the name is taken or there are too many users.
     fn create_user(&mut self, user: User) -> Result<(), AccessError> {
-        if self.state.get(&CommittedKey::User(user.name.clone())).is_some() {
+        if self
+            .state
+            .get(&CommittedKey::User(user.name.clone()))
+            .is_some()
+        {
             return Err(AccessError::UserExists(user.name));
         }
         self.require_room(CommittedKey::User("".into()))?;
@@ -80,7 +98,8 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Removes a user with its roles, and revokes its tokens. Fails for the last admin, but not for an unknown user.
+    /// Removes a user with its roles, and revokes its tokens. Fails for the last admin, but not for
+    /// an unknown user.
     fn delete_user(&mut self, name: CompactString) -> Result<(), AccessError> {
         self.require_remaining_admin(|admin| admin != name)?;
         let members = self.members().filter(|member| member.user == name);
@@ -93,8 +112,8 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Invalidates the tokens that Nacos issued for a user. Unlike Roster's own they are not tied to the password, so
-    /// they would survive its change.
+    /// Invalidates the tokens that Nacos issued for a user. Unlike Roster's own they are not tied
+    /// to the password, so they would survive its change.
     fn revoke_nacos_tokens(&mut self, user: &str) {
         if let Some(CommittedValue::TokenKeys(mut keys)) = self.state.get(&CommittedKey::TokenKeys)
             && keys.changed_users.insert(user.into())
@@ -109,23 +128,35 @@ impl Edit<'_> {
         if role == ADMIN_ROLE {
             self.require_remaining_admin(|admin| !is_meant(admin))?;
         }
-        let users: Vec<CompactString> = self.users_with(role).filter(|user| is_meant(user)).cloned().collect();
+        let users: Vec<CompactString> = self
+            .users_with(role)
+            .filter(|user| is_meant(user))
+            .cloned()
+            .collect();
         for user in users {
-            self.remove(CommittedKey::RoleMember(RoleMember { role: role.into(), user }));
+            self.remove(CommittedKey::RoleMember(RoleMember {
+                role: role.into(),
+                user,
+            }));
         }
         Ok(())
     }
 
-    /// Records a logout of an external identity. Unlike a user, such an identity is never deleted, so this also removes
-    /// the records whose tokens have expired at `now`.
+    /// Records a logout of an external identity. Unlike a user, such an identity is never deleted,
+    /// so this also removes the records whose tokens have expired at `now`.
     fn log_out_external(&mut self, name: CompactString, token: TokenId, now: Millis) {
         let logouts_of = |key: &CommittedKey| match self.state.get(key) {
             Some(CommittedValue::ExternalLogouts(_, logouts)) => logouts,
             _ => Logouts::default(),
         };
         let mut own = logouts_of(&CommittedKey::ExternalLogouts(name.clone()));
-        let all = self.state.keys_like(CommittedKey::ExternalLogouts("".into()));
-        let expired: Vec<_> = all.filter(|key| logouts_of(key).have_expired(now)).cloned().collect();
+        let all = self
+            .state
+            .keys_like(CommittedKey::ExternalLogouts("".into()));
+        let expired: Vec<_> = all
+            .filter(|key| logouts_of(key).have_expired(now))
+            .cloned()
+            .collect();
         for key in expired {
             self.remove(key);
         }
@@ -133,10 +164,15 @@ impl Edit<'_> {
         self.put(CommittedValue::ExternalLogouts(name, own));
     }
 
-    /// Rotates the key that signs tokens. Earlier keys stay valid until `until` at the latest. Those that have expired
-    /// at `now` are dropped, and so are the oldest beyond [`limits::TOKEN_KEYS`].
+    /// Rotates the key that signs tokens. Earlier keys stay valid until `until` at the latest.
+    /// Those that have expired at `now` are dropped, and so are the oldest beyond
+    /// [`limits::TOKEN_KEYS`].
     fn change_key(&mut self, key: Box<[u8]>, now: Millis, until: Millis) {
-        let TokenKeys { mut previous, mut changed_users, .. } = TokenKeys::default();
+        let TokenKeys {
+            mut previous,
+            mut changed_users,
+            ..
+        } = TokenKeys::default();
         if let Some(CommittedValue::TokenKeys(keys)) = self.state.get(&CommittedKey::TokenKeys) {
             previous = keys.previous;
             changed_users = keys.changed_users;
@@ -148,28 +184,42 @@ impl Edit<'_> {
         previous.retain(|(old, until)| *until > now && *old != key);
         let excess = previous.len().saturating_sub(limits::TOKEN_KEYS);
         previous.drain(..excess);
-        self.put(CommittedValue::TokenKeys(TokenKeys { current: key, previous, changed_users }));
+        self.put(CommittedValue::TokenKeys(TokenKeys {
+            current: key,
+            previous,
+            changed_users,
+        }));
     }
 
     /// All pairs of role and user.
     fn members(&self) -> impl Iterator<Item = &RoleMember> {
-        self.state.keys_like(CommittedKey::RoleMember(RoleMember::default())).filter_map(|key| match key {
-            CommittedKey::RoleMember(member) => Some(member),
-            _ => None,
-        })
+        self.state
+            .keys_like(CommittedKey::RoleMember(RoleMember::default()))
+            .filter_map(|key| match key {
+                CommittedKey::RoleMember(member) => Some(member),
+                _ => None,
+            })
     }
 
     /// The names of the users that have a role.
     fn users_with(&self, role: &str) -> impl Iterator<Item = &CompactString> {
-        self.members().filter(move |member| member.role == role).map(|member| &member.user)
+        self.members()
+            .filter(move |member| member.role == role)
+            .map(|member| &member.user)
     }
 
-    /// Fails unless `stays` is true for at least one admin, so that nobody removes the last one. Passes if there is no
-    /// admin now.
+    /// Fails unless `stays` is true for at least one admin, so that nobody removes the last one.
+    /// Passes if there is no admin now.
     fn require_remaining_admin(&self, stays: impl Fn(&str) -> bool) -> Result<(), AccessError> {
         let mut admins = self.users_with(ADMIN_ROLE).peekable();
-        let Some(first) = admins.peek().copied().cloned() else { return Ok(()) };
-        if admins.any(|admin| stays(admin)) { Ok(()) } else { Err(AccessError::LastAdmin(first)) }
+        let Some(first) = admins.peek().copied().cloned() else {
+            return Ok(());
+        };
+        if admins.any(|admin| stays(admin)) {
+            Ok(())
+        } else {
+            Err(AccessError::LastAdmin(first))
+        }
     }
 
     /// The stored user with this name, or the error that there is none.
@@ -180,11 +230,15 @@ impl Edit<'_> {
         }
     }
 
-    /// Fails if the users, role assignments or permissions have reached [`limits::ACCESS_ENTRIES`]. `first` is the
-    /// smallest key of the kind to count.
+    /// Fails if the users, role assignments or permissions have reached [`limits::ACCESS_ENTRIES`].
+    /// `first` is the smallest key of the kind to count.
     fn require_room(&self, first: CommittedKey) -> Result<(), AccessError> {
         let count = self.state.keys_like(first).count();
-        if count < limits::ACCESS_ENTRIES { Ok(()) } else { Err(AccessError::TooMany(count)) }
+        if count < limits::ACCESS_ENTRIES {
+            Ok(())
+        } else {
+            Err(AccessError::TooMany(count))
+        }
     }
 }
 
@@ -200,7 +254,10 @@ mod tests {
     }
 
     fn member(role: &str, user: &str) -> RoleMember {
-        RoleMember { role: role.into(), user: user.into() }
+        RoleMember {
+            role: role.into(),
+            user: user.into(),
+        }
     }
 
     /// Why an operation is refused. None if it is done.
@@ -215,46 +272,100 @@ mod tests {
     #[test]
     fn somebody_always_stays_an_admin() {
         let group = &mut StandaloneMachine::default();
-        assert_eq!(refused(group, AccessOperation::CreateFirstAdmin(user("ann"))), None);
-        assert_eq!(refused(group, AccessOperation::CreateFirstAdmin(user("eve"))), Some(AccessError::AdminExists));
+        assert_eq!(
+            refused(group, AccessOperation::CreateFirstAdmin(user("ann"))),
+            None
+        );
+        assert_eq!(
+            refused(group, AccessOperation::CreateFirstAdmin(user("eve"))),
+            Some(AccessError::AdminExists)
+        );
         let last = |name: &str| Some(AccessError::LastAdmin(name.into()));
-        assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), last("ann"));
-        assert_eq!(refused(group, AccessOperation::RemoveRole(ADMIN_ROLE.into(), None)), last("ann"));
-        assert_eq!(refused(group, AccessOperation::CreateUser(user("bob"))), None);
-        assert_eq!(refused(group, AccessOperation::AddRole(member(ADMIN_ROLE, "bob"))), None);
-        assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), None);
-        assert_eq!(refused(group, AccessOperation::DeleteUser("bob".into())), last("bob"));
+        assert_eq!(
+            refused(group, AccessOperation::DeleteUser("ann".into())),
+            last("ann")
+        );
+        assert_eq!(
+            refused(group, AccessOperation::RemoveRole(ADMIN_ROLE.into(), None)),
+            last("ann")
+        );
+        assert_eq!(
+            refused(group, AccessOperation::CreateUser(user("bob"))),
+            None
+        );
+        assert_eq!(
+            refused(group, AccessOperation::AddRole(member(ADMIN_ROLE, "bob"))),
+            None
+        );
+        assert_eq!(
+            refused(group, AccessOperation::DeleteUser("ann".into())),
+            None
+        );
+        assert_eq!(
+            refused(group, AccessOperation::DeleteUser("bob".into())),
+            last("bob")
+        );
     }
 
     #[test]
     fn a_deleted_user_loses_its_roles() {
         let group = &mut StandaloneMachine::default();
         let add = AccessOperation::AddRole(member("shop", "ann"));
-        assert_eq!(refused(group, add.clone()), Some(AccessError::NoUser("ann".into())));
+        assert_eq!(
+            refused(group, add.clone()),
+            Some(AccessError::NoUser("ann".into()))
+        );
         let create = AccessOperation::CreateUser(user("ann"));
         assert_eq!(refused(group, create.clone()), None);
-        assert_eq!(refused(group, create.clone()), Some(AccessError::UserExists("ann".into())));
+        assert_eq!(
+            refused(group, create.clone()),
+            Some(AccessError::UserExists("ann".into()))
+        );
         assert_eq!(refused(group, add.clone()), None);
-        assert_eq!(refused(group, add), Some(AccessError::RoleExists("shop".into(), "ann".into())));
-        assert_eq!(refused(group, AccessOperation::DeleteUser("ann".into())), None);
+        assert_eq!(
+            refused(group, add),
+            Some(AccessError::RoleExists("shop".into(), "ann".into()))
+        );
+        assert_eq!(
+            refused(group, AccessOperation::DeleteUser("ann".into())),
+            None
+        );
         // Otherwise somebody who gets the name later would have the roles, too.
         assert_eq!(refused(group, create), None);
-        assert_eq!(group.state.get(&CommittedKey::RoleMember(member("shop", "ann"))), None);
+        assert_eq!(
+            group
+                .state
+                .get(&CommittedKey::RoleMember(member("shop", "ann"))),
+            None
+        );
     }
 
     #[test]
     fn old_keys_are_kept_until_their_tokens_end() {
         let group = &mut StandaloneMachine::default();
         assert_eq!(refused(group, AccessOperation::FirstKey([1].into())), None);
-        assert_eq!(refused(group, AccessOperation::FirstKey([2].into())), None, "another node was faster");
+        assert_eq!(
+            refused(group, AccessOperation::FirstKey([2].into())),
+            None,
+            "another node was faster"
+        );
         for (key, now) in [(3, 100), (4, 105), (5, 111)] {
-            let operation = AccessOperation::NewKey { key: [key].into(), now, until: now + 10 };
+            let operation = AccessOperation::NewKey {
+                key: [key].into(),
+                now,
+                until: now + 10,
+            };
             assert_eq!(refused(group, operation), None);
         }
-        let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys) else {
+        let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys)
+        else {
             panic!("no keys")
         };
-        let previous: Vec<(u8, Millis)> = keys.previous.iter().map(|(key, until)| (key[0], *until)).collect();
+        let previous: Vec<(u8, Millis)> = keys
+            .previous
+            .iter()
+            .map(|(key, until)| (key[0], *until))
+            .collect();
         assert_eq!((keys.current[0], previous), (5, vec![(3, 115), (4, 121)]));
     }
 }

@@ -2,9 +2,9 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
-    ExpiredValue, MetadataOperation, NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId,
-    RegistryError, ServiceKey, ServiceMetadata, limits,
+    Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
+    DEFAULT_NAMESPACE, ExpiredValue, MetadataOperation, NamespaceOperation, Outcome,
+    PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata, limits,
 };
 
 use crate::{
@@ -24,18 +24,26 @@ pub struct ApplyResult {
 }
 
 impl State {
-    /// Applies a proposal at most once, and returns its outcome with the changes for the registry and the disk. A
-    /// repeated `id` changes nothing and gets the first outcome, or `Outcome::Late` if that may have been forgotten. Of
-    /// a refused proposal only the outcome is stored.
+    /// Applies a proposal at most once, and returns its outcome with the changes for the registry
+    /// and the disk. A repeated `id` changes nothing and gets the first outcome, or `Outcome::Late`
+    /// if that may have been forgotten. Of a refused proposal only the outcome is stored.
     pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> ApplyResult {
         let known = self.known(id);
-        let mut edit = Edit { state: self, changes: Vec::new(), pairs: Vec::new() };
+        let mut edit = Edit {
+            state: self,
+            changes: Vec::new(),
+            pairs: Vec::new(),
+        };
         let outcome = known.unwrap_or_else(|| {
             let outcome = edit.decide(proposal);
             edit.remember(id, outcome.clone());
             outcome
         });
-        ApplyResult { outcome, changes: edit.changes, pairs: edit.pairs }
+        ApplyResult {
+            outcome,
+            changes: edit.changes,
+            pairs: edit.pairs,
+        }
     }
 }
 
@@ -47,7 +55,8 @@ pub(super) struct Edit<'a> {
 }
 
 impl Edit<'_> {
-    /// Applies a proposal of any kind, and returns its outcome. Does not check whether it is a retry.
+    /// Applies a proposal of any kind, and returns its outcome. Does not check whether it is a
+    /// retry.
     pub(super) fn decide(&mut self, proposal: Proposal) -> Outcome {
         match proposal {
             Proposal::Instance(operation) => return self.instance(operation),
@@ -68,15 +77,17 @@ impl Edit<'_> {
                     self.forget(expired);
                 }
             }
-            Proposal::RaiseVersion(to) if to > self.state.version() => self.put(CommittedValue::ClusterVersion(to)),
+            Proposal::RaiseVersion(to) if to > self.state.version() => {
+                self.put(CommittedValue::ClusterVersion(to))
+            }
             Proposal::RaiseVersion(_) => {}
             Proposal::ConfirmBackup(at) => self.put(CommittedValue::LastBackup(at)),
         }
         Outcome::Done
     }
 
-    /// Registers or deregisters a persistent instance, or sets its health. A registration ends its drain, and a
-    /// deregistration its override.
+    /// Registers or deregisters a persistent instance, or sets its health. A registration ends its
+    /// drain, and a deregistration its override.
     fn instance(&mut self, operation: PersistentOperation) -> Outcome {
         match operation {
             PersistentOperation::Register { service, instance } => {
@@ -87,16 +98,33 @@ impl Edit<'_> {
             }
             PersistentOperation::Deregister { service, ip, port } => {
                 let key = CommittedKey::Instance(service, ip.clone(), port);
-                let Some(CommittedValue::Instance { service, instance }) = self.state.get(&key) else {
+                let Some(CommittedValue::Instance { service, instance }) = self.state.get(&key)
+                else {
                     return Outcome::Deregistered(false);
                 };
                 self.remove(key);
-                self.remove(CommittedKey::Override(service, Address { ip, port, cluster: instance.cluster }));
+                self.remove(CommittedKey::Override(
+                    service,
+                    Address {
+                        ip,
+                        port,
+                        cluster: instance.cluster,
+                    },
+                ));
                 Outcome::Deregistered(true)
             }
-            PersistentOperation::Health { service, ip, port, healthy } => {
+            PersistentOperation::Health {
+                service,
+                ip,
+                port,
+                healthy,
+            } => {
                 let known = self.state.get(&CommittedKey::Instance(service, ip, port));
-                if let Some(CommittedValue::Instance { service, mut instance }) = known {
+                if let Some(CommittedValue::Instance {
+                    service,
+                    mut instance,
+                }) = known
+                {
                     instance.healthy = healthy;
                     self.put(CommittedValue::Instance { service, instance });
                 }
@@ -105,42 +133,100 @@ impl Edit<'_> {
         }
     }
 
-    /// Applies a change of what operators set on a service, its clusters or its instances. Enabling an instance also
-    /// ends its drain. Refuses only to create an existing service, or to remove one with persistent instances.
+    /// Applies a change of what operators set on a service, its clusters or its instances. Enabling
+    /// an instance also ends its drain. Refuses only to create an existing service, or to remove
+    /// one with persistent instances.
     fn metadata(&mut self, operation: MetadataOperation) -> Outcome {
         match operation {
-            MetadataOperation::Create { service, ephemeral, metadata } => {
-                if self.state.get(&CommittedKey::Service(service.clone())).is_some() {
+            MetadataOperation::Create {
+                service,
+                ephemeral,
+                metadata,
+            } => {
+                if self
+                    .state
+                    .get(&CommittedKey::Service(service.clone()))
+                    .is_some()
+                {
                     return Outcome::Refused(RegistryError::ServiceExists(service));
                 }
-                self.put(CommittedValue::Service { service, ephemeral, metadata });
+                self.put(CommittedValue::Service {
+                    service,
+                    ephemeral,
+                    metadata,
+                });
             }
             MetadataOperation::Update { service, metadata } => {
                 let (ephemeral, _) = self.settings(&service);
-                self.put(CommittedValue::Service { service, ephemeral, metadata });
+                self.put(CommittedValue::Service {
+                    service,
+                    ephemeral,
+                    metadata,
+                });
             }
             MetadataOperation::Protect { service, threshold } => {
                 let (ephemeral, metadata) = self.settings(&service);
-                let metadata = ServiceMetadata { protect_threshold: threshold, ..metadata };
-                self.put(CommittedValue::Service { service, ephemeral, metadata });
+                let metadata = ServiceMetadata {
+                    protect_threshold: threshold,
+                    ..metadata
+                };
+                self.put(CommittedValue::Service {
+                    service,
+                    ephemeral,
+                    metadata,
+                });
             }
             MetadataOperation::Remove { service } => return self.remove_service(service),
-            MetadataOperation::UpdateCluster { service, cluster, metadata } => {
+            MetadataOperation::UpdateCluster {
+                service,
+                cluster,
+                metadata,
+            } => {
                 let pace = metadata.pace.or(self.cluster(&service, &cluster).pace);
-                self.put(CommittedValue::Cluster { service, cluster, metadata: ClusterMetadata { pace, ..metadata } });
+                self.put(CommittedValue::Cluster {
+                    service,
+                    cluster,
+                    metadata: ClusterMetadata { pace, ..metadata },
+                });
             }
-            MetadataOperation::HealthCheck { service, cluster, metadata } => {
+            MetadataOperation::HealthCheck {
+                service,
+                cluster,
+                metadata,
+            } => {
                 let labels = self.cluster(&service, &cluster).metadata;
-                let metadata = ClusterMetadata { metadata: labels, ..metadata };
-                self.put(CommittedValue::Cluster { service, cluster, metadata });
+                let metadata = ClusterMetadata {
+                    metadata: labels,
+                    ..metadata
+                };
+                self.put(CommittedValue::Cluster {
+                    service,
+                    cluster,
+                    metadata,
+                });
             }
-            MetadataOperation::Drain { service, address, at: Some(at) } => {
-                self.put(CommittedValue::Drained { service, address, at });
+            MetadataOperation::Drain {
+                service,
+                address,
+                at: Some(at),
+            } => {
+                self.put(CommittedValue::Drained {
+                    service,
+                    address,
+                    at,
+                });
             }
-            MetadataOperation::Drain { service, address, at: None } => {
+            MetadataOperation::Drain {
+                service,
+                address,
+                at: None,
+            } => {
                 self.remove(CommittedKey::Drained(service, address));
             }
-            MetadataOperation::Override { service, amendments } => {
+            MetadataOperation::Override {
+                service,
+                amendments,
+            } => {
                 for (address, amendment) in amendments {
                     if amendment.enabled == Amended::Set(true) {
                         self.remove(CommittedKey::Drained(service.clone(), address.clone()));
@@ -152,37 +238,55 @@ impl Edit<'_> {
         Outcome::Done
     }
 
-    /// Whether a service is ephemeral, and its metadata. If nothing is stored, it is ephemeral unless it has persistent
-    /// instances.
+    /// Whether a service is ephemeral, and its metadata. If nothing is stored, it is ephemeral
+    /// unless it has persistent instances.
     fn settings(&self, service: &ServiceKey) -> (bool, ServiceMetadata) {
         match self.state.get(&CommittedKey::Service(service.clone())) {
-            Some(CommittedValue::Service { ephemeral, metadata, .. }) => (ephemeral, metadata),
-            _ => (!self.state.instances.has_service(service), ServiceMetadata::default()),
+            Some(CommittedValue::Service {
+                ephemeral,
+                metadata,
+                ..
+            }) => (ephemeral, metadata),
+            _ => (
+                !self.state.instances.has_service(service),
+                ServiceMetadata::default(),
+            ),
         }
     }
 
     /// The stored settings of a cluster of a service, or the defaults.
     fn cluster(&self, service: &ServiceKey, cluster: &CompactString) -> ClusterMetadata {
-        match self.state.get(&CommittedKey::Cluster(service.clone(), cluster.clone())) {
+        match self
+            .state
+            .get(&CommittedKey::Cluster(service.clone(), cluster.clone()))
+        {
             Some(CommittedValue::Cluster { metadata, .. }) => metadata,
             _ => ClusterMetadata::default(),
         }
     }
 
-    /// Removes a service with its cluster settings, overrides and drains. Refuses while it has persistent instances.
+    /// Removes a service with its cluster settings, overrides and drains. Refuses while it has
+    /// persistent instances.
     fn remove_service(&mut self, service: ServiceKey) -> Outcome {
         if self.state.instances.has_service(&service) {
             return Outcome::Refused(RegistryError::NotEmpty(service));
         }
-        let clusters = self.state.keys_like(CommittedKey::Cluster(service.clone(), "".into()));
-        let overrides = self.state.keys_like(CommittedKey::Override(service.clone(), Address::default()));
-        let drained = self.state.keys_like(CommittedKey::Drained(service.clone(), Address::default()));
+        let clusters = self
+            .state
+            .keys_like(CommittedKey::Cluster(service.clone(), "".into()));
+        let overrides = self
+            .state
+            .keys_like(CommittedKey::Override(service.clone(), Address::default()));
+        let drained = self
+            .state
+            .keys_like(CommittedKey::Drained(service.clone(), Address::default()));
         let all: Vec<CommittedKey> = clusters.chain(overrides).chain(drained).cloned().collect();
         for key in all {
             self.remove(key);
         }
         self.remove(CommittedKey::Service(service.clone()));
-        // Also if nothing was set: lists may still show the service for an instance that was removed.
+        // Also if nothing was set: lists may still show the service for an instance that was
+        // removed.
         let gone = CommittedChange::Gone(CommittedKey::Service(service));
         if !self.changes.contains(&gone) {
             self.changes.push(gone);
@@ -190,7 +294,8 @@ impl Edit<'_> {
         Outcome::Done
     }
 
-    /// Applies an amendment to the override of an instance, and removes the override if nothing is left of it.
+    /// Applies an amendment to the override of an instance, and removes the override if nothing is
+    /// left of it.
     fn amend(&mut self, service: &ServiceKey, address: Address, amendment: &Amendment) {
         let key = CommittedKey::Override(service.clone(), address.clone());
         let before = match self.state.get(&key) {
@@ -201,11 +306,16 @@ impl Edit<'_> {
         if value.is_empty() {
             self.remove(key);
         } else {
-            self.put(CommittedValue::Override { service: service.clone(), address, value });
+            self.put(CommittedValue::Override {
+                service: service.clone(),
+                address,
+                value,
+            });
         }
     }
 
-    /// Creates, updates or deletes a namespace. Only a creation can be refused: for a taken id, or at the limit.
+    /// Creates, updates or deletes a namespace. Only a creation can be refused: for a taken id, or
+    /// at the limit.
     fn namespace(&mut self, operation: NamespaceOperation) -> Outcome {
         match operation {
             NamespaceOperation::Create(namespace) => {
@@ -213,13 +323,22 @@ impl Edit<'_> {
                 if namespace.id == DEFAULT_NAMESPACE || self.state.get(&key).is_some() {
                     return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
                 }
-                if self.state.keys_like(CommittedKey::Namespace("".into())).count() >= limits::NAMESPACES {
+                if self
+                    .state
+                    .keys_like(CommittedKey::Namespace("".into()))
+                    .count()
+                    >= limits::NAMESPACES
+                {
                     return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
                 self.put(CommittedValue::Namespace(namespace));
             }
             NamespaceOperation::Update(namespace) => {
-                if self.state.get(&CommittedKey::Namespace(namespace.id.clone())).is_some() {
+                if self
+                    .state
+                    .get(&CommittedKey::Namespace(namespace.id.clone()))
+                    .is_some()
+                {
                     self.put(CommittedValue::Namespace(namespace));
                 }
             }
@@ -237,10 +356,12 @@ impl Edit<'_> {
         }
     }
 
-    /// Stores a value. If it differs from the old one, records the change for the registry and the disk.
+    /// Stores a value. If it differs from the old one, records the change for the registry and the
+    /// disk.
     pub(super) fn put(&mut self, value: CommittedValue) {
         if let Some((key, Some(bytes))) = self.state.insert(&value) {
-            self.changes.push(CommittedChange::Put(value.sharing(&bytes)));
+            self.changes
+                .push(CommittedChange::Put(value.sharing(&bytes)));
             self.pairs.push((key, Some(bytes)));
         }
     }

@@ -3,14 +3,14 @@
 use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
-    Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
-    Outcome, Precondition, VersionEnd, limits,
+    Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey,
+    ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, limits,
 };
 
 use crate::state_machine::apply::Edit;
 
-/// About the memory of a former version beside its encoding. It decides which ones are removed, so it must be the same
-/// in all builds.
+/// About the memory of a former version beside its encoding. It decides which ones are removed, so
+/// it must be the same in all builds.
 const FORMER_OVERHEAD: usize = 768;
 
 /// All former versions of configs. It follows from the pairs of the state.
@@ -29,15 +29,22 @@ struct FormerEntry {
 }
 
 impl FormerConfigs {
-    /// Adds a former version to the index by age and to the byte count. `length` is the size of its encoding. Evicts
-    /// nothing.
+    /// Adds a former version to the index by age and to the byte count. `length` is the size of its
+    /// encoding. Evicts nothing.
     pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, length: usize) {
         self.remove(end.revision);
         let key = config.key.clone();
         let is_gray = config.audience != Audience::All;
         let bytes = length + FORMER_OVERHEAD;
         self.bytes += bytes;
-        self.by_age.insert(end.revision, FormerEntry { key, is_gray, bytes });
+        self.by_age.insert(
+            end.revision,
+            FormerEntry {
+                key,
+                is_gray,
+                bytes,
+            },
+        );
     }
 
     /// Removes the former version that ended at revision `until` from the index and the byte count.
@@ -51,31 +58,54 @@ impl Edit<'_> {
     pub(super) fn config(&mut self, operation: ConfigOperation) -> Outcome {
         let changed = match operation {
             ConfigOperation::Publish { config, expected } => self.publish(config, &expected),
-            ConfigOperation::Remove { key, gray, by, expected } => self.remove_config(&key, &gray, &by, &expected),
+            ConfigOperation::Remove {
+                key,
+                gray,
+                by,
+                expected,
+            } => self.remove_config(&key, &gray, &by, &expected),
         };
-        changed.map_or_else(|refusal| Outcome::Refused(refusal.into()), |()| Outcome::Done)
+        changed.map_or_else(
+            |refusal| Outcome::Refused(refusal.into()),
+            |()| Outcome::Done,
+        )
     }
 
-    /// Stores a config or gray release with a new revision, and keeps the replaced version in the history. The same
-    /// content and attributes again change nothing. Fails if the precondition does not hold, if the config would have
-    /// too many gray releases, or if it would lose its encryption.
-    fn publish(&mut self, mut config: Box<Config>, expected: &Precondition) -> Result<(), ConfigError> {
+    /// Stores a config or gray release with a new revision, and keeps the replaced version in the
+    /// history. The same content and attributes again change nothing. Fails if the precondition
+    /// does not hold, if the config would have too many gray releases, or if it would lose its
+    /// encryption.
+    fn publish(
+        &mut self,
+        mut config: Box<Config>,
+        expected: &Precondition,
+    ) -> Result<(), ConfigError> {
         let gray = config.audience.gray_name();
         let known = self.expected_config(&config.key, &gray, expected)?;
         config.revision = self.next_revision();
         config.serial = known.as_ref().map_or(config.revision, |known| known.serial);
-        config.attributes.inherit(known.as_ref().map(|known| &known.attributes));
+        config
+            .attributes
+            .inherit(known.as_ref().map(|known| &known.attributes));
         // An export has no key, and the same encrypted content is useless without it.
         if let Some(known) = known.as_ref().filter(|known| known.md5 == config.md5) {
-            config.attributes.data_key = config.attributes.data_key.or_else(|| known.attributes.data_key.clone());
+            config.attributes.data_key = config
+                .attributes
+                .data_key
+                .or_else(|| known.attributes.data_key.clone());
         }
         let names = self.gray_names(&config.key).into_iter().chain(["".into()]);
-        config.check_data_key(names.filter_map(|name| self.known_config(&config.key, &name)), self.state.version())?;
+        config.check_data_key(
+            names.filter_map(|name| self.known_config(&config.key, &name)),
+            self.state.version(),
+        )?;
         match known {
             // Some applications publish the same at each start.
             Some(known) if known.has_same_content(&config) => return Ok(()),
             Some(known) => self.add_former_version(known, config.changed.clone(), false),
-            None if !gray.is_empty() && self.gray_names(&config.key).len() >= limits::GRAY_RELEASES => {
+            None if !gray.is_empty()
+                && self.gray_names(&config.key).len() >= limits::GRAY_RELEASES =>
+            {
                 let limit = limits::GRAY_RELEASES;
                 return Err(ConfigError::Invalid(format!(
                     "a config has {limit} gray releases at most; stop one first"
@@ -87,8 +117,9 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Removes the gray release `gray` or, if that name is empty, the config with all its gray releases. The removed
-    /// versions stay in the history. Fails only if the precondition does not hold, so the config need not exist.
+    /// Removes the gray release `gray` or, if that name is empty, the config with all its gray
+    /// releases. The removed versions stay in the history. Fails only if the precondition does not
+    /// hold, so the config need not exist.
     fn remove_config(
         &mut self,
         key: &ConfigKey,
@@ -97,22 +128,38 @@ impl Edit<'_> {
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
         let known = self.expected_config(key, gray, expected)?;
-        let with_it = if gray.is_empty() { self.gray_names(key) } else { Vec::new() };
-        let all: Vec<Config> =
-            with_it.into_iter().filter_map(|name| self.known_config(key, &name)).chain(known).collect();
+        let with_it = if gray.is_empty() {
+            self.gray_names(key)
+        } else {
+            Vec::new()
+        };
+        let all: Vec<Config> = with_it
+            .into_iter()
+            .filter_map(|name| self.known_config(key, &name))
+            .chain(known)
+            .collect();
         for (index, config) in all.into_iter().enumerate() {
             // Each has a revision of its own.
             self.state.turn += u64::from(index > 0);
-            self.remove(CommittedKey::Config(key.clone(), config.audience.gray_name()));
+            self.remove(CommittedKey::Config(
+                key.clone(),
+                config.audience.gray_name(),
+            ));
             self.add_former_version(config, by.clone(), true);
         }
         Ok(())
     }
 
-    /// Adds a former version from another registry to the history of its config, unless it is already there.
+    /// Adds a former version from another registry to the history of its config, unless it is
+    /// already there.
     pub(super) fn archive(&mut self, FormerConfig { end, mut config }: FormerConfig) {
-        let is_it = |until| match self.state.get(&CommittedKey::FormerConfig(config.key.clone(), until)) {
-            Some(CommittedValue::FormerConfig(known)) => (&known.end.by, &known.config.md5) == (&end.by, &config.md5),
+        let is_it = |until| match self
+            .state
+            .get(&CommittedKey::FormerConfig(config.key.clone(), until))
+        {
+            Some(CommittedValue::FormerConfig(known)) => {
+                (&known.end.by, &known.config.md5) == (&end.by, &config.md5)
+            }
             _ => false,
         };
         if !self.state.former_configs(&config.key).any(is_it) {
@@ -129,13 +176,17 @@ impl Edit<'_> {
 
     /// The stored gray release `gray` of a config, or the config itself if that name is empty.
     fn known_config(&self, key: &ConfigKey, gray: &str) -> Option<Config> {
-        match self.state.get(&CommittedKey::Config(key.clone(), gray.into())) {
+        match self
+            .state
+            .get(&CommittedKey::Config(key.clone(), gray.into()))
+        {
             Some(CommittedValue::Config(config)) => Some(*config),
             _ => None,
         }
     }
 
-    /// The stored config or gray release, if any. Fails if its MD5 does not meet the precondition (compare-and-set).
+    /// The stored config or gray release, if any. Fails if its MD5 does not meet the precondition
+    /// (compare-and-set).
     fn expected_config(
         &self,
         key: &ConfigKey,
@@ -144,12 +195,18 @@ impl Edit<'_> {
     ) -> Result<Option<Config>, ConfigError> {
         let known = self.known_config(key, gray);
         let holds = expected.holds(known.as_ref().map_or("", |known| &known.md5));
-        if holds { Ok(known) } else { Err(ConfigError::Changed(key.clone())) }
+        if holds {
+            Ok(known)
+        } else {
+            Err(ConfigError::Changed(key.clone()))
+        }
     }
 
     /// The names of the gray releases of a config.
     fn gray_names(&self, key: &ConfigKey) -> Vec<CompactString> {
-        let all = self.state.keys_like(CommittedKey::Config(key.clone(), CompactString::default()));
+        let all = self
+            .state
+            .keys_like(CommittedKey::Config(key.clone(), CompactString::default()));
         let names = all.map_while(|one| match one {
             CommittedKey::Config(of, gray) if of == key => Some(gray.clone()),
             _ => None,
@@ -157,21 +214,43 @@ impl Edit<'_> {
         names.filter(|name| !name.is_empty()).collect()
     }
 
-    /// Adds a replaced or removed version to the history. Then drops the oldest versions beyond the limit for one
-    /// config, and those of any config beyond the total size limit.
+    /// Adds a replaced or removed version to the history. Then drops the oldest versions beyond the
+    /// limit for one config, and those of any config beyond the total size limit.
     fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
         let key = config.key.clone();
-        let end = VersionEnd { revision: self.next_revision(), by, is_removal };
+        let end = VersionEnd {
+            revision: self.next_revision(),
+            by,
+            is_removal,
+        };
         let is_gray = config.audience != Audience::All;
-        self.put(CommittedValue::FormerConfig(Box::new(FormerConfig { end, config })));
-        // Gray releases are counted apart, so that trying them never removes the version to go back to.
-        let is_alike = |until: &u64| self.state.former.by_age.get(until).is_some_and(|one| one.is_gray == is_gray);
-        let excess = self.state.former_configs(&key).filter(is_alike).nth_back(limits::FORMER_CONFIGS);
+        self.put(CommittedValue::FormerConfig(Box::new(FormerConfig {
+            end,
+            config,
+        })));
+        // Gray releases are counted apart, so that trying them never removes the version to go back
+        // to.
+        let is_alike = |until: &u64| {
+            self.state
+                .former
+                .by_age
+                .get(until)
+                .is_some_and(|one| one.is_gray == is_gray)
+        };
+        let excess = self
+            .state
+            .former_configs(&key)
+            .filter(is_alike)
+            .nth_back(limits::FORMER_CONFIGS);
         if let Some(oldest) = excess {
             self.remove(CommittedKey::FormerConfig(key, oldest));
         }
         while self.state.former.bytes > limits::FORMER_CONFIG_BYTES {
-            let Some((until, FormerEntry { key, .. })) = self.state.former.by_age.get_min().cloned() else { return };
+            let Some((until, FormerEntry { key, .. })) =
+                self.state.former.by_age.get_min().cloned()
+            else {
+                return;
+            };
             self.remove(CommittedKey::FormerConfig(key, until));
         }
     }

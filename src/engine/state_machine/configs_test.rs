@@ -1,8 +1,8 @@
 //! Changes of configs, and which former versions are kept.
 
 use roster_model::{
-    Audience, ChangedBy, ClusterVersion, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome,
-    Precondition, Proposal, ProposalId, limits, md5_of,
+    Audience, ChangedBy, ClusterVersion, Config, ConfigAttributes, ConfigError, ConfigKey,
+    ConfigOperation, Outcome, Precondition, Proposal, ProposalId, limits, md5_of,
 };
 
 use crate::{
@@ -22,7 +22,10 @@ fn key(id: &str) -> ConfigKey {
 }
 
 fn by(user: &str) -> ChangedBy {
-    ChangedBy { user: user.into(), ..ChangedBy::default() }
+    ChangedBy {
+        user: user.into(),
+        ..ChangedBy::default()
+    }
 }
 
 fn config(id: &str, content: &str) -> Config {
@@ -31,12 +34,20 @@ fn config(id: &str, content: &str) -> Config {
 
 impl Scene {
     fn new() -> Self {
-        Self { machine: StandaloneMachine::default(), configs: Configs::new(NodeSettings::DEFAULT.configs) }
+        Self {
+            machine: StandaloneMachine::default(),
+            configs: Configs::new(NodeSettings::DEFAULT.configs),
+        }
     }
 
     fn change(&mut self, operation: ConfigOperation) -> Outcome {
         let (outcome, changes) = self.machine.propose(Proposal::Config(operation));
-        assert!(changes.iter().all(|change| self.configs.change(change).is_some()), "changes of configs");
+        assert!(
+            changes
+                .iter()
+                .all(|change| self.configs.change(change).is_some()),
+            "changes of configs"
+        );
         outcome
     }
 
@@ -47,22 +58,44 @@ impl Scene {
     /// Each content, with the user who ended it.
     fn versions(&self, id: &str) -> Vec<String> {
         let all = self.configs.versions(&key(id)).into_iter();
-        all.map(|(config, end)| format!("{} {}", config.content.text(), end.map_or("-", |end| &end.by.user))).collect()
+        all.map(|(config, end)| {
+            format!(
+                "{} {}",
+                config.content.text(),
+                end.map_or("-", |end| &end.by.user)
+            )
+        })
+        .collect()
     }
 }
 
 #[test]
 fn a_config_is_changed_only_if_its_precondition_holds() {
-    let (mut scene, refused) = (Scene::new(), Outcome::Refused(ConfigError::Changed(key("a")).into()));
-    let mut publish =
-        |content, expected| scene.change(ConfigOperation::publish(config("a", content)).expecting(expected));
+    let (mut scene, refused) = (
+        Scene::new(),
+        Outcome::Refused(ConfigError::Changed(key("a")).into()),
+    );
+    let mut publish = |content, expected| {
+        scene.change(ConfigOperation::publish(config("a", content)).expecting(expected))
+    };
     assert_eq!(publish("one", Precondition::Md5("0".into())), refused);
-    assert_eq!(publish("one", Precondition::of_nacos("0")), Outcome::Done, "nothing is there yet");
+    assert_eq!(
+        publish("one", Precondition::of_nacos("0")),
+        Outcome::Done,
+        "nothing is there yet"
+    );
     assert_eq!(publish("two", Precondition::of_nacos("0")), refused);
     assert_eq!(publish("two", Precondition::Md5("".into())), refused);
-    assert_eq!(publish("two", Precondition::Md5(md5_of("one"))), Outcome::Done);
-    let remove = ConfigOperation::remove(key("a"), "", by("bob")).expecting(Precondition::Md5(md5_of("one")));
-    assert_eq!((scene.change(remove), scene.versions("a")), (refused, vec!["two -".into(), "one ann".into()]));
+    assert_eq!(
+        publish("two", Precondition::Md5(md5_of("one"))),
+        Outcome::Done
+    );
+    let remove = ConfigOperation::remove(key("a"), "", by("bob"))
+        .expecting(Precondition::Md5(md5_of("one")));
+    assert_eq!(
+        (scene.change(remove), scene.versions("a")),
+        (refused, vec!["two -".into(), "one ann".into()])
+    );
 }
 
 #[test]
@@ -72,11 +105,17 @@ fn a_removal_ends_the_gray_releases_and_keeps_all_versions() {
         scene.publish(config("a", content));
     }
     for (id, tag) in [("a", "red"), ("a", "blue"), ("ab", "red")] {
-        scene.publish(Config { audience: Audience::Tag(tag.into()), ..config(id, tag) });
+        scene.publish(Config {
+            audience: Audience::Tag(tag.into()),
+            ..config(id, tag)
+        });
     }
     scene.change(ConfigOperation::remove(key("a"), "", by("bob")));
     scene.change(ConfigOperation::remove(key("a"), "", by("eve")));
-    assert_eq!(scene.versions("a"), ["blue bob", "red bob", "two bob", "one ann"]);
+    assert_eq!(
+        scene.versions("a"),
+        ["blue bob", "red bob", "two bob", "one ann"]
+    );
     assert_eq!(scene.versions("ab"), ["red -"]);
 }
 
@@ -84,7 +123,10 @@ fn a_removal_ends_the_gray_releases_and_keeps_all_versions() {
 fn a_config_has_few_gray_releases() {
     let mut scene = Scene::new();
     let mut tagged = |tag: usize, content| {
-        scene.publish(Config { audience: Audience::Tag(tag.to_string().into()), ..config("a", content) })
+        scene.publish(Config {
+            audience: Audience::Tag(tag.to_string().into()),
+            ..config("a", content)
+        })
     };
     assert!((0..limits::GRAY_RELEASES).all(|tag| tagged(tag, "x") == Outcome::Done));
     assert!(tagged(99, "x") != Outcome::Done && tagged(0, "y") == Outcome::Done);
@@ -97,7 +139,10 @@ fn the_oldest_versions_go_first() {
         scene.publish(config("a", &number.to_string()));
     }
     let versions = scene.versions("a");
-    assert_eq!((versions.len(), versions.last().expect("some").as_str()), (1 + limits::FORMER_CONFIGS, "4 ann"));
+    assert_eq!(
+        (versions.len(), versions.last().expect("some").as_str()),
+        (1 + limits::FORMER_CONFIGS, "4 ann")
+    );
     // Long versions push out those of all configs, and never a current one.
     let mut publish_long = |count: usize, letter: &str| {
         for number in 0..count {
@@ -107,7 +152,10 @@ fn the_oldest_versions_go_first() {
         }
         scene.versions("a").len()
     };
-    assert_eq!([publish_long(60, "x"), publish_long(10, "y")], [1 + limits::FORMER_CONFIGS, 1]);
+    assert_eq!(
+        [publish_long(60, "x"), publish_long(10, "y")],
+        [1 + limits::FORMER_CONFIGS, 1]
+    );
 }
 
 /// Snapshots and the disk store only the key-value pairs, so the history must follow from them.
@@ -116,7 +164,14 @@ fn a_restored_state_keeps_the_same_versions() {
     let mut one = State::default();
     let publish = |state: &mut State, number: u64| {
         let proposal = Proposal::Config(ConfigOperation::publish(config("a", &number.to_string())));
-        state.apply(&ProposalId { origin: 1, number, oldest: number }, proposal)
+        state.apply(
+            &ProposalId {
+                origin: 1,
+                number,
+                oldest: number,
+            },
+            proposal,
+        )
     };
     (0..20).for_each(|number| drop(publish(&mut one, number)));
     let mut two = State::default();
@@ -124,7 +179,10 @@ fn a_restored_state_keeps_the_same_versions() {
         two.restore(&key, Some(&value)).expect("readable");
     }
     for number in 20..60 {
-        assert_eq!(publish(&mut one, number).pairs, publish(&mut two, number).pairs);
+        assert_eq!(
+            publish(&mut one, number).pairs,
+            publish(&mut two, number).pairs
+        );
     }
     assert_eq!(one.hash(), two.hash());
     let mut configs = Scene::new().configs;
@@ -135,8 +193,14 @@ fn a_restored_state_keeps_the_same_versions() {
             .chain(two.changes())
             .all(|change| configs.change(&change).is_some())
     );
-    assert_eq!(configs.versions(&key("a")).len(), 1 + limits::FORMER_CONFIGS);
-    assert_eq!(configs.with_serial(1).map(|config| config.content.text()), Some("59".into()));
+    assert_eq!(
+        configs.versions(&key("a")).len(),
+        1 + limits::FORMER_CONFIGS
+    );
+    assert_eq!(
+        configs.with_serial(1).map(|config| config.content.text()),
+        Some("59".into())
+    );
 }
 
 #[test]
@@ -146,33 +210,72 @@ fn gray_releases_push_out_no_version_of_the_config() {
         scene.publish(config("a", content));
     }
     for number in 0..2 * limits::FORMER_CONFIGS {
-        scene.publish(Config { audience: Audience::Tag("blue".into()), ..config("a", &number.to_string()) });
+        scene.publish(Config {
+            audience: Audience::Tag("blue".into()),
+            ..config("a", &number.to_string())
+        });
     }
     let versions = scene.versions("a");
-    assert_eq!((versions.len(), versions.last().expect("some").as_str()), (3 + limits::FORMER_CONFIGS, "good ann"));
+    assert_eq!(
+        (versions.len(), versions.last().expect("some").as_str()),
+        (3 + limits::FORMER_CONFIGS, "good ann")
+    );
 }
 
 #[test]
 fn a_config_that_clients_encrypt_takes_no_plain_content() {
     let encrypted = |id, content| {
-        Config::new(key(id), content, ConfigAttributes { data_key: Some("k".into()), ..Default::default() }, by("ann"))
+        Config::new(
+            key(id),
+            content,
+            ConfigAttributes {
+                data_key: Some("k".into()),
+                ..Default::default()
+            },
+            by("ann"),
+        )
     };
     let mut scene = Scene::new();
-    for config in [encrypted("cipher-aes-old", "c1"), config("cipher-aes-old", "plain")] {
-        assert_eq!(scene.publish(config), Outcome::Done, "older members would accept it");
+    for config in [
+        encrypted("cipher-aes-old", "c1"),
+        config("cipher-aes-old", "plain"),
+    ] {
+        assert_eq!(
+            scene.publish(config),
+            Outcome::Done,
+            "older members would accept it"
+        );
     }
-    scene.machine.propose(Proposal::RaiseVersion(ClusterVersion::ENCRYPTION));
-    assert_eq!(scene.publish(encrypted("cipher-aes-db", "c1")), Outcome::Done);
+    scene
+        .machine
+        .propose(Proposal::RaiseVersion(ClusterVersion::ENCRYPTION));
+    assert_eq!(
+        scene.publish(encrypted("cipher-aes-db", "c1")),
+        Outcome::Done
+    );
     let plain = config("cipher-aes-db", "plain");
-    for refused in [Config { audience: Audience::Tag("blue".into()), ..plain.clone() }, plain] {
+    for refused in [
+        Config {
+            audience: Audience::Tag("blue".into()),
+            ..plain.clone()
+        },
+        plain,
+    ] {
         assert!(
             matches!(scene.publish(refused), Outcome::Refused(why) if why.to_string().contains("encryptedDataKey"))
         );
     }
     assert_eq!(scene.versions("cipher-aes-db"), ["c1 -"]);
     // The same ciphertext comes back from an export, which has no key.
-    let accepted = [config("cipher-aes-db", "c1"), encrypted("cipher-aes-db", "c2"), config("cipher-aes-old", "text")];
-    for config in accepted.into_iter().chain([encrypted("other", "c1"), config("other", "plain")]) {
+    let accepted = [
+        config("cipher-aes-db", "c1"),
+        encrypted("cipher-aes-db", "c2"),
+        config("cipher-aes-old", "text"),
+    ];
+    for config in accepted
+        .into_iter()
+        .chain([encrypted("other", "c1"), config("other", "plain")])
+    {
         assert_eq!(scene.publish(config), Outcome::Done);
     }
 }

@@ -1,9 +1,10 @@
 //! Deduplicates proposals, so that a retry is not applied twice.
 //!
-//! An origin is one incarnation of one node. It numbers its proposals, and sends with each the oldest number that a
-//! caller still waits for. Outcomes of older proposals are forgotten. If such a proposal arrives after all, it is
-//! refused as late, because nobody knows whether it was applied. Numbers of different origins are never compared, and
-//! no clock is read: clocks may be wrong.
+//! An origin is one incarnation of one node. It numbers its proposals, and sends with each the
+//! oldest number that a caller still waits for. Outcomes of older proposals are forgotten. If such
+//! a proposal arrives after all, it is refused as late, because nobody knows whether it was
+//! applied. Numbers of different origins are never compared, and no clock is read: clocks may be
+//! wrong.
 
 use std::iter;
 
@@ -12,13 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::state_machine::{State, apply::Edit};
 
-/// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that
-/// proposal is late. Callers wait for seconds, and no node proposes so much in that time.
+/// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is
+/// further ahead, that proposal is late. Callers wait for seconds, and no node proposes so much in
+/// that time.
 pub(super) const WINDOW: u64 = 32_768;
-/// How many origins are remembered. If there are more, the one that was idle for the longest is forgotten. While a
-/// proposal is repeated, each member of the largest cluster would have to start three times to push its origin out.
+/// How many origins are remembered. If there are more, the one that was idle for the longest is
+/// forgotten. While a proposal is repeated, each member of the largest cluster would have to start
+/// three times to push its origin out.
 pub(super) const ORIGINS: usize = 4 * limits::CLUSTER_SIZE;
-/// The same before [`ClusterVersion::NON_VOTERS`]. All members must forget the same origins, or their states would differ.
+/// The same before [`ClusterVersion::NON_VOTERS`]. All members must forget the same origins, or
+/// their states would differ.
 pub(super) const FORMER_ORIGINS: usize = 32;
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
@@ -34,7 +38,8 @@ pub(super) struct AppliedProposal {
 }
 
 impl State {
-    /// The outcome of a proposal that was applied before, or came too late. None if it is to be applied.
+    /// The outcome of a proposal that was applied before, or came too late. None if it is to be
+    /// applied.
     pub(super) fn known(&self, id: &ProposalId) -> Option<Outcome> {
         if let Some(done) = self.applied.get(&(id.origin, id.number)) {
             return Some(done.0.outcome.clone());
@@ -44,23 +49,31 @@ impl State {
 
     /// The remembered proposals of one proposing incarnation (`origin`), by ascending number.
     fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &AppliedProposal)> {
-        self.applied.range((origin, 0)..=(origin, u64::MAX)).map(|((_, number), done)| (*number, &done.0))
+        self.applied
+            .range((origin, 0)..=(origin, u64::MAX))
+            .map(|((_, number), done)| (*number, &done.0))
     }
 
-    /// The smallest proposal number of an origin that is not refused as late. It depends only on the origin's newest
-    /// proposal, which is forgotten last, so it is the same after a restart.
+    /// The smallest proposal number of an origin that is not refused as late. It depends only on
+    /// the origin's newest proposal, which is forgotten last, so it is the same after a restart.
     fn oldest(&self, origin: u128) -> u64 {
         let newest = self.numbers(origin).next_back();
-        newest.map_or(0, |(newest, done)| done.oldest.max(newest.saturating_sub(WINDOW)))
+        newest.map_or(0, |(newest, done)| {
+            done.oldest.max(newest.saturating_sub(WINDOW))
+        })
     }
 
     /// How many origins the cluster version lets this state remember.
     fn max_origins(&self) -> usize {
-        if self.version() >= ClusterVersion::NON_VOTERS { ORIGINS } else { FORMER_ORIGINS }
+        if self.version() >= ClusterVersion::NON_VOTERS {
+            ORIGINS
+        } else {
+            FORMER_ORIGINS
+        }
     }
 
-    /// Each remembered proposer as `(turn of its newest proposal, origin)`, so the minimum is the one that has been
-    /// idle longest.
+    /// Each remembered proposer as `(turn of its newest proposal, origin)`, so the minimum is the
+    /// one that has been idle longest.
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
         let mut next = Some(0);
         iter::from_fn(move || {
@@ -73,26 +86,43 @@ impl State {
 }
 
 impl Edit<'_> {
-    /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a few outcomes that its
-    /// proposer no longer waits for and, beyond [`State::max_origins`], all outcomes of the idlest one.
+    /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a
+    /// few outcomes that its proposer no longer waits for and, beyond [`State::max_origins`], all
+    /// outcomes of the idlest one.
     pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.numbers(id.origin).next().is_none();
         self.state.turn += 1;
-        let done = AppliedProposal { outcome, oldest: id.oldest.min(id.number), turn: self.state.turn };
-        self.pairs.extend(self.state.set_applied((id.origin, id.number), Some(done)));
+        let done = AppliedProposal {
+            outcome,
+            oldest: id.oldest.min(id.number),
+            turn: self.state.turn,
+        };
+        self.pairs
+            .extend(self.state.set_applied((id.origin, id.number), Some(done)));
         let oldest = self.state.oldest(id.origin);
-        let settled = self.state.numbers(id.origin).map(|(number, _)| number).take_while(|number| *number < oldest);
+        let settled = self
+            .state
+            .numbers(id.origin)
+            .map(|(number, _)| number)
+            .take_while(|number| *number < oldest);
         self.forget_done(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
         if is_new_origin && self.state.origins().count() > self.state.max_origins() {
             let (_, idlest) = self.state.origins().min().expect("there are origins");
-            self.forget_done(idlest, self.state.numbers(idlest).map(|(number, _)| number).collect());
+            self.forget_done(
+                idlest,
+                self.state
+                    .numbers(idlest)
+                    .map(|(number, _)| number)
+                    .collect(),
+            );
         }
     }
 
     /// Removes the remembered outcomes of these proposals of an origin, also from the disk.
     fn forget_done(&mut self, origin: u128, numbers: Vec<u64>) {
         for number in numbers {
-            self.pairs.extend(self.state.set_applied((origin, number), None));
+            self.pairs
+                .extend(self.state.set_applied((origin, number), None));
         }
     }
 }

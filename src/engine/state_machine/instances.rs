@@ -1,5 +1,5 @@
-//! The persistent instances of the state. There may be very many, so they share the name of their service and are not
-//! encoded.
+//! The persistent instances of the state. There may be very many, so they share the name of their
+//! service and are not encoded.
 
 use std::cmp::Ordering;
 
@@ -14,12 +14,22 @@ struct StoredInstance(Arc<(Instance, u64)>);
 impl StoredInstance {
     /// A placeholder with only IP and port, to look up the stored instance.
     fn at(ip: &str, port: u16) -> Self {
-        Self(Arc::new((Instance { ip: ip.into(), port, ..Instance::default() }, 0)))
+        Self(Arc::new((
+            Instance {
+                ip: ip.into(),
+                port,
+                ..Instance::default()
+            },
+            0,
+        )))
     }
 
     /// A copy of this instance as the committed value of `service`.
     fn value(&self, service: &ServiceKey) -> CommittedValue {
-        CommittedValue::Instance { service: service.clone(), instance: Box::new(self.0.0.clone()) }
+        CommittedValue::Instance {
+            service: service.clone(),
+            instance: Box::new(self.0.0.clone()),
+        }
     }
 }
 
@@ -60,23 +70,36 @@ impl PersistentInstances {
 
     /// A copy of the persistent instance of a service at this IP and port, whatever its cluster is.
     pub(super) fn get(&self, service: &ServiceKey, ip: &str, port: u16) -> Option<CommittedValue> {
-        Some(self.services.get(service)?.get(&StoredInstance::at(ip, port))?.value(service))
+        Some(
+            self.services
+                .get(service)?
+                .get(&StoredInstance::at(ip, port))?
+                .value(service),
+        )
     }
 
     /// Copies of all persistent instances, sorted by service, IP and port.
     pub(super) fn values(&self) -> impl Iterator<Item = CommittedValue> {
-        self.services.iter().flat_map(|(service, all)| all.iter().map(|one| one.value(service)))
+        self.services
+            .iter()
+            .flat_map(|(service, all)| all.iter().map(|one| one.value(service)))
     }
 
     /// Adds or replaces an instance. Returns the hash of the replaced instance, if any.
-    pub(super) fn insert(&mut self, service: &ServiceKey, instance: Instance, hash: u64) -> Option<u64> {
+    pub(super) fn insert(
+        &mut self,
+        service: &ServiceKey,
+        instance: Instance,
+        hash: u64,
+    ) -> Option<u64> {
         let all = self.services.entry(service.clone()).or_default();
         let replaced = all.insert(StoredInstance(Arc::new((instance, hash))));
         self.count += usize::from(replaced.is_none());
         replaced.map(|one| one.0.1)
     }
 
-    /// Removes an instance, and its service if that is now empty. Returns the hash of the instance, if it existed.
+    /// Removes an instance, and its service if that is now empty. Returns the hash of the instance,
+    /// if it existed.
     pub(super) fn remove(&mut self, service: &ServiceKey, ip: &str, port: u16) -> Option<u64> {
         let all = self.services.get_mut(service)?;
         let removed = all.remove(&StoredInstance::at(ip, port))?;

@@ -1,9 +1,9 @@
 //! The Raft state machine.
 //!
-//! The state has persistent instances, settings of operators, users with their permissions, configs, and the proposals
-//! that were applied lately. The same log makes the same state on all nodes, down to the bytes, so one fingerprint
-//! compares them. A proposal that is repeated is applied once. Ephemeral instances and clocks play no role, because
-//! they differ between nodes.
+//! The state has persistent instances, settings of operators, users with their permissions,
+//! configs, and the proposals that were applied lately. The same log makes the same state on all
+//! nodes, down to the bytes, so one fingerprint compares them. A proposal that is repeated is
+//! applied once. Ephemeral instances and clocks play no role, because they differ between nodes.
 //!
 //! A copy shares its data, so that a snapshot can be written while the log goes on.
 

@@ -1,6 +1,8 @@
 //! Applies changes of origins, and the copies of a migration.
 
-use roster_model::{CommittedKey, CommittedValue, Origin, OriginOperation, Outcome, ServiceKey, ValueCopy};
+use roster_model::{
+    CommittedKey, CommittedValue, Origin, OriginOperation, Outcome, ServiceKey, ValueCopy,
+};
 
 use super::{State, apply::Edit};
 
@@ -13,23 +15,35 @@ impl State {
         }
     }
 
-    /// The digest that a value had when it was last equal in Nacos and in Roster. `None` if no migration tracks it.
+    /// The digest that a value had when it was last equal in Nacos and in Roster. `None` if no
+    /// migration tracks it.
     pub fn copied(&self, key: &CommittedKey) -> Option<u64> {
         let found = self.get(&CommittedKey::Copied(Box::new(key.clone())))?;
-        if let CommittedValue::Copied(_, digest) = found { Some(digest) } else { None }
+        if let CommittedValue::Copied(_, digest) = found {
+            Some(digest)
+        } else {
+            None
+        }
     }
 
-    /// The sorted keys of the values that a migration from Nacos tracks as copied. Begins at `first`, or at the
-    /// smallest key for `None`.
+    /// The sorted keys of the values that a migration from Nacos tracks as copied. Begins at
+    /// `first`, or at the smallest key for `None`.
     pub fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
         let first = first.unwrap_or_else(|| CommittedKey::Service(ServiceKey::default()));
         let all = self.keys_like(CommittedKey::Copied(Box::new(first)));
-        all.filter_map(|key| if let CommittedKey::Copied(key) = key { Some(&**key) } else { None })
+        all.filter_map(|key| {
+            if let CommittedKey::Copied(key) = key {
+                Some(&**key)
+            } else {
+                None
+            }
+        })
     }
 }
 
 impl Edit<'_> {
-    /// Applies an operation on an origin. Copies that arrive after the migration has ended are ignored.
+    /// Applies an operation on an origin. Copies that arrive after the migration has ended are
+    /// ignored.
     pub(super) fn origin(&mut self, operation: OriginOperation) -> Outcome {
         match operation {
             OriginOperation::Start(origin) if self.state.origin(&origin.name).is_some() => {
@@ -37,7 +51,9 @@ impl Edit<'_> {
                 self.change_origin(&name, |known| known.settings = settings);
             }
             OriginOperation::Start(origin) => self.put(CommittedValue::Origin(origin)),
-            OriginOperation::End(name) => self.change_origin(&name, |origin| origin.settings = None),
+            OriginOperation::End(name) => {
+                self.change_origin(&name, |origin| origin.settings = None)
+            }
             OriginOperation::Finish => {
                 self.change_origin(Origin::NACOS, |origin| origin.settings = None);
                 let all: Vec<_> = self.state.copied_keys(None).cloned().collect();
@@ -45,11 +61,14 @@ impl Edit<'_> {
                     self.remove(CommittedKey::Copied(Box::new(key)));
                 }
             }
-            OriginOperation::MarkStale(name, since) => self.change_origin(&name, |origin| origin.stale_since = since),
+            OriginOperation::MarkStale(name, since) => {
+                self.change_origin(&name, |origin| origin.stale_since = since)
+            }
             OriginOperation::SwitchConfigs(to) => {
                 self.change_origin(Origin::NACOS, |origin| origin.configs_switched = to);
             }
-            OriginOperation::Copy(_) | OriginOperation::Archive(_) if self.state.origin(Origin::NACOS).is_none() => {}
+            OriginOperation::Copy(_) | OriginOperation::Archive(_)
+                if self.state.origin(Origin::NACOS).is_none() => {}
             OriginOperation::Copy(copy) => return self.copy(*copy),
             OriginOperation::Archive(former) => self.archive(*former),
         }
@@ -64,10 +83,18 @@ impl Edit<'_> {
         }
     }
 
-    /// Applies a change that a migration copies from Nacos, and stores the digest that both sides now share. If the
-    /// value has changed here since the copy was planned, does nothing and still returns `Done`. A refused change
-    /// stores no digest.
-    fn copy(&mut self, ValueCopy { key, expected, change, digest }: ValueCopy) -> Outcome {
+    /// Applies a change that a migration copies from Nacos, and stores the digest that both sides
+    /// now share. If the value has changed here since the copy was planned, does nothing and still
+    /// returns `Done`. A refused change stores no digest.
+    fn copy(
+        &mut self,
+        ValueCopy {
+            key,
+            expected,
+            change,
+            digest,
+        }: ValueCopy,
+    ) -> Outcome {
         if change.is_some() && self.state.fingerprint(&key) != expected {
             return Outcome::Done;
         }

@@ -15,14 +15,22 @@ impl StandaloneMachine {
     /// Applies a proposal at once. Returns its outcome and the changes for the registry.
     pub fn propose(&mut self, proposal: Proposal) -> (Outcome, Vec<CommittedChange>) {
         self.proposed += 1;
-        let id = ProposalId { origin: 1, number: self.proposed, oldest: self.proposed };
+        let id = ProposalId {
+            origin: 1,
+            number: self.proposed,
+            oldest: self.proposed,
+        };
         let applied = self.state.apply(&id, proposal);
         (applied.outcome, applied.changes)
     }
 
     /// Removes the values with these keys as expired. Returns the changes for the registry.
     pub fn forget(&mut self, keys: Vec<CommittedKey>) -> Vec<CommittedChange> {
-        let was = |key: CommittedKey| self.state.fingerprint(&key).map(|was| ExpiredValue { key, was });
+        let was = |key: CommittedKey| {
+            self.state
+                .fingerprint(&key)
+                .map(|was| ExpiredValue { key, was })
+        };
         let things = keys.into_iter().filter_map(was).collect();
         self.propose(Proposal::Forget(things)).1
     }

@@ -4,12 +4,16 @@ use std::{mem::discriminant, sync::Arc};
 
 use bytes::Bytes;
 use imbl::OrdMap;
-use roster_model::{ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey};
+use roster_model::{
+    ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey,
+};
 use roster_wire::raft::{DecodeError, decode, encode};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::state_machine::{configs::FormerConfigs, deduplication::AppliedProposal, instances::PersistentInstances};
+use crate::state_machine::{
+    configs::FormerConfigs, deduplication::AppliedProposal, instances::PersistentInstances,
+};
 
 /// An encoded `PairKey` and its value. No value: the pair is removed.
 pub type Pair = (Bytes, Option<Bytes>);
@@ -19,14 +23,16 @@ pub type Pair = (Bytes, Option<Bytes>);
 enum PairKey<K = CommittedKey> {
     /// Something that is committed. Its value is a [`CommittedValue`].
     Thing(K),
-    /// A proposal that was applied, by its origin and its number. Its value is an [`AppliedProposal`].
+    /// A proposal that was applied, by its origin and its number. Its value is an
+    /// [`AppliedProposal`].
     Done(u128, u64),
 }
 
 /// All that is committed, and which proposals were applied lately.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// All but instances, encoded. Keys are long, and the nodes of the map are half empty. So they hold pointers.
+    /// All but instances, encoded. Keys are long, and the nodes of the map are half empty. So they
+    /// hold pointers.
     values: OrdMap<Arc<CommittedKey>, Bytes>,
     pub(super) instances: PersistentInstances,
     /// By origin and number, each with the hash of its pair.
@@ -70,8 +76,8 @@ impl State {
         }
     }
 
-    /// The hash of the encoded value with this key, to detect later whether it has changed. `None` if there is no
-    /// value.
+    /// The hash of the encoded value with this key, to detect later whether it has changed. `None`
+    /// if there is no value.
     pub fn fingerprint(&self, key: &CommittedKey) -> Option<u64> {
         self.get(key).map(|value| xxh3_64(&encode(&value)))
     }
@@ -81,8 +87,8 @@ impl State {
         self.values.len() + self.instances.count
     }
 
-    /// One `Put` for each committed value, sorted by key. A starting node applies them to fill its empty registry with
-    /// this state.
+    /// One `Put` for each committed value, sorted by key. A starting node applies them to fill its
+    /// empty registry with this state.
     pub fn changes(&self) -> impl Iterator<Item = CommittedChange> + '_ {
         self.all_values().map(CommittedChange::Put)
     }
@@ -93,24 +99,44 @@ impl State {
         let before = self.values.range(..first.clone());
         let after = self.values.range(first..);
         let value = |(_, value)| decoded(value);
-        before.map(value).chain(self.instances.values()).chain(after.map(value))
+        before
+            .map(value)
+            .chain(self.instances.values())
+            .chain(after.map(value))
     }
 
     /// The revisions that ended the former versions of a config, the oldest first.
     pub(super) fn former_configs(&self, key: &ConfigKey) -> impl DoubleEndedIterator<Item = u64> {
         let bound = |until| CommittedKey::FormerConfig(key.clone(), until);
         let all = self.values.range(bound(0)..=bound(u64::MAX));
-        all.filter_map(|(key, _)| if let CommittedKey::FormerConfig(_, until) = **key { Some(until) } else { None })
+        all.filter_map(|(key, _)| {
+            if let CommittedKey::FormerConfig(_, until) = **key {
+                Some(until)
+            } else {
+                None
+            }
+        })
     }
 
     /// The whole state as encoded keys and values, as a snapshot stores it.
     pub fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
-        let values = self.values.iter().map(|(key, value)| (value_key(key), value.clone()));
-        let instances = self.instances.values().map(|value| (value_key(&value.key()), encode(&value)));
-        values.chain(instances).chain(self.applied.iter().map(|(id, done)| (applied_key(*id), encode(&done.0))))
+        let values = self
+            .values
+            .iter()
+            .map(|(key, value)| (value_key(key), value.clone()));
+        let instances = self
+            .instances
+            .values()
+            .map(|value| (value_key(&value.key()), encode(&value)));
+        values.chain(instances).chain(
+            self.applied
+                .iter()
+                .map(|(id, done)| (applied_key(*id), encode(&done.0))),
+        )
     }
 
-    /// Loads one encoded pair from the disk or a snapshot into the state. A `value` of `None` removes the pair.
+    /// Loads one encoded pair from the disk or a snapshot into the state. A `value` of `None`
+    /// removes the pair.
     pub fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
         match (decode(key)?, value) {
             (PairKey::Thing(_), Some(value)) => self.insert(&decode(value)?),
@@ -122,26 +148,35 @@ impl State {
         Ok(())
     }
 
-    /// The changes that turn this state into `newer`, removals first. They update the registry when the whole state is
-    /// replaced at once, as by a snapshot. Reads all values of both states.
+    /// The changes that turn this state into `newer`, removals first. They update the registry when
+    /// the whole state is replaced at once, as by a snapshot. Reads all values of both states.
     pub fn differences(&self, newer: &Self) -> Vec<CommittedChange> {
-        let gone = self.all_values().map(|value| value.key()).filter(|key| newer.get(key).is_none());
-        let news =
-            newer.all_values().filter(|value| self.get(&value.key()).is_none_or(|old| encode(&old) != encode(value)));
+        let gone = self
+            .all_values()
+            .map(|value| value.key())
+            .filter(|key| newer.get(key).is_none());
+        let news = newer.all_values().filter(|value| {
+            self.get(&value.key())
+                .is_none_or(|old| encode(&old) != encode(value))
+        });
         // First what is gone, because something new may need the same address.
-        gone.map(CommittedChange::Gone).chain(news.map(CommittedChange::Put)).collect()
+        gone.map(CommittedChange::Gone)
+            .chain(news.map(CommittedChange::Put))
+            .collect()
     }
 
-    /// The sorted stored keys from `first` on that are of the same kind as `first`, and of the same service if it
-    /// belongs to one. Pass the smallest key of a kind to list, for example, all users. Never finds persistent
-    /// instances, which are stored apart.
+    /// The sorted stored keys from `first` on that are of the same kind as `first`, and of the same
+    /// service if it belongs to one. Pass the smallest key of a kind to list, for example, all
+    /// users. Never finds persistent instances, which are stored apart.
     pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
         let keys = self.values.range(first.clone()..).map(|(key, _)| &**key);
-        keys.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
+        keys.take_while(move |key| {
+            discriminant(*key) == discriminant(&first) && key.service() == first.service()
+        })
     }
 
-    /// Adds or replaces a value, and updates the state hash. Returns the pair to write to the disk, or `None` if the
-    /// same value was there.
+    /// Adds or replaces a value, and updates the state hash. Returns the pair to write to the disk,
+    /// or `None` if the same value was there.
     pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
         let key = value.key();
         let bytes = encode(value);
@@ -151,18 +186,27 @@ impl State {
             self.former.insert(former, bytes.len());
         }
         let old = match value {
-            CommittedValue::Instance { service, instance } => self.instances.insert(service, (**instance).clone(), new),
-            _ => self.values.insert(Arc::new(key), bytes.clone()).map(|old| pair_hash(&name, &old)),
+            CommittedValue::Instance { service, instance } => {
+                self.instances.insert(service, (**instance).clone(), new)
+            }
+            _ => self
+                .values
+                .insert(Arc::new(key), bytes.clone())
+                .map(|old| pair_hash(&name, &old)),
         };
-        self.replace_hash(old, Some(new)).then_some((name, Some(bytes)))
+        self.replace_hash(old, Some(new))
+            .then_some((name, Some(bytes)))
     }
 
-    /// Removes a value, and updates the state hash. Returns the deletion to write to the disk, or `None` if there was
-    /// no value.
+    /// Removes a value, and updates the state hash. Returns the deletion to write to the disk, or
+    /// `None` if there was no value.
     pub(super) fn remove(&mut self, key: &CommittedKey) -> Option<Pair> {
         let old = match key {
             CommittedKey::Instance(service, ip, port) => self.instances.remove(service, ip, *port),
-            key => self.values.remove(key).map(|old| pair_hash(&value_key(key), &old)),
+            key => self
+                .values
+                .remove(key)
+                .map(|old| pair_hash(&value_key(key), &old)),
         };
         if let CommittedKey::FormerConfig(_, until) = key {
             self.former.remove(*until);
@@ -170,9 +214,14 @@ impl State {
         self.replace_hash(old, None).then(|| (value_key(key), None))
     }
 
-    /// Stores the outcome of the proposal `(origin, number)`, or forgets it for `None`, and updates the state hash and
-    /// the turn. Returns the pair to write to the disk, or `None` if nothing changed.
-    pub(super) fn set_applied(&mut self, id: (u128, u64), done: Option<AppliedProposal>) -> Option<Pair> {
+    /// Stores the outcome of the proposal `(origin, number)`, or forgets it for `None`, and updates
+    /// the state hash and the turn. Returns the pair to write to the disk, or `None` if nothing
+    /// changed.
+    pub(super) fn set_applied(
+        &mut self,
+        id: (u128, u64),
+        done: Option<AppliedProposal>,
+    ) -> Option<Pair> {
         let name = applied_key(id);
         let bytes = done.as_ref().map(encode);
         let new = bytes.as_ref().map(|bytes| pair_hash(&name, bytes));
@@ -181,12 +230,17 @@ impl State {
             Some(done) => self.applied.insert(id, Arc::new(done)),
             None => self.applied.remove(&id),
         };
-        self.replace_hash(old.map(|old| old.1), new).then_some((name, bytes))
+        self.replace_hash(old.map(|old| old.1), new)
+            .then_some((name, bytes))
     }
 
-    /// Updates the state hash after the hash of a pair changed; `None` means absent. Returns whether the pair changed.
+    /// Updates the state hash after the hash of a pair changed; `None` means absent. Returns
+    /// whether the pair changed.
     fn replace_hash(&mut self, old: Option<u64>, new: Option<u64>) -> bool {
-        self.hash = self.hash.wrapping_add(new.unwrap_or(0)).wrapping_sub(old.unwrap_or(0));
+        self.hash = self
+            .hash
+            .wrapping_add(new.unwrap_or(0))
+            .wrapping_sub(old.unwrap_or(0));
         old != new
     }
 }
@@ -206,8 +260,10 @@ fn pair_hash(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(value, xxh3_64(key))
 }
 
-/// Decodes a value that the state itself has encoded, and panics on invalid bytes. The content of a config shares the
-/// memory of `bytes`.
+/// Decodes a value that the state itself has encoded, and panics on invalid bytes. The content of a
+/// config shares the memory of `bytes`.
 fn decoded(bytes: &Bytes) -> CommittedValue {
-    decode::<CommittedValue>(bytes).expect("the state has encoded it").sharing(bytes)
+    decode::<CommittedValue>(bytes)
+        .expect("the state has encoded it")
+        .sharing(bytes)
 }

@@ -4,8 +4,8 @@ use std::fmt::Debug;
 
 use hashbrown::HashTable;
 
-/// The number of shards of a [`HashIndex`]. A hash table rehashes all its entries when it grows, under the node's lock.
-/// Many small tables keep that pause short.
+/// The number of shards of a [`HashIndex`]. A hash table rehashes all its entries when it grows,
+/// under the node's lock. Many small tables keep that pause short.
 const PARTS: usize = 256;
 
 /// The numbers of values, by the hash of their keys. The low byte of a hash chooses the part.
@@ -18,8 +18,9 @@ impl<N> Default for HashIndex<N> {
     }
 }
 
-/// Splits a hash into the number of its part (its low byte), and the hash to use within the table of that part. A table
-/// reads the lowest and the highest bits, so the byte that is equal in the whole part is moved to the middle.
+/// Splits a hash into the number of its part (its low byte), and the hash to use within the table
+/// of that part. A table reads the lowest and the highest bits, so the byte that is equal in the
+/// whole part is moved to the middle.
 fn split(hash: u64) -> (usize, u64) {
     (hash as usize % PARTS, hash.rotate_left(24))
 }
@@ -29,13 +30,15 @@ impl<N: Copy + Eq + Debug> HashIndex<N> {
         self.0.iter().map(HashTable::len).sum()
     }
 
-    /// The number with this hash for which `is` returns true. The index stores no keys, so the caller compares them.
+    /// The number with this hash for which `is` returns true. The index stores no keys, so the
+    /// caller compares them.
     pub(crate) fn find(&self, hash: u64, is: impl Fn(N) -> bool) -> Option<N> {
         let (part, hash) = split(hash);
         self.0[part].find(hash, |number| is(*number)).copied()
     }
 
-    /// Adds a number that is not there. `hash_of` gives the hash of any number, because a part that grows moves its numbers.
+    /// Adds a number that is not there. `hash_of` gives the hash of any number, because a part that
+    /// grows moves its numbers.
     pub(crate) fn insert(&mut self, number: N, hash_of: impl Fn(N) -> u64) {
         let (part, hash) = split(hash_of(number));
         self.0[part].insert_unique(hash, number, |number| split(hash_of(*number)).1);

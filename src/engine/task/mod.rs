@@ -1,8 +1,8 @@
 //! The delayed task engine (Nacos `NacosDelayTaskExecuteEngine`). It never reads a clock.
 //!
-//! `DelayedTasks` serves two purposes. It debounces: successive changes merge into one task, which keeps its first due
-//! time. And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes
-//! due.
+//! `DelayedTasks` serves two purposes. It debounces: successive changes merge into one task, which
+//! keeps its first due time. And it tracks timeouts of heartbeats and polls: each only updates the
+//! task, which is rescheduled when it comes due.
 
 mod hash_index;
 mod slots;
@@ -28,19 +28,24 @@ pub struct DelayedTasks<K, T> {
 
 impl<K, T> Default for DelayedTasks<K, T> {
     fn default() -> Self {
-        Self { tasks: BTreeMap::new(), due: BTreeSet::new(), postponed: 0 }
+        Self {
+            tasks: BTreeMap::new(),
+            due: BTreeSet::new(),
+            postponed: 0,
+        }
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "nearly all keys are numbers")]
 impl<K: Ord + Clone, T> DelayedTasks<K, T> {
-    /// Adds `task` for `key`, due at `at`. It replaces a task that the key has, but the earlier due time stays.
+    /// Adds `task` for `key`, due at `at`. It replaces a task that the key has, but the earlier due
+    /// time stays.
     pub fn add(&mut self, key: K, task: T, at: Tick) {
         self.merge(key, task, at, |present, later| *present = later);
     }
 
-    /// Adds `task` for `key`, due at `at`. If the key already has a task, `merge` combines the two, and the earlier due
-    /// time applies.
+    /// Adds `task` for `key`, due at `at`. If the key already has a task, `merge` combines the two,
+    /// and the earlier due time applies.
     pub(crate) fn merge(&mut self, key: K, task: T, at: Tick, merge: impl FnOnce(&mut T, T)) {
         steps::count(1);
         let at = Tick(at.0.saturating_sub(self.postponed));
@@ -61,7 +66,9 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
         steps::count(1);
         self.next_due().filter(|due| *due <= now)?;
         let (_, key) = self.due.pop_first()?;
-        self.tasks.remove_entry(&key).map(|(key, (_, task))| (key, task))
+        self.tasks
+            .remove_entry(&key)
+            .map(|(key, (_, task))| (key, task))
     }
 
     /// Removes and returns the task of `key`, whether or not it is due.
@@ -85,7 +92,10 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
 
     /// All keys, each with the time when its task is due.
     pub(crate) fn all(&self) -> impl Iterator<Item = (K, Tick)> + '_ {
-        self.tasks.iter().inspect(|_| steps::count(1)).map(|(key, (at, _))| (key.clone(), *at + self.postponed))
+        self.tasks
+            .iter()
+            .inspect(|_| steps::count(1))
+            .map(|(key, (at, _))| (key.clone(), *at + self.postponed))
     }
 
     /// The first key in a range that has a task.
@@ -108,7 +118,8 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
         self.postponed += by;
     }
 
-    /// `now` minus the sum of all postponements. On this clock, postponing does not change the due time of a task.
+    /// `now` minus the sum of all postponements. On this clock, postponing does not change the due
+    /// time of a task.
     pub(crate) fn elapsed(&self, now: Tick) -> Millis {
         now.0.saturating_sub(self.postponed)
     }
@@ -125,9 +136,16 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
 
     /// Panics when tasks and due times disagree.
     pub(crate) fn assert_invariants(&self) {
-        assert_eq!(self.tasks.len(), self.due.len(), "every task has one due time");
+        assert_eq!(
+            self.tasks.len(),
+            self.due.len(),
+            "every task has one due time"
+        );
         for (key, (at, _)) in &self.tasks {
-            assert!(self.due.contains(&(*at, key.clone())), "a task's due time is in the order");
+            assert!(
+                self.due.contains(&(*at, key.clone())),
+                "a task's due time is in the order"
+            );
         }
     }
 }
@@ -165,7 +183,9 @@ mod tests {
         for (key, at) in [(1, 30), (2, 10), (3, 20), (4, 99)] {
             tasks.add(key, (), Tick(at));
         }
-        let order: Vec<i32> = std::iter::from_fn(|| tasks.pop_due(Tick(50))).map(|(key, ())| key).collect();
+        let order: Vec<i32> = std::iter::from_fn(|| tasks.pop_due(Tick(50)))
+            .map(|(key, ())| key)
+            .collect();
         assert_eq!(order, [2, 3, 1]);
         assert_eq!(tasks.next_due(), Some(Tick(99)));
     }

@@ -6,11 +6,12 @@ use slab::Slab;
 
 use crate::task::steps;
 
-/// Values in one block. A new block copies no existing values, so adding a value takes no longer when there are
-/// millions.
+/// Values in one block. A new block copies no existing values, so adding a value takes no longer
+/// when there are millions.
 const BLOCK: usize = 4_096;
 
-/// Values, each with a number that is reused once the value is removed. Each use adds 1 to the work count in `steps`.
+/// Values, each with a number that is reused once the value is removed. Each use adds 1 to the work
+/// count in `steps`.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     blocks: Vec<Slab<T>>,
@@ -21,7 +22,11 @@ pub(crate) struct Slots<T> {
 
 impl<T> Default for Slots<T> {
     fn default() -> Self {
-        Self { blocks: Vec::new(), roomy: Vec::new(), len: 0 }
+        Self {
+            blocks: Vec::new(),
+            roomy: Vec::new(),
+            len: 0,
+        }
     }
 }
 
@@ -72,11 +77,15 @@ impl<T> Slots<T> {
         self.blocks.get(slot / BLOCK)?.get(slot % BLOCK)
     }
 
-    /// All values with their numbers. Each adds 1 to the count in `steps`, by which tests bound the work under the
-    /// lock.
+    /// All values with their numbers. Each adds 1 to the count in `steps`, by which tests bound the
+    /// work under the lock.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         let all = self.blocks.iter().enumerate();
-        let all = all.flat_map(|(number, block)| block.iter().map(move |(slot, value)| (number * BLOCK + slot, value)));
+        let all = all.flat_map(|(number, block)| {
+            block
+                .iter()
+                .map(move |(slot, value)| (number * BLOCK + slot, value))
+        });
         all.inspect(|_| steps::count(1))
     }
 }
@@ -114,7 +123,11 @@ mod tests {
         let mut again: Vec<_> = (0..3).map(|_| slots.insert_with(|slot| slot)).collect();
         again.sort_unstable();
         assert_eq!(again, [1, 3, BLOCK], "free numbers come before new ones");
-        assert!(slots.iter().all(|(slot, value)| slot == *value && slots[slot] == slot));
+        assert!(
+            slots
+                .iter()
+                .all(|(slot, value)| slot == *value && slots[slot] == slot)
+        );
         assert_eq!(slots.count(), all);
     }
 }

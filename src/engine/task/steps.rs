@@ -1,15 +1,16 @@
 //! Counts the work that is done while the node's lock is held once.
 //!
-//! Collections call `count` for each value that they look at. Tests assert that no hold takes more than a fixed number
-//! of steps, however many instances there are. In a normal build this costs nothing.
+//! Collections call `count` for each value that they look at. Tests assert that no hold takes more
+//! than a fixed number of steps, however many instances there are. In a normal build this costs
+//! nothing.
 
 #[cfg(any(test, feature = "test-support"))]
 thread_local! {
     static STEPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Adds to this thread's count of work steps, which tests use to bound the work under the node's lock. Does nothing in
-/// a normal build.
+/// Adds to this thread's count of work steps, which tests use to bound the work under the node's
+/// lock. Does nothing in a normal build.
 #[inline]
 pub(crate) fn count(steps: usize) {
     #[cfg(any(test, feature = "test-support"))]

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use roster_model::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Millis, ServiceKey, phrase,
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Millis,
+    ServiceKey, phrase,
 };
 
-use crate::timeline::{InstanceEnd, InstanceEndReason, InstanceKey, Timeline, TimelineEvent, sentence::time};
+use crate::timeline::{
+    InstanceEnd, InstanceEndReason, InstanceKey, Timeline, TimelineEvent, sentence::time,
+};
 
 /// Instances that an answer describes. The timeline has all.
 const DESCRIBED: usize = 20;
@@ -28,8 +31,8 @@ pub struct ExplainScope {
 /// An instance as it is registered now.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InstanceState {
-    /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no
-    /// time.
+    /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose
+    /// registration has no time.
     pub since: Option<Millis>,
     /// Whether lists show it as healthy.
     pub healthy: bool,
@@ -47,32 +50,59 @@ pub struct InstanceState {
     pub reserve: Option<CompactString>,
 }
 
-/// The summary of `roster explain`: one text for each instance, with its state and the reason, missing instances first.
-/// Instances beyond the first 20 are only counted. `now` has the registered instances. `asked` filters nothing: it only
-/// words the answer if there is no instance at all.
-pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<InstanceKey, InstanceState>) -> Vec<String> {
+/// The summary of `roster explain`: one text for each instance, with its state and the reason,
+/// missing instances first. Instances beyond the first 20 are only counted. `now` has the
+/// registered instances. `asked` filters nothing: it only words the answer if there is no instance
+/// at all.
+pub fn answer(
+    asked: &ExplainScope,
+    timeline: &Timeline,
+    now: &BTreeMap<InstanceKey, InstanceState>,
+) -> Vec<String> {
     let language = timeline.language;
-    let mut missing: Vec<_> = timeline.ends().iter().filter(|(place, _)| !now.contains_key(place)).collect();
+    let mut missing: Vec<_> = timeline
+        .ends()
+        .iter()
+        .filter(|(place, _)| !now.contains_key(place))
+        .collect();
     missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
     let gone = missing.into_iter().map(|(place, InstanceEnd { at, why })| {
         let place = describe(language, place);
         let at = time(*at);
         let missing = phrase!(language, "missing-since", place, at);
         match why {
-            InstanceEndReason::Ended(cause) => language.join(&[missing, timeline.describe_end(cause)]),
+            InstanceEndReason::Ended(cause) => {
+                language.join(&[missing, timeline.describe_end(cause)])
+            }
             InstanceEndReason::Forgotten(home) => {
                 let why = phrase!(language, "node-restarted-client-did", home);
                 language.join(&[missing, why])
             }
-            InstanceEndReason::Unknown => phrase!(language, "missing-registered-no-node", place, at),
+            InstanceEndReason::Unknown => {
+                phrase!(language, "missing-registered-no-node", place, at)
+            }
         }
     });
     let here = now.iter().map(|(place, shown)| {
-        let origin = shown.origin.as_ref().map(|origin| phrase!(language, "origin", origin));
-        let stale = shown.stale_since.map(time).map(|at| phrase!(language, "list-stale-since", at));
-        let reserve = shown.reserve.as_deref().map(|site| super::sentence::describe_failover(language, Some(site)));
+        let origin = shown
+            .origin
+            .as_ref()
+            .map(|origin| phrase!(language, "origin", origin));
+        let stale = shown
+            .stale_since
+            .map(time)
+            .map(|at| phrase!(language, "list-stale-since", at));
+        let reserve = shown
+            .reserve
+            .as_deref()
+            .map(|site| super::sentence::describe_failover(language, Some(site)));
         language.join(
-            &[state(timeline, place, shown)].into_iter().chain(origin).chain(stale).chain(reserve).collect::<Vec<_>>(),
+            &[state(timeline, place, shown)]
+                .into_iter()
+                .chain(origin)
+                .chain(stale)
+                .chain(reserve)
+                .collect::<Vec<_>>(),
         )
     });
     let mut all: Vec<String> = gone.chain(here).collect();
@@ -87,20 +117,44 @@ pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<Instance
     all
 }
 
-/// Names an instance in a sentence. Cluster, group and namespace are left out if they are the defaults.
+/// Names an instance in a sentence. Cluster, group and namespace are left out if they are the
+/// defaults.
 fn describe(language: Language, (service, address): &InstanceKey) -> String {
-    let ServiceKey { namespace, group, name } = &**service;
+    let ServiceKey {
+        namespace,
+        group,
+        name,
+    } = &**service;
     let cluster = &address.cluster;
     let address = address.host_port();
-    let cluster = if cluster == DEFAULT_CLUSTER { String::new() } else { format!(" ({cluster})") };
-    let group = if group == DEFAULT_GROUP { String::new() } else { phrase!(language, "group", group) };
-    let namespace =
-        if namespace == DEFAULT_NAMESPACE { String::new() } else { phrase!(language, "namespace", namespace) };
-    phrase!(language, "instance-of-service", address, cluster, name, group, namespace)
+    let cluster = if cluster == DEFAULT_CLUSTER {
+        String::new()
+    } else {
+        format!(" ({cluster})")
+    };
+    let group = if group == DEFAULT_GROUP {
+        String::new()
+    } else {
+        phrase!(language, "group", group)
+    };
+    let namespace = if namespace == DEFAULT_NAMESPACE {
+        String::new()
+    } else {
+        phrase!(language, "namespace", namespace)
+    };
+    phrase!(
+        language,
+        "instance-of-service",
+        address,
+        cluster,
+        name,
+        group,
+        namespace
+    )
 }
 
-/// Describes the state of a registered instance (disabled, unhealthy, leased, without weight, or healthy), with the
-/// last event that explains it.
+/// Describes the state of a registered instance (disabled, unhealthy, leased, without weight, or
+/// healthy), with the last event that explains it.
 fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
     let language = timeline.language;
     let name = describe(timeline.language, place);
@@ -109,35 +163,66 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
     };
     // The beginning of the sentence, and what happened last that explains it.
     let explained = |state: String, is_wanted: fn(&EventKind) -> bool| {
-        let last = timeline.moments.iter().rev().filter(of_it).find(|moment| is_wanted(&moment.kind));
-        let Some(last) = last else { return phrase!(language, "state", state) };
+        let last = timeline
+            .moments
+            .iter()
+            .rev()
+            .filter(of_it)
+            .find(|moment| is_wanted(&moment.kind));
+        let Some(last) = last else {
+            return phrase!(language, "state", state);
+        };
         let at = time(last.clock());
-        language.join(&[phrase!(language, "state-since", state, at), timeline.describe(last)])
+        language.join(&[
+            phrase!(language, "state-since", state, at),
+            timeline.describe(last),
+        ])
     };
     if !shown.enabled {
         let hidden = phrase!(language, "registered-but-lists-do", name);
         explained(hidden, |kind| match kind {
             EventKind::Drained { at: Some(_), .. } => true,
-            EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.enabled == Some(false),
+            EventKind::Set {
+                value: Some(value), ..
+            }
+            | EventKind::Inherited(value) => value.enabled == Some(false),
             EventKind::Changed { changes, .. } => changes.enabled == Some(false),
             _ => false,
         })
     } else if !shown.healthy {
         explained(phrase!(language, "unhealthy", name), |kind| {
-            matches!(kind, EventKind::Health { healthy: false, .. } | EventKind::Checked { healthy: false, .. })
+            matches!(
+                kind,
+                EventKind::Health { healthy: false, .. }
+                    | EventKind::Checked { healthy: false, .. }
+            )
         })
     } else if shown.is_held {
-        explained(phrase!(language, "held", name), |kind| matches!(kind, EventKind::Held { .. }))
+        explained(phrase!(language, "held", name), |kind| {
+            matches!(kind, EventKind::Held { .. })
+        })
     } else if shown.weight <= 0.0 {
         let idle = phrase!(language, "registered-but-gets-no", name);
         explained(idle, |kind| match kind {
-            EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.weight.is_some(),
+            EventKind::Set {
+                value: Some(value), ..
+            }
+            | EventKind::Inherited(value) => value.weight.is_some(),
             EventKind::Changed { changes, .. } => changes.weight.is_some(),
             _ => false,
         })
     } else {
-        let is_registration = |moment: &&TimelineEvent| matches!(moment.kind, EventKind::Registered { .. });
-        let noted = || timeline.moments.iter().rev().filter(of_it).find(is_registration).map(TimelineEvent::clock);
+        let is_registration =
+            |moment: &&TimelineEvent| matches!(moment.kind, EventKind::Registered { .. });
+        let noted = || {
+            timeline
+                .moments
+                .iter()
+                .rev()
+                .filter(of_it)
+                .find(is_registration)
+                .map(TimelineEvent::clock)
+        };
         match shown.since.or_else(noted).map(time) {
             Some(since) => phrase!(language, "registered-and-healthy-since", name, since),
             None => phrase!(language, "registered-healthy", name),
@@ -149,10 +234,15 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
 fn unknown(language: Language, asked: &ExplainScope) -> String {
     let since = time(asked.begins);
     let name = asked.service.as_ref().map(|service| &service.name);
-    let of = name.map(|name| phrase!(language, "of-service", name)).unwrap_or_default();
+    let of = name
+        .map(|name| phrase!(language, "of-service", name))
+        .unwrap_or_default();
     match (&asked.ip, asked.port) {
         (Some(ip), Some(port)) => {
-            let address = HostPort { host: ip.clone(), port };
+            let address = HostPort {
+                host: ip.clone(),
+                port,
+            };
             phrase!(language, "no-instance-at-address", address, of, since)
         }
         (Some(ip), None) => phrase!(language, "no-instance-on-host", ip, of, since),

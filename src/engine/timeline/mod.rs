@@ -1,8 +1,9 @@
-//! For `roster explain`: merges the recorded events of all nodes into one timeline, and describes it in plain
-//! sentences. Start at [`Timeline::new`].
+//! For `roster explain`: merges the recorded events of all nodes into one timeline, and describes
+//! it in plain sentences. Start at [`Timeline::new`].
 //!
-//! Most events are recorded by several nodes. They are the same if they have the same identity, such as the time of a
-//! registration, which is the same on all nodes. The node of the client knows best why something happened.
+//! Most events are recorded by several nodes. They are the same if they have the same identity,
+//! such as the time of a registration, which is the same on all nodes. The node of the client knows
+//! best why something happened.
 
 mod acks;
 mod answer;
@@ -21,12 +22,13 @@ use compact_str::CompactString;
 pub use end::{InstanceEnd, InstanceEndReason, InstanceKey};
 pub use operator::describe_operation;
 use roster_model::{
-    Address, Cause, ClientId, Event, EventKind, Fingerprint, HybridTime, Language, Millis, NodeId, ServiceKey,
+    Address, Cause, ClientId, Event, EventKind, Fingerprint, HybridTime, Language, Millis, NodeId,
+    ServiceKey,
 };
 pub use sentence::span;
 
-/// The same setting or state, recorded by two nodes within this time, is one event. Registrations are identified
-/// exactly.
+/// The same setting or state, recorded by two nodes within this time, is one event. Registrations
+/// are identified exactly.
 const TOGETHER: Millis = 15_000;
 
 /// The events that one node recorded.
@@ -77,18 +79,30 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Merges the events that the nodes recorded into one timeline for `roster explain`. An event that several nodes
-    /// recorded appears once. Also works out when subscribers acknowledged each change, and how each instance ended.
-    /// `names` has the addresses of nodes that recorded nothing.
-    pub fn new(sources: Vec<NodeEvents>, names: impl IntoIterator<Item = (NodeId, CompactString)>) -> Self {
-        let own = sources.iter().map(|node_events| (node_events.node, node_events.address.clone()));
+    /// Merges the events that the nodes recorded into one timeline for `roster explain`. An event
+    /// that several nodes recorded appears once. Also works out when subscribers acknowledged each
+    /// change, and how each instance ended. `names` has the addresses of nodes that recorded
+    /// nothing.
+    pub fn new(
+        sources: Vec<NodeEvents>,
+        names: impl IntoIterator<Item = (NodeId, CompactString)>,
+    ) -> Self {
+        let own = sources
+            .iter()
+            .map(|node_events| (node_events.node, node_events.address.clone()));
         let names: BTreeMap<NodeId, CompactString> = names.into_iter().chain(own).collect();
         let mut all: Vec<(CompactString, Event)> = Vec::new();
-        for NodeEvents { address, events, .. } in sources {
+        for NodeEvents {
+            address, events, ..
+        } in sources
+        {
             all.extend(events.into_iter().map(|event| (address.clone(), event)));
         }
         all.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
-        let mut timeline = Self { names, ..Self::default() };
+        let mut timeline = Self {
+            names,
+            ..Self::default()
+        };
         let mut known = BTreeMap::new();
         let mut acks = AckWaits::default();
         for (node, event) in all {
@@ -103,24 +117,38 @@ impl Timeline {
         timeline
     }
 
-    /// Drops the events and instance ends of the services that `matches` rejects. Events about nodes stay.
+    /// Drops the events and instance ends of the services that `matches` rejects. Events about
+    /// nodes stay.
     pub fn retain(&mut self, matches: impl Fn(&ServiceKey) -> bool) {
         self.ends.retain(|(service, _), _| matches(service));
-        self.moments.retain(|moment| moment.service.as_ref().is_none_or(|service| matches(service)));
+        self.moments.retain(|moment| {
+            moment
+                .service
+                .as_ref()
+                .is_none_or(|service| matches(service))
+        });
     }
 
-    /// Drops the events about nodes that precede the first event about a service or an instance, so that an explanation
-    /// of instances begins with them. If there is no such event, drops all events.
+    /// Drops the events about nodes that precede the first event about a service or an instance, so
+    /// that an explanation of instances begins with them. If there is no such event, drops all
+    /// events.
     pub fn begin_with_services(&mut self) {
-        let first = self.moments.iter().find(|moment| moment.service.is_some()).map(|moment| moment.at);
-        self.moments.retain(|moment| first.is_some_and(|first| moment.at >= first));
+        let first = self
+            .moments
+            .iter()
+            .find(|moment| moment.service.is_some())
+            .map(|moment| moment.at);
+        self.moments
+            .retain(|moment| first.is_some_and(|first| moment.at >= first));
     }
 
-    /// Adds an event that `node` recorded, or merges it with the same event from another node and keeps the better
-    /// known cause. `known` maps each identity to the index of its last event.
+    /// Adds an event that `node` recorded, or merges it with the same event from another node and
+    /// keeps the better known cause. `known` maps each identity to the index of its last event.
     fn add(&mut self, node: CompactString, event: Event, known: &mut BTreeMap<u64, usize>) {
         let (identity, is_exact) = identify(&event);
-        let same = identity.and_then(|identity| known.get(&identity)).map(|place| &mut self.moments[*place]);
+        let same = identity
+            .and_then(|identity| known.get(&identity))
+            .map(|place| &mut self.moments[*place]);
         let same = same.filter(|moment| {
             let is_near = event.at.millis().abs_diff(moment.at.millis()) <= TOGETHER;
             (is_exact || is_near) && moment.seen.iter().all(|(other, _)| *other != node)
@@ -136,7 +164,13 @@ impl Timeline {
         if let Some(identity) = identity {
             known.insert(identity, self.moments.len());
         }
-        let Event { at, ahead, service, address, kind } = event;
+        let Event {
+            at,
+            ahead,
+            service,
+            address,
+            kind,
+        } = event;
         let home = home(&kind, &node, &self.names);
         let seen = vec![(node, at)];
         self.moments.push(TimelineEvent {
@@ -154,22 +188,25 @@ impl Timeline {
 }
 
 impl TimelineEvent {
-    /// When the event happened by the wall clock of the first node that recorded it, in milliseconds since 1970. Show
-    /// this time to people, because the hybrid time `at` may be ahead.
+    /// When the event happened by the wall clock of the first node that recorded it, in
+    /// milliseconds since 1970. Show this time to people, because the hybrid time `at` may be
+    /// ahead.
     pub fn clock(&self) -> Millis {
         self.at.millis().saturating_sub(self.ahead)
     }
 
-    /// When the last subscriber acknowledged the new list, in milliseconds since 1970. `None` if there was no push, or
-    /// an ack is outstanding or was missed.
+    /// When the last subscriber acknowledged the new list, in milliseconds since 1970. `None` if
+    /// there was no push, or an ack is outstanding or was missed.
     pub fn acknowledged(&self) -> Option<Millis> {
-        let AckState::Done { at, missed: 0, .. } = self.ack_state? else { return None };
+        let AckState::Done { at, missed: 0, .. } = self.ack_state? else {
+            return None;
+        };
         Some(at.millis().saturating_sub(self.ahead))
     }
 }
 
-/// Whether an event is dated more than [`TOGETHER`] before the registration that it is about. The recording node's
-/// clock was behind then, so the event's time must not decide the order.
+/// Whether an event is dated more than [`TOGETHER`] before the registration that it is about. The
+/// recording node's clock was behind then, so the event's time must not decide the order.
 fn is_before_its_cause(event: &Event) -> bool {
     let (EventKind::Registered { published, .. }
     | EventKind::Changed { published, .. }
@@ -180,8 +217,9 @@ fn is_before_its_cause(event: &Event) -> bool {
     event.at.millis() + TOGETHER < published.millis()
 }
 
-/// A hash by which the records of one event on different nodes are matched; `None` if only one node records it. Also
-/// returns whether the hash is unique to the event. If not, the records must also be close in time.
+/// A hash by which the records of one event on different nodes are matched; `None` if only one node
+/// records it. Also returns whether the hash is unique to the event. If not, the records must also
+/// be close in time.
 fn identify(event: &Event) -> (Option<u64>, bool) {
     let mut hash = Fingerprint::default();
     if let Some(service) = &event.service {
@@ -194,17 +232,33 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
     }
     // `kind` is an arbitrary tag that keeps the hashes of different kinds of events apart.
     let (kind, of, number, is_exact) = match &event.kind {
-        EventKind::Registered { client, published, .. } => (1, client.as_str(), published.0, true),
-        EventKind::Changed { client, published, .. } => (2, client.as_str(), published.0, true),
+        EventKind::Registered {
+            client, published, ..
+        } => (1, client.as_str(), published.0, true),
+        EventKind::Changed {
+            client, published, ..
+        } => (2, client.as_str(), published.0, true),
         // The other nodes may end the lease of a registration before its client ends it.
-        EventKind::Ended { client, published, cause, .. } => match cause.origin().0 {
+        EventKind::Ended {
+            client,
+            published,
+            cause,
+            ..
+        } => match cause.origin().0 {
             Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
             _ => (3, client.as_str(), published.0, true),
         },
-        EventKind::Health { client, healthy, .. } => (4, client.as_str(), u64::from(*healthy), false),
+        EventKind::Health {
+            client, healthy, ..
+        } => (4, client.as_str(), u64::from(*healthy), false),
         EventKind::Checked { since, .. } => (5, "", since.0, true),
         EventKind::Drained { at: Some(at), .. } => (6, "", at.0, true),
-        EventKind::Set { value, .. } => (7, "", value.as_ref().map_or(0, |value| value.at.next().0), false),
+        EventKind::Set { value, .. } => (
+            7,
+            "",
+            value.as_ref().map_or(0, |value| value.at.next().0),
+            false,
+        ),
         EventKind::Drained { at: None, .. } => (8, "", 0, false),
         EventKind::Listed(listed) => (9, "", u64::from(*listed), false),
         EventKind::Configured(_) => (10, "", 0, false),
@@ -226,20 +280,30 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
     (Some(hash.finish()), is_exact)
 }
 
-/// Ranks how well a node's record explains an event. The record with the highest rank is shown: the node where the
-/// event happened outranks those that only received it.
+/// Ranks how well a node's record explains an event. The record with the highest rank is shown: the
+/// node where the event happened outranks those that only received it.
 fn certainty(kind: &EventKind) -> u8 {
     match kind.cause() {
         Some(cause) if !cause.is_replicated() => 4,
         Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
         Some(Cause::Reported(_, Some(_))) => 3,
-        Some(Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_) | Cause::Replaced | Cause::Committed(_)) => 2,
+        Some(
+            Cause::LeaseOver(_)
+            | Cause::ReconnectLeaseOver(_)
+            | Cause::Replaced
+            | Cause::Committed(_),
+        ) => 2,
         _ => 0,
     }
 }
 
-/// The address of the client's node, as far as the cause of an event that `node` recorded reveals it.
-fn home(kind: &EventKind, node: &CompactString, names: &BTreeMap<NodeId, CompactString>) -> Option<CompactString> {
+/// The address of the client's node, as far as the cause of an event that `node` recorded reveals
+/// it.
+fn home(
+    kind: &EventKind,
+    node: &CompactString,
+    names: &BTreeMap<NodeId, CompactString>,
+) -> Option<CompactString> {
     match kind.cause()? {
         Cause::Reported(home, _) | Cause::LeaseOver(home) => names.get(home).cloned(),
         cause if cause.is_replicated() => None,

@@ -2,11 +2,13 @@
 
 use roster_model::{EventKind, InstanceDiff, Language, Override, Requester, phrase};
 
-/// Names a requester as the subject of a sentence: the user, or the address if nobody had to log in. "Somebody" for
-/// `None`.
+/// Names a requester as the subject of a sentence: the user, or the address if nobody had to log
+/// in. "Somebody" for `None`.
 pub(super) fn person(language: Language, by: Option<&Requester>) -> String {
     match by {
-        Some(Requester { user: Some(user), .. }) => phrase!(language, "person-by-name", user),
+        Some(Requester {
+            user: Some(user), ..
+        }) => phrase!(language, "person-by-name", user),
         Some(Requester { address, .. }) => phrase!(language, "somebody", address),
         None => phrase!(language, "somebody-in-list"),
     }
@@ -16,14 +18,20 @@ pub(super) fn person(language: Language, by: Option<&Requester>) -> String {
 pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String> {
     let who = person(language, kind.requester());
     Some(match kind {
-        EventKind::Set { value: None, by: None, .. } => {
+        EventKind::Set {
+            value: None,
+            by: None,
+            ..
+        } => {
             phrase!(language, "what-somebody-had-set")
         }
         EventKind::Set { changes, .. } if *changes != InstanceDiff::default() => {
             let changes = describe_effect(language, changes);
             phrase!(language, "who-changed", who, changes)
         }
-        EventKind::Set { value: Some(value), .. } => {
+        EventKind::Set {
+            value: Some(value), ..
+        } => {
             let value = describe_override(language, value);
             phrase!(language, "set", who, value)
         }
@@ -44,27 +52,58 @@ pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String
     })
 }
 
-/// Describes what an override changed, as the predicate of a sentence: "changed the weight from 1 to 2 and disabled
-/// it".
-fn describe_effect(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
+/// Describes what an override changed, as the predicate of a sentence: "changed the weight from 1
+/// to 2 and disabled it".
+fn describe_effect(
+    language: Language,
+    InstanceDiff {
+        weight,
+        enabled,
+        metadata,
+    }: &InstanceDiff,
+) -> String {
     let weight = weight.map(|(before, now)| phrase!(language, "changed-weight", before, now));
     let enabled = enabled.map(|enabled| enabled_word(language, enabled));
     let enabled = enabled.map(|enabled| phrase!(language, "enabled-or-disabled-it", enabled));
     let keys = metadata.join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "changed-metadata", keys));
-    [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, "and"))
+    [weight, enabled, metadata]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(&phrase!(language, "and"))
 }
 
 /// The word "enabled" or "disabled" in a language.
 pub(super) fn enabled_word(language: Language, enabled: bool) -> String {
-    if enabled { phrase!(language, "enabled") } else { phrase!(language, "disabled") }
+    if enabled {
+        phrase!(language, "enabled")
+    } else {
+        phrase!(language, "disabled")
+    }
 }
 
 /// Lists the values of an override, such as "weight 2 and disabled".
-fn describe_override(language: Language, Override { weight, enabled, metadata, .. }: &Override) -> String {
+fn describe_override(
+    language: Language,
+    Override {
+        weight,
+        enabled,
+        metadata,
+        ..
+    }: &Override,
+) -> String {
     let weight = weight.map(|weight| phrase!(language, "weight", weight));
     let enabled = enabled.map(|enabled| enabled_word(language, enabled));
-    let keys = metadata.iter().map(|(key, _)| key).collect::<Vec<_>>().join(", ");
+    let keys = metadata
+        .iter()
+        .map(|(key, _)| key)
+        .collect::<Vec<_>>()
+        .join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "metadata", keys));
-    [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, "and-in-list"))
+    [weight, enabled, metadata]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(&phrase!(language, "and-in-list"))
 }

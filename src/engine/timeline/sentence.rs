@@ -2,7 +2,8 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    Cause, ClientId, CloseReason, EventKind, InstanceDiff, Language, MemberEvent, Millis, NodeId, Requester, phrase,
+    Cause, ClientId, CloseReason, EventKind, InstanceDiff, Language, MemberEvent, Millis, NodeId,
+    Requester, phrase,
 };
 
 use crate::timeline::{
@@ -15,7 +16,9 @@ const LATE: Millis = 2_000;
 
 /// Formats milliseconds since 1970 as date and time in UTC, for people.
 pub(super) fn time(at: Millis) -> String {
-    roster_model::moment(at).replace('T', " ").replace('Z', " UTC")
+    roster_model::moment(at)
+        .replace('T', " ")
+        .replace('Z', " UTC")
 }
 
 /// A duration for people, such as `250 ms` or `3 min`.
@@ -42,11 +45,16 @@ fn client(language: Language, client: &ClientId) -> String {
 }
 
 impl Timeline {
-    /// Describes an event: what happened, whether subscribers got the new list, and which nodes noticed it late.
+    /// Describes an event: what happened, whether subscribers got the new list, and which nodes
+    /// noticed it late.
     pub fn describe(&self, moment: &TimelineEvent) -> String {
         let language = self.language;
         let mut sentences = vec![self.describe_kind(moment)];
-        let other = moment.other.as_ref().map(|other| client(language, other)).unwrap_or_default();
+        let other = moment
+            .other
+            .as_ref()
+            .map(|other| client(language, other))
+            .unwrap_or_default();
         match &moment.kind {
             _ if other.is_empty() => {}
             EventKind::Registered { .. } | EventKind::Changed { .. } => {
@@ -61,7 +69,10 @@ impl Timeline {
             sentences.push(describe_acks(language, moment, ack_state));
         }
         // Other things may be different events that look the same.
-        let is_one = matches!(moment.kind, EventKind::Registered { .. } | EventKind::Ended { .. });
+        let is_one = matches!(
+            moment.kind,
+            EventKind::Registered { .. } | EventKind::Ended { .. }
+        );
         for (node, at) in moment.seen.iter().filter(|_| is_one) {
             let late = at.millis().saturating_sub(moment.at.millis());
             if late >= LATE {
@@ -100,7 +111,12 @@ impl Timeline {
             EventKind::Ended { cause, .. } => self.describe_end(cause),
             EventKind::Held { lease, cause, .. } => self.describe_hold(*lease, cause),
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
-            EventKind::Checked { healthy, reason, by, .. } => {
+            EventKind::Checked {
+                healthy,
+                reason,
+                by,
+                ..
+            } => {
                 let by = self.name(*by);
                 if *healthy {
                     phrase!(language, "healthy-again-health-check", by, reason)
@@ -108,7 +124,10 @@ impl Timeline {
                     phrase!(language, "became-unhealthy-health-check", by, reason)
                 }
             }
-            EventKind::Set { .. } | EventKind::Inherited(_) | EventKind::Drained { .. } | EventKind::Configured(_) => {
+            EventKind::Set { .. }
+            | EventKind::Inherited(_)
+            | EventKind::Drained { .. }
+            | EventKind::Configured(_) => {
                 describe_operation(language, &moment.kind).unwrap_or_default()
             }
             EventKind::Listed(true) => phrase!(language, "service-appeared"),
@@ -116,7 +135,9 @@ impl Timeline {
             EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
                 phrase!(language, "list-pushed")
             }
-            EventKind::Member(address, change) => describe_member_event(language, address, *change, &seen),
+            EventKind::Member(address, change) => {
+                describe_member_event(language, address, *change, &seen)
+            }
             EventKind::Started => phrase!(language, "started", seen),
             EventKind::Stopping => phrase!(language, "began-stop", seen),
             EventKind::Lost(count) => phrase!(language, "could-not-record-events", seen, count),
@@ -138,8 +159,8 @@ impl Timeline {
         language.join(&[why, phrase!(language, "stays-lists-client-can", lease)])
     }
 
-    /// Says in the timeline's language why a registration ended. For a cause that another node reported, describes the
-    /// original cause.
+    /// Says in the timeline's language why a registration ended. For a cause that another node
+    /// reported, describes the original cause.
     pub fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
         match cause.origin().0 {
@@ -184,13 +205,21 @@ impl Timeline {
     /// The main address of a node, or a description if the node is no longer a member.
     pub fn name(&self, node: NodeId) -> CompactString {
         let gone = || phrase!(self.language, "node-no-member-any");
-        self.names.get(&node).cloned().unwrap_or_else(|| gone().into())
+        self.names
+            .get(&node)
+            .cloned()
+            .unwrap_or_else(|| gone().into())
     }
 }
 
 /// Describes how many subscribers acknowledged the list after an event, and how long that took.
 fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState) -> String {
-    let AckState::Done { at, subscribers, missed } = ack_state else {
+    let AckState::Done {
+        at,
+        subscribers,
+        missed,
+    } = ack_state
+    else {
         return phrase!(language, "some-subscribers-not-acknowledged");
     };
     let late = span(language, at.millis().saturating_sub(moment.at.millis()));
@@ -202,11 +231,20 @@ fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState
     }
 }
 
-/// Describes who registered an instance, and how. `home` is the node of the client, or empty if it is unknown.
+/// Describes who registered an instance, and how. `home` is the node of the client, or empty if it
+/// is unknown.
 fn describe_registered(language: Language, client: &ClientId, agent: &str, home: &str) -> String {
     let (host, port) = client.host_port();
-    let agent = if agent.is_empty() { String::new() } else { format!(" ({agent})") };
-    let home = if home.is_empty() { String::new() } else { phrase!(language, "at", home) };
+    let agent = if agent.is_empty() {
+        String::new()
+    } else {
+        format!(" ({agent})")
+    };
+    let home = if home.is_empty() {
+        String::new()
+    } else {
+        phrase!(language, "at", home)
+    };
     if let Some(origin) = client.origin() {
         phrase!(language, "imported", origin)
     } else if client.is_persistent() {
@@ -275,21 +313,43 @@ fn describe_close(language: Language, reason: CloseReason) -> String {
 }
 
 /// Lists what a repeated registration changed, such as "weight 2 instead of 1, disabled".
-fn describe_diff(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
+fn describe_diff(
+    language: Language,
+    InstanceDiff {
+        weight,
+        enabled,
+        metadata,
+    }: &InstanceDiff,
+) -> String {
     let weight = weight.map(|(before, now)| phrase!(language, "weight-instead", now, before));
     let enabled = enabled.map(|enabled| enabled_word(language, enabled));
     let keys = metadata.join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "other-metadata", keys));
-    [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(", ")
+    [weight, enabled, metadata]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The addresses of the nodes that recorded an event, separated by commas.
 fn seen_by(moment: &TimelineEvent) -> String {
-    moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(", ")
+    moment
+        .seen
+        .iter()
+        .map(|(node, _)| node.as_str())
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
-/// Describes a change in the status of the member at `address`, as observed by the nodes named in `seen`.
-fn describe_member_event(language: Language, address: &str, change: MemberEvent, seen: &str) -> String {
+/// Describes a change in the status of the member at `address`, as observed by the nodes named in
+/// `seen`.
+fn describe_member_event(
+    language: Language,
+    address: &str,
+    change: MemberEvent,
+    seen: &str,
+) -> String {
     match change {
         MemberEvent::Suspect => {
             phrase!(language, "did-not-hear-node", seen, address)

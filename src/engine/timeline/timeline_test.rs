@@ -11,17 +11,41 @@ fn service() -> Arc<ServiceKey> {
 }
 
 fn of_instance(at: Millis, kind: EventKind) -> Event {
-    let address = Address { ip: "10.0.0.5".into(), port: 8080, cluster: "DEFAULT".into() };
-    Event { at: HybridTime::at(at), ahead: 0, service: Some(service()), address: Some(address), kind }
+    let address = Address {
+        ip: "10.0.0.5".into(),
+        port: 8080,
+        cluster: "DEFAULT".into(),
+    };
+    Event {
+        at: HybridTime::at(at),
+        ahead: 0,
+        service: Some(service()),
+        address: Some(address),
+        kind,
+    }
 }
 
 fn of_node(at: Millis, kind: EventKind) -> Event {
-    Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind }
+    Event {
+        at: HybridTime::at(at),
+        ahead: 0,
+        service: None,
+        address: None,
+        kind,
+    }
 }
 
 fn registered(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
     let (client, published) = (client.into(), HybridTime::at(published));
-    of_instance(at, EventKind::Registered { client, agent: "Nacos-Java-Client:v2.5.1".into(), published, cause })
+    of_instance(
+        at,
+        EventKind::Registered {
+            client,
+            agent: "Nacos-Java-Client:v2.5.1".into(),
+            published,
+            cause,
+        },
+    )
 }
 
 fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
@@ -38,8 +62,18 @@ fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
 }
 
 fn acknowledged(at: Millis, revision: Millis, subscribers: u32) -> Event {
-    let kind = EventKind::Acknowledged { revision: HybridTime::at(revision), subscribers, missed: 0 };
-    Event { at: HybridTime::at(at), ahead: 0, service: Some(service()), address: None, kind }
+    let kind = EventKind::Acknowledged {
+        revision: HybridTime::at(revision),
+        subscribers,
+        missed: 0,
+    };
+    Event {
+        at: HybridTime::at(at),
+        ahead: 0,
+        service: Some(service()),
+        address: None,
+        kind,
+    }
 }
 
 /// The timeline of these events, which the first nodes have recorded.
@@ -50,11 +84,18 @@ fn timeline<const N: usize>(noted: [Vec<Event>; N]) -> Timeline {
         events,
     };
     let names = [(NODES[2], "n3:1".into())];
-    Timeline::new(noted.into_iter().enumerate().map(node_events).collect(), names)
+    Timeline::new(
+        noted.into_iter().enumerate().map(node_events).collect(),
+        names,
+    )
 }
 
 fn texts(timeline: &Timeline) -> Vec<String> {
-    timeline.moments.iter().map(|moment| timeline.describe(moment)).collect()
+    timeline
+        .moments
+        .iter()
+        .map(|moment| timeline.describe(moment))
+        .collect()
 }
 
 const CLIENT: &str = "1_10.0.0.5_40123";
@@ -79,16 +120,20 @@ fn an_event_of_several_nodes_is_shown_once_from_the_best_informed_node() {
         texts(&timeline),
         [
             "The client 10.0.0.5:40123 (Nacos-Java-Client:v2.5.1) registered it at n2:1.",
-            "The connection of its client broke: the process was killed or crashed, or the network failed. \
-             All 3 subscribers had the new list after 30 ms.",
+            "The connection of its client broke: the process was killed or crashed, or the \
+             network failed. All 3 subscribers had the new list after 30 ms.",
         ]
     );
     assert!(timeline.moments.iter().all(|moment| moment.seen.len() == 2));
     assert_eq!(
-        texts(&Timeline { language: Language::Chinese, ..timeline }),
+        texts(&Timeline {
+            language: Language::Chinese,
+            ..timeline
+        }),
         [
             "客户端 10.0.0.5:40123 (Nacos-Java-Client:v2.5.1) 在 n2:1 上注册了它。",
-            "它的客户端连接中断：进程被杀死或崩溃，或者网络故障。全部 3 个订阅者在 30 毫秒后获得了新列表。",
+            "它的客户端连接中断：进程被杀死或崩溃，或者网络故障。全部 3 个订阅者在 30 \
+             毫秒后获得了新列表。",
         ]
     );
 }
@@ -96,8 +141,16 @@ fn an_event_of_several_nodes_is_shown_once_from_the_best_informed_node() {
 #[test]
 fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
     let why = Some(Box::new(Cause::Silence(30_000)));
-    let timeline = timeline([vec![ended(5, "10.0.0.5:8080#true", 1, Cause::Reported(NODES[2], why))]]);
-    assert_eq!(texts(&timeline), ["It expired: it sent no heartbeat for 30 s."]);
+    let timeline = timeline([vec![ended(
+        5,
+        "10.0.0.5:8080#true",
+        1,
+        Cause::Reported(NODES[2], why),
+    )]]);
+    assert_eq!(
+        texts(&timeline),
+        ["It expired: it sent no heartbeat for 30 s."]
+    );
     assert_eq!(timeline.moments[0].home.as_deref(), Some("n3:1"));
 }
 
@@ -105,13 +158,32 @@ fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
 #[test]
 fn a_node_whose_clock_is_days_behind_does_not_put_an_end_before_the_registration() {
     let at = 300_000_000;
-    let told = ended(5, CLIENT, at, Cause::Reported(NODES[1], Some(Box::new(Cause::Client))));
+    let told = ended(
+        5,
+        CLIENT,
+        at,
+        Cause::Reported(NODES[1], Some(Box::new(Cause::Client))),
+    );
     let timeline = timeline([
         vec![told],
-        vec![registered(at, CLIENT, at, Cause::Client), ended(at + 9, CLIENT, at, Cause::Client)],
+        vec![
+            registered(at, CLIENT, at, Cause::Client),
+            ended(at + 9, CLIENT, at, Cause::Client),
+        ],
     ]);
-    assert_eq!(timeline.moments.iter().map(|moment| moment.at.millis()).collect::<Vec<_>>(), [at, at + 9]);
-    assert!(!texts(&timeline)[1].contains("later"), "{:?}", texts(&timeline));
+    assert_eq!(
+        timeline
+            .moments
+            .iter()
+            .map(|moment| moment.at.millis())
+            .collect::<Vec<_>>(),
+        [at, at + 9]
+    );
+    assert!(
+        !texts(&timeline)[1].contains("later"),
+        "{:?}",
+        texts(&timeline)
+    );
 }
 
 #[test]
@@ -123,8 +195,14 @@ fn two_registrations_of_one_address_hide_each_other() {
         ended(3, old, 1, Cause::LeaseOver(NODES[2])),
         ended(4, CLIENT, 2, Cause::Client),
     ]]);
-    let others = timeline.moments.iter().map(|moment| moment.other.as_ref().map(ClientId::as_str));
-    assert_eq!(others.collect::<Vec<_>>(), [None, Some(old), Some(CLIENT), None]);
+    let others = timeline
+        .moments
+        .iter()
+        .map(|moment| moment.other.as_ref().map(ClientId::as_str));
+    assert_eq!(
+        others.collect::<Vec<_>>(),
+        [None, Some(old), Some(CLIENT), None]
+    );
 }
 
 #[test]
@@ -134,7 +212,11 @@ fn an_event_that_repeats_at_one_node_is_shown_twice() {
     let back = |at| registered(at, CLIENT, 1, Cause::Reported(NODES[2], None));
     let noted = || vec![back(1), gone(2), back(3), gone(4)];
     let timeline = timeline([noted(), noted()]);
-    let seen: Vec<_> = timeline.moments.iter().map(|moment| (moment.at.millis(), moment.seen.len())).collect();
+    let seen: Vec<_> = timeline
+        .moments
+        .iter()
+        .map(|moment| (moment.at.millis(), moment.seen.len()))
+        .collect();
     assert_eq!(seen, [(1, 2), (2, 2), (3, 2), (4, 2)]);
 }
 
@@ -142,42 +224,100 @@ fn an_event_that_repeats_at_one_node_is_shown_twice() {
 fn node_events_before_the_first_service_event_are_left_out() {
     let down = |at| of_node(at, EventKind::Member("n3:1".into(), MemberEvent::Down));
     let mut timeline = timeline([
-        vec![down(1), registered(100_000, CLIENT, 100_000, Cause::Client), down(200_000)],
+        vec![
+            down(1),
+            registered(100_000, CLIENT, 100_000, Cause::Client),
+            down(200_000),
+        ],
         vec![down(200_100)],
     ]);
     timeline.begin_with_services();
-    assert_eq!(texts(&timeline)[1], "The node n3:1 was down for n1:1, n2:1.");
+    assert_eq!(
+        texts(&timeline)[1],
+        "The node n3:1 was down for n1:1, n2:1."
+    );
     assert_eq!(timeline.moments.len(), 2);
     timeline.retain(|_| false);
     timeline.begin_with_services();
-    assert_eq!(timeline.moments, [], "somebody who may not read the service learns nothing");
+    assert_eq!(
+        timeline.moments,
+        [],
+        "somebody who may not read the service learns nothing"
+    );
 }
 
 #[test]
 fn the_answer_begins_with_the_missing_instances() {
-    let timeline = timeline([vec![registered(1, CLIENT, 1, Cause::Client), ended(60_000, CLIENT, 1, Cause::Client)]]);
-    let asked = ExplainScope { ip: Some("10.0.0.5".into()), port: Some(8080), ..ExplainScope::default() };
-    let missing = "10.0.0.5:8080 of orders is missing since 1970-01-01 00:01:00 UTC. Its client deregistered it.";
+    let timeline = timeline([vec![
+        registered(1, CLIENT, 1, Cause::Client),
+        ended(60_000, CLIENT, 1, Cause::Client),
+    ]]);
+    let asked = ExplainScope {
+        ip: Some("10.0.0.5".into()),
+        port: Some(8080),
+        ..ExplainScope::default()
+    };
+    let missing = "10.0.0.5:8080 of orders is missing since 1970-01-01 00:01:00 UTC. Its client \
+                   deregistered it.";
     assert_eq!(answer(&asked, &timeline, &BTreeMap::new()), [missing]);
-    let other = Address { ip: "10.0.0.5".into(), port: 9090, cluster: "DEFAULT".into() };
-    let shown =
-        InstanceState { since: Some(2_000), healthy: true, enabled: true, weight: 1.0, ..InstanceState::default() };
+    let other = Address {
+        ip: "10.0.0.5".into(),
+        port: 9090,
+        cluster: "DEFAULT".into(),
+    };
+    let shown = InstanceState {
+        since: Some(2_000),
+        healthy: true,
+        enabled: true,
+        weight: 1.0,
+        ..InstanceState::default()
+    };
     let now = BTreeMap::from([((service(), other), shown)]);
-    let here = "10.0.0.5:9090 of orders is registered and healthy. It was registered at 1970-01-01 00:00:02 UTC.";
+    let here = "10.0.0.5:9090 of orders is registered and healthy. It was registered at \
+                1970-01-01 00:00:02 UTC.";
     assert_eq!(answer(&asked, &timeline, &now), [missing, here]);
     let nothing = answer(&asked, &Timeline::default(), &BTreeMap::new());
-    assert_eq!(nothing, ["No instance 10.0.0.5:8080 is registered, and none was since 1970-01-01 00:00:00 UTC."]);
-    let nothing = answer(&ExplainScope { ip: Some("::1".into()), ..asked }, &Timeline::default(), &BTreeMap::new());
-    assert!(nothing[0].starts_with("No instance [::1]:8080 is registered"), "{nothing:?}");
+    assert_eq!(
+        nothing,
+        ["No instance 10.0.0.5:8080 is registered, and none was since 1970-01-01 00:00:00 UTC."]
+    );
+    let nothing = answer(
+        &ExplainScope {
+            ip: Some("::1".into()),
+            ..asked
+        },
+        &Timeline::default(),
+        &BTreeMap::new(),
+    );
+    assert!(
+        nothing[0].starts_with("No instance [::1]:8080 is registered"),
+        "{nothing:?}"
+    );
 }
 
 #[test]
 fn an_instance_is_missing_when_its_node_forgot_it() {
     let started = |at| of_node(at, EventKind::Started);
-    let place = || (service(), of_instance(0, EventKind::Configured(None)).address.expect("an address"));
-    let timeline =
-        timeline([vec![started(1), registered(2, CLIENT, 2, Cause::Client), started(60_000)], vec![started(3)]]);
-    let forgotten = InstanceEnd { at: 60_000, why: InstanceEndReason::Forgotten("n1:1".into()) };
+    let place = || {
+        (
+            service(),
+            of_instance(0, EventKind::Configured(None))
+                .address
+                .expect("an address"),
+        )
+    };
+    let timeline = timeline([
+        vec![
+            started(1),
+            registered(2, CLIENT, 2, Cause::Client),
+            started(60_000),
+        ],
+        vec![started(3)],
+    ]);
+    let forgotten = InstanceEnd {
+        at: 60_000,
+        why: InstanceEndReason::Forgotten("n1:1".into()),
+    };
     assert_eq!(*timeline.ends(), BTreeMap::from([(place(), forgotten)]));
 }
 
@@ -190,8 +330,17 @@ fn the_end_of_a_lease_is_not_the_end_of_the_registration() {
         registered(60_000, CLIENT, 1, told(None)),
         ended(90_001, CLIENT, 1, told(None)),
     ];
-    let timeline =
-        timeline([vec![registered(1, CLIENT, 1, Cause::Client), ended(90_000, CLIENT, 1, Cause::Client)], others]);
-    let seen: Vec<_> = timeline.moments.iter().map(|moment| (moment.at.millis(), moment.seen.len())).collect();
+    let timeline = timeline([
+        vec![
+            registered(1, CLIENT, 1, Cause::Client),
+            ended(90_000, CLIENT, 1, Cause::Client),
+        ],
+        others,
+    ]);
+    let seen: Vec<_> = timeline
+        .moments
+        .iter()
+        .map(|moment| (moment.at.millis(), moment.seen.len()))
+        .collect();
     assert_eq!(seen, [(1, 2), (50_000, 1), (60_000, 1), (90_000, 2)]);
 }

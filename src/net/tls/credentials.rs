@@ -14,11 +14,12 @@ use webpki::{EndEntityCert, KeyUsage};
 
 use crate::tls::provider;
 
-/// The protocols that a server offers (ALPN). Clients that could use both get HTTP/1.1, as they do without TLS. gRPC
-/// clients only ask for `h2`.
+/// The protocols that a server offers (ALPN). Clients that could use both get HTTP/1.1, as they do
+/// without TLS. gRPC clients only ask for `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"h2"];
 
-/// Certificates of nodes have this name. So other certificates of the same CA do not open the cluster port.
+/// Certificates of nodes have this name. So other certificates of the same CA do not open the
+/// cluster port.
 pub const NODE_NAME: &str = "node.roster.internal";
 
 /// The certificate and the key of a node, and the CAs for certificates of clients or other nodes.
@@ -30,8 +31,8 @@ pub struct TlsCredentials {
 }
 
 impl TlsCredentials {
-    /// Combines a certificate chain, its key, and the CAs for the other side. Fails if the key does not belong to the
-    /// first certificate, but not if that has expired.
+    /// Combines a certificate chain, its key, and the CAs for the other side. Fails if the key does
+    /// not belong to the first certificate, but not if that has expired.
     pub(super) fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -39,7 +40,11 @@ impl TlsCredentials {
     ) -> Result<Self, rustls::Error> {
         let certified = CertifiedKey::from_der(chain, key, &provider())?;
         let expires = expiry(certified.end_entity_cert()?)?;
-        Ok(Self { certified: Arc::new(certified), client_ca: client_ca.map(Arc::new), expires })
+        Ok(Self {
+            certified: Arc::new(certified),
+            client_ca: client_ca.map(Arc::new),
+            expires,
+        })
     }
 
     /// The time at which the certificate expires, as the duration since the Unix epoch (1970).
@@ -47,34 +52,51 @@ impl TlsCredentials {
         self.expires
     }
 
-    /// Whether the certificate is issued for this host name or IP address. Its issuer and its expiry are not checked.
+    /// Whether the certificate is issued for this host name or IP address. Its issuer and its
+    /// expiry are not checked.
     pub fn covers(&self, host: &str) -> bool {
-        self.certified.end_entity_cert().is_ok_and(|certificate| covers(certificate, host))
+        self.certified
+            .end_entity_cert()
+            .is_ok_and(|certificate| covers(certificate, host))
     }
 
-    /// The settings for a port that clients connect to. If there are CAs for clients, the certificate of a client must
-    /// come from one of them. With `required` each client needs a certificate.
+    /// The settings for a port that clients connect to. If there are CAs for clients, the
+    /// certificate of a client must come from one of them. With `required` each client needs a
+    /// certificate.
     pub fn server(&self, required: bool) -> Result<ServerConfig, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?;
         let builder = match &self.client_ca {
             None => builder.with_no_client_auth(),
             Some(roots) => {
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-                let verifier = if required { verifier } else { verifier.allow_unauthenticated() };
-                let verifier = verifier.build().map_err(|error| rustls::Error::General(error.to_string()))?;
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+                let verifier = if required {
+                    verifier
+                } else {
+                    verifier.allow_unauthenticated()
+                };
+                let verifier = verifier
+                    .build()
+                    .map_err(|error| rustls::Error::General(error.to_string()))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
-        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(self.certified.clone())));
+        let mut config =
+            builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(self.certified.clone())));
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         Ok(config)
     }
 
-    /// Builds the TLS settings for connections between nodes: for calling, and for answering. Both sides need a
-    /// certificate from one of the CAs. Fails if other nodes would refuse this certificate. Only the calling side
-    /// checks the name `NODE_NAME` during the TLS handshake, so the answering side must call `is_node` afterwards.
+    /// Builds the TLS settings for connections between nodes: for calling, and for answering. Both
+    /// sides need a certificate from one of the CAs. Fails if other nodes would refuse this
+    /// certificate. Only the calling side checks the name `NODE_NAME` during the TLS handshake, so
+    /// the answering side must call `is_node` afterwards.
     pub fn between_nodes(&self) -> Result<(ClientConfig, ServerConfig), NodeCertificateError> {
-        let roots = self.client_ca.as_ref().ok_or(NodeCertificateError::OtherCa)?;
+        let roots = self
+            .client_ca
+            .as_ref()
+            .ok_or(NodeCertificateError::OtherCa)?;
         self.check_node(roots)?;
         let mut caller = client(RootCertStore::clone(roots), Some(self))?;
         let mut called = self.server(true)?;
@@ -86,15 +108,18 @@ impl TlsCredentials {
         Ok((caller, called))
     }
 
-    /// Fails unless this certificate has the name [`NODE_NAME`] and comes from one of `roots`, as other nodes demand.
-    /// An expired certificate passes, so that the node can still start and serve clients.
+    /// Fails unless this certificate has the name [`NODE_NAME`] and comes from one of `roots`, as
+    /// other nodes demand. An expired certificate passes, so that the node can still start and
+    /// serve clients.
     fn check_node(&self, roots: &Arc<RootCertStore>) -> Result<(), NodeCertificateError> {
         let certificate = self.certified.end_entity_cert()?;
         if !is_node(certificate) {
             return Err(NodeCertificateError::NotForNodes);
         }
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-        let verifier = verifier.build().map_err(|error| rustls::Error::General(error.to_string()))?;
+        let verifier = verifier
+            .build()
+            .map_err(|error| rustls::Error::General(error.to_string()))?;
         let issuers = self.certified.cert.get(1..).unwrap_or_default();
         match verifier.verify_client_cert(certificate, issuers, UnixTime::now()) {
             Err(rustls::Error::InvalidCertificate(
@@ -114,7 +139,8 @@ impl TlsCredentials {
 pub enum NodeCertificateError {
     /// It is for a client or for another server.
     #[error(
-        "it is not for a node, because it lacks the subject alternative name {NODE_NAME}; `roster cert` creates one"
+        "it is not for a node, because it lacks the subject alternative name {NODE_NAME}; `roster \
+         cert` creates one"
     )]
     NotForNodes,
     /// It comes from another CA.
@@ -125,37 +151,49 @@ pub enum NodeCertificateError {
     Tls(#[from] rustls::Error),
 }
 
-/// Whether a certificate has the subject alternative name [`NODE_NAME`]. Its issuer and its expiry are not checked.
+/// Whether a certificate has the subject alternative name [`NODE_NAME`]. Its issuer and its expiry
+/// are not checked.
 pub fn is_node(certificate: &CertificateDer<'_>) -> bool {
     covers(certificate, NODE_NAME)
 }
 
-/// Whether a certificate is valid for this host name or IP address. Its issuer and its expiry are not checked.
+/// Whether a certificate is valid for this host name or IP address. Its issuer and its expiry are
+/// not checked.
 fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let Ok(name) = ServerName::try_from(host) else { return false };
+    let Ok(name) = ServerName::try_from(host) else {
+        return false;
+    };
     EndEntityCert::try_from(certificate)
         .is_ok_and(|certificate| certificate.verify_is_valid_for_subject_name(&name).is_ok())
 }
 
-/// Builds the TLS settings of a client that trusts only servers with a certificate from the CAs in `roots`. `own` is
-/// the certificate that the client presents if a server asks for one.
-pub fn client(roots: RootCertStore, own: Option<&TlsCredentials>) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+/// Builds the TLS settings of a client that trusts only servers with a certificate from the CAs in
+/// `roots`. `own` is the certificate that the client presents if a server asks for one.
+pub fn client(
+    roots: RootCertStore,
+    own: Option<&TlsCredentials>,
+) -> Result<ClientConfig, rustls::Error> {
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = builder.with_root_certificates(roots);
     Ok(match own {
         None => builder.with_no_client_auth(),
-        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified.clone()))),
+        Some(own) => builder
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified.clone()))),
     })
 }
 
-/// Reads when a certificate expires, as the duration since the Unix epoch (1970). The crate `webpki` reveals that date
-/// only in its error for an expired certificate, so this verifies the certificate at the latest possible time.
+/// Reads when a certificate expires, as the duration since the Unix epoch (1970). The crate
+/// `webpki` reveals that date only in its error for an expired certificate, so this verifies the
+/// certificate at the latest possible time.
 fn expiry(certificate: &CertificateDer<'_>) -> Result<Duration, rustls::Error> {
     let unusable = |error: webpki::Error| rustls::Error::General(error.to_string());
     let certificate = EndEntityCert::try_from(certificate).map_err(unusable)?;
     let end = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     match certificate.verify_for_usage(&[], &[], &[], end, KeyUsage::server_auth(), None, None) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => Ok(Duration::from_secs(not_after.as_secs())),
+        Err(webpki::Error::CertExpired { not_after, .. }) => {
+            Ok(Duration::from_secs(not_after.as_secs()))
+        }
         Err(error) => Err(unusable(error)),
         Ok(_) => Ok(Duration::MAX),
     }
@@ -177,7 +215,15 @@ mod tests {
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
         let credentials = TlsCredentials::new(vec![certificate], key, None).expect("usable");
         assert_eq!(credentials.expires().as_secs(), 1_927_843_200);
-        assert!(["n1.example", "roster-0.pods.example", "10.0.0.1", "::1"].iter().all(|name| credentials.covers(name)));
-        assert!(!["n2.example", "pods.example", "10.0.0.2", "a b"].iter().any(|name| credentials.covers(name)));
+        assert!(
+            ["n1.example", "roster-0.pods.example", "10.0.0.1", "::1"]
+                .iter()
+                .all(|name| credentials.covers(name))
+        );
+        assert!(
+            !["n2.example", "pods.example", "10.0.0.2", "a b"]
+                .iter()
+                .any(|name| credentials.covers(name))
+        );
     }
 }

@@ -36,11 +36,14 @@ pub enum TlsError {
         cause: io::Error,
     },
     /// A file has no certificate.
-    #[error("{0} has no certificate; it must be a PEM file with a line -----BEGIN CERTIFICATE-----")]
+    #[error(
+        "{0} has no certificate; it must be a PEM file with a line -----BEGIN CERTIFICATE-----"
+    )]
     NoCertificate(PathBuf),
     /// A file has no private key.
     #[error(
-        "{0} has no private key; it must be a PEM file with a line -----BEGIN PRIVATE KEY-----, without a password"
+        "{0} has no private key; it must be a PEM file with a line -----BEGIN PRIVATE KEY-----, \
+         without a password"
     )]
     NoKey(PathBuf),
     /// The key belongs to another certificate.
@@ -78,40 +81,57 @@ struct Content {
 }
 
 impl TlsFiles {
-    /// Reads the certificate, the key and the CAs, and checks that the key belongs to the certificate. Also returns the
-    /// [`Renewal`] that detects later changes of the files.
+    /// Reads the certificate, the key and the CAs, and checks that the key belongs to the
+    /// certificate. Also returns the [`Renewal`] that detects later changes of the files.
     pub fn load(&self) -> Result<(TlsCredentials, Renewal), TlsError> {
         let content = self.read()?;
         let credentials = self.parse(&content)?;
-        Ok((credentials, Renewal { files: self.clone(), used: content, failure: String::new(), failed_checks: 0 }))
+        Ok((
+            credentials,
+            Renewal {
+                files: self.clone(),
+                used: content,
+                failure: String::new(),
+                failed_checks: 0,
+            },
+        ))
     }
 
     /// Reads the bytes of all files, without parsing them.
     fn read(&self) -> Result<Content, TlsError> {
         let client_ca = self.client_ca.as_deref().map(read).transpose()?;
-        Ok(Content { certificate: read(&self.certificate)?, key: read(&self.key)?, client_ca })
+        Ok(Content {
+            certificate: read(&self.certificate)?,
+            key: read(&self.key)?,
+            client_ca,
+        })
     }
 
-    /// Parses the PEM `content` of these files, and checks that the key belongs to the certificate. Errors name the
-    /// file at fault.
+    /// Parses the PEM `content` of these files, and checks that the key belongs to the certificate.
+    /// Errors name the file at fault.
     fn parse(&self, content: &Content) -> Result<TlsCredentials, TlsError> {
         let chain = certificates(&self.certificate, &content.certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(&content.key).map_err(|_| TlsError::NoKey(self.key.clone()))?;
+        let key = PrivateKeyDer::from_pem_slice(&content.key)
+            .map_err(|_| TlsError::NoKey(self.key.clone()))?;
         let client_ca = match (&self.client_ca, &content.client_ca) {
             (Some(path), Some(pem)) => Some(roots_in(path, pem)?),
             _ => None,
         };
         TlsCredentials::new(chain, key, client_ca).map_err(|cause| match cause {
-            rustls::Error::InconsistentKeys(_) => {
-                TlsError::Mismatch { certificate: self.certificate.clone(), key: self.key.clone() }
-            }
-            cause => TlsError::Unusable { path: self.certificate.clone(), cause },
+            rustls::Error::InconsistentKeys(_) => TlsError::Mismatch {
+                certificate: self.certificate.clone(),
+                key: self.key.clone(),
+            },
+            cause => TlsError::Unusable {
+                path: self.certificate.clone(),
+                cause,
+            },
         })
     }
 }
 
-/// Reads the CA certificates to trust from a PEM file. Fails if the file is unreadable, malformed, or has no
-/// certificate.
+/// Reads the CA certificates to trust from a PEM file. Fails if the file is unreadable, malformed,
+/// or has no certificate.
 pub fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
     roots_in(path, &read(path)?)
 }
@@ -119,28 +139,42 @@ pub fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
 /// The CAs that this machine trusts. `None` if it trusts none.
 pub fn system_roots() -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let (added, _) =
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     (added > 0).then_some(roots)
 }
 
-/// Parses the CA certificates to trust from a PEM text. Fails if the text is malformed or has no certificate. `path`
-/// only names the text in errors.
+/// Parses the CA certificates to trust from a PEM text. Fails if the text is malformed or has no
+/// certificate. `path` only names the text in errors.
 pub fn roots_in(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, pem)? {
-        roots.add(certificate).map_err(|cause| TlsError::Unusable { path: path.to_owned(), cause })?;
+        roots.add(certificate).map_err(|cause| TlsError::Unusable {
+            path: path.to_owned(),
+            cause,
+        })?;
     }
     Ok(roots)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|cause| TlsError::Read { path: path.to_owned(), cause })
+    fs::read(path).map_err(|cause| TlsError::Read {
+        path: path.to_owned(),
+        cause,
+    })
 }
 
-/// Parses the certificates in `pem`. Fails if there is none, or any part is malformed. `path` is only for the error.
+/// Parses the certificates in `pem`. Fails if there is none, or any part is malformed. `path` is
+/// only for the error.
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().unwrap_or_default();
-    if all.is_empty() { Err(TlsError::NoCertificate(path.to_owned())) } else { Ok(all) }
+    let all: Vec<_> = CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<_, _>>()
+        .unwrap_or_default();
+    if all.is_empty() {
+        Err(TlsError::NoCertificate(path.to_owned()))
+    } else {
+        Ok(all)
+    }
 }
 
 /// Notices when the files change.
@@ -155,16 +189,20 @@ pub struct Renewal {
 }
 
 impl Renewal {
-    /// The new credentials, if the files have changed and fit together. It reads the files, so do not call it in an
-    /// async task.
+    /// The new credentials, if the files have changed and fit together. It reads the files, so do
+    /// not call it in an async task.
     ///
-    /// Often one file is replaced after the other. So an error is only returned when two checks in a row find it, and
-    /// only once.
+    /// Often one file is replaced after the other. So an error is only returned when two checks in
+    /// a row find it, and only once.
     pub fn check(&mut self) -> Result<Option<TlsCredentials>, TlsError> {
         let found = match self.files.read() {
-            // After a reported error, the former files count as a renewal, so that the caller learns of the repair.
+            // After a reported error, the former files count as a renewal, so that the caller
+            // learns of the repair.
             Ok(content) if content == self.used && self.failed_checks < 2 => Ok(None),
-            Ok(content) => self.files.parse(&content).map(|credentials| Some((content, credentials))),
+            Ok(content) => self
+                .files
+                .parse(&content)
+                .map(|credentials| Some((content, credentials))),
             Err(error) => Err(error),
         };
         let error = match found {
@@ -183,7 +221,11 @@ impl Renewal {
             self.failed_checks = 0;
         }
         self.failed_checks = self.failed_checks.saturating_add(1);
-        if self.failed_checks == 2 { Err(error) } else { Ok(None) }
+        if self.failed_checks == 2 {
+            Err(error)
+        } else {
+            Ok(None)
+        }
     }
 }
 
@@ -196,7 +238,11 @@ mod tests {
 
     fn files(dir: &TempDir) -> TlsFiles {
         let [certificate, key] = ["node.pem", "node.key"].map(|name| dir.path().join(name));
-        TlsFiles { certificate, key, client_ca: None }
+        TlsFiles {
+            certificate,
+            key,
+            client_ca: None,
+        }
     }
 
     fn created(name: &str) -> CertifiedKey<KeyPair> {
@@ -215,22 +261,46 @@ mod tests {
         write(&files, &created("old.example"));
         let (old, mut renewal) = files.load().expect("usable");
         assert!(old.covers("old.example") && !old.covers("new.example"));
-        assert!(renewal.check().expect("usable").is_none(), "nothing has changed");
+        assert!(
+            renewal.check().expect("usable").is_none(),
+            "nothing has changed"
+        );
 
         let new = created("new.example");
         fs::write(&files.certificate, new.cert.pem()).expect("written");
         assert!(renewal.check().expect("maybe the key follows").is_none());
-        let error = renewal.check().expect_err("the key did not follow").to_string();
-        assert!(error.contains("node.key does not belong to the certificate"), "{error}");
+        let error = renewal
+            .check()
+            .expect_err("the key did not follow")
+            .to_string();
+        assert!(
+            error.contains("node.key does not belong to the certificate"),
+            "{error}"
+        );
         assert!(renewal.check().expect("said only once").is_none());
 
         fs::remove_file(&files.key).expect("removed");
         assert!(renewal.check().expect("maybe it comes back").is_none());
-        assert!(renewal.check().expect_err("it is gone").to_string().contains("cannot read"));
+        assert!(
+            renewal
+                .check()
+                .expect_err("it is gone")
+                .to_string()
+                .contains("cannot read")
+        );
 
         write(&files, &new);
-        assert!(renewal.check().expect("usable").expect("changed").covers("new.example"));
-        assert!(renewal.check().expect("usable").is_none(), "nothing has changed");
+        assert!(
+            renewal
+                .check()
+                .expect("usable")
+                .expect("changed")
+                .covers("new.example")
+        );
+        assert!(
+            renewal.check().expect("usable").is_none(),
+            "nothing has changed"
+        );
     }
 
     #[test]
@@ -238,12 +308,27 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let files = files(&dir);
         let error = || files.load().map(|_| ()).expect_err("unusable").to_string();
-        assert!(error().contains("cannot read") && error().contains("node.pem"), "{}", error());
+        assert!(
+            error().contains("cannot read") && error().contains("node.pem"),
+            "{}",
+            error()
+        );
         write(&files, &created("a.example"));
-        fs::write(&files.key, "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n")
-            .expect("written");
-        assert!(error().contains("node.key has no private key"), "{}", error());
+        fs::write(
+            &files.key,
+            "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n",
+        )
+        .expect("written");
+        assert!(
+            error().contains("node.key has no private key"),
+            "{}",
+            error()
+        );
         fs::write(&files.certificate, "").expect("written");
-        assert!(error().contains("node.pem has no certificate"), "{}", error());
+        assert!(
+            error().contains("node.pem has no certificate"),
+            "{}",
+            error()
+        );
     }
 }

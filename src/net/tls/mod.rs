@@ -12,9 +12,12 @@ pub use files::{Renewal, TlsError, TlsFiles, roots, roots_in, system_roots};
 pub use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
-/// The cryptography for all TLS connections. rustls also has a provider for the whole process, but two parts of a
-/// process could disagree about that one.
-#[expect(deprecated, reason = "ring has no post-quantum algorithms, but aws-lc is slow to build")]
+/// The cryptography for all TLS connections. rustls also has a provider for the whole process, but
+/// two parts of a process could disagree about that one.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but aws-lc is slow to build"
+)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -1,4 +1,5 @@
-//! The zip files with which Nacos exports and imports configs: one file `GROUP/dataId` for each config, and an index.
+//! The zip files with which Nacos exports and imports configs: one file `GROUP/dataId` for each
+//! config, and an index.
 
 use std::{
     collections::BTreeMap,
@@ -23,9 +24,15 @@ pub struct ArchiveLimits {
 
 impl ArchiveLimits {
     /// For an upload to a node. The default of `config_total_bytes` fits.
-    pub const UPLOAD: Self = Self { files: 20_000, bytes: 256 << 20 };
+    pub const UPLOAD: Self = Self {
+        files: 20_000,
+        bytes: 256 << 20,
+    };
     /// For a file that a command reads on the machine of its user.
-    pub const LOCAL: Self = Self { files: usize::MAX, bytes: usize::MAX / 2 };
+    pub const LOCAL: Self = Self {
+        files: usize::MAX,
+        bytes: usize::MAX / 2,
+    };
 }
 
 /// The kind of index in an archive.
@@ -89,7 +96,8 @@ struct YamlIndexEntry {
     format: Option<String>,
 }
 
-/// The key of a config in an index of the format [`IndexFormat::Lines`], such as `GROUP.app~yaml.app`.
+/// The key of a config in an index of the format [`IndexFormat::Lines`], such as
+/// `GROUP.app~yaml.app`.
 fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
     match id.rsplit_once('.') {
         Some((stem, extension)) => format!("{group}.{stem}~{extension}.app"),
@@ -107,8 +115,16 @@ pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipErro
     for Config { key, content, .. } in configs {
         add(&format!("{}/{}", key.group, key.id), &content.text())?;
     }
-    let line = |config: &Config| Some(format!("{}={}\r\n", line_key(&config.key), config.attributes.app.as_ref()?));
-    let entry = |Config { key, attributes, .. }: &Config| YamlIndexEntry {
+    let line = |config: &Config| {
+        Some(format!(
+            "{}={}\r\n",
+            line_key(&config.key),
+            config.attributes.app.as_ref()?
+        ))
+    };
+    let entry = |Config {
+                     key, attributes, ..
+                 }: &Config| YamlIndexEntry {
         app_name: Some(attributes.app.as_deref().unwrap_or_default().to_owned()),
         data_id: key.id.to_string(),
         desc: attributes.description.as_deref().map(str::to_owned),
@@ -117,8 +133,10 @@ pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipErro
     };
     let index = match format {
         IndexFormat::Lines => configs.iter().filter_map(line).collect(),
-        IndexFormat::Yaml => serde_saphyr::to_string(&YamlIndex { metadata: configs.iter().map(entry).collect() })
-            .map_err(std::io::Error::other)?,
+        IndexFormat::Yaml => serde_saphyr::to_string(&YamlIndex {
+            metadata: configs.iter().map(entry).collect(),
+        })
+        .map_err(std::io::Error::other)?,
     };
     if !index.is_empty() {
         add(format.file_name(), &index)?;
@@ -131,17 +149,25 @@ fn invalid(name: &str, why: impl Display) -> ArchiveError {
     ArchiveError::File(name.to_owned(), format!("{why}"))
 }
 
-/// Returns the name and content of each file in a zip, in their order. The limit applies to the bytes that are really
-/// unpacked, because a zip bomb may lie about its sizes. Also refuses duplicate names, and paths that lead out of the
-/// zip.
+/// Returns the name and content of each file in a zip, in their order. The limit applies to the
+/// bytes that are really unpacked, because a zip bomb may lie about its sizes. Also refuses
+/// duplicate names, and paths that lead out of the zip.
 fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
     let mut zip = ZipArchive::new(Cursor::new(bytes))?;
     if zip.len() > limits.files {
         return Err(ArchiveError::TooLarge(limits));
     }
-    // The reader silently skips a repeated name, and all records after the number that the zip states.
-    let directory = bytes.get(zip.central_directory_start() as usize..).unwrap_or_default();
-    if directory.windows(4).filter(|start| start == b"PK\x01\x02").count() != zip.len() {
+    // The reader silently skips a repeated name, and all records after the number that the zip
+    // states.
+    let directory = bytes
+        .get(zip.central_directory_start() as usize..)
+        .unwrap_or_default();
+    if directory
+        .windows(4)
+        .filter(|start| start == b"PK\x01\x02")
+        .count()
+        != zip.len()
+    {
         return Err(ArchiveError::Directory);
     }
     let mut files = Vec::new();
@@ -154,17 +180,22 @@ fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>,
         }
         if !file.is_dir() {
             let mut content = Vec::new();
-            file.take(room as u64 + 1).read_to_end(&mut content).map_err(|error| invalid(&name, error))?;
-            room = room.checked_sub(content.len()).ok_or(ArchiveError::TooLarge(limits))?;
+            file.take(room as u64 + 1)
+                .read_to_end(&mut content)
+                .map_err(|error| invalid(&name, error))?;
+            room = room
+                .checked_sub(content.len())
+                .ok_or(ArchiveError::TooLarge(limits))?;
             files.push((name, content));
         }
     }
     Ok(files)
 }
 
-/// Reads the configs in a zip of Nacos, with an index in either format or with none, and gives them `namespace` and the
-/// author `by`. Files that are empty, misplaced or missing from a YAML index are reported as unrecognized. An illegal
-/// name, or a content that is not UTF-8, fails the whole archive.
+/// Reads the configs in a zip of Nacos, with an index in either format or with none, and gives them
+/// `namespace` and the author `by`. Files that are empty, misplaced or missing from a YAML index
+/// are reported as unrecognized. An illegal name, or a content that is not UTF-8, fails the whole
+/// archive.
 pub fn read(
     bytes: &[u8],
     namespace: &str,
@@ -173,17 +204,29 @@ pub fn read(
 ) -> Result<ConfigArchive, ArchiveError> {
     let mut files = unpack(bytes, limits)?;
     let mut take_index = |format: IndexFormat| {
-        let (name, bytes) = files.remove(files.iter().position(|(name, _)| name == format.file_name())?);
+        let (name, bytes) = files.remove(
+            files
+                .iter()
+                .position(|(name, _)| name == format.file_name())?,
+        );
         Some(String::from_utf8(bytes).map_err(|error| invalid(&name, error)))
     };
     let lines = take_index(IndexFormat::Lines).transpose()?;
     let yaml = take_index(IndexFormat::Yaml).transpose()?;
-    let apps: BTreeMap<&str, &str> =
-        lines.iter().flat_map(|all| all.lines()).filter_map(|line| line.split_once('=')).collect();
-    let mut entries = yaml.as_deref().map(|text| read_index(text, limits)).transpose()?;
+    let apps: BTreeMap<&str, &str> = lines
+        .iter()
+        .flat_map(|all| all.lines())
+        .filter_map(|line| line.split_once('='))
+        .collect();
+    let mut entries = yaml
+        .as_deref()
+        .map(|text| read_index(text, limits))
+        .transpose()?;
     let mut archive = ConfigArchive::default();
     for (name, bytes) in files {
-        let is_indexed = entries.as_ref().is_some_and(|entries| entries.contains_key(&name));
+        let is_indexed = entries
+            .as_ref()
+            .is_some_and(|entries| entries.contains_key(&name));
         let is_config = |&(group, id): &(&str, &str)| {
             !id.contains('/') && (is_indexed || (group != "__MACOSX" && id != ".DS_Store"))
         };
@@ -191,12 +234,21 @@ pub fn read(
             archive.unrecognized.push(name);
             continue;
         };
-        if entries.is_none() && [IndexFormat::Lines, IndexFormat::Yaml].map(IndexFormat::file_name).contains(&id) {
-            return Err(invalid(&name, "the index must be at the top; zip the content of the folder, not the folder"));
+        if entries.is_none()
+            && [IndexFormat::Lines, IndexFormat::Yaml]
+                .map(IndexFormat::file_name)
+                .contains(&id)
+        {
+            return Err(invalid(
+                &name,
+                "the index must be at the top; zip the content of the folder, not the folder",
+            ));
         }
         let entry = entries.as_mut().map(|entries| entries.remove(&name));
         if let Some(None) = entry {
-            archive.unrecognized.push(format!("Item not found in metadata: {name}"));
+            archive
+                .unrecognized
+                .push(format!("Item not found in metadata: {name}"));
             continue;
         }
         if bytes.is_empty() {
@@ -204,25 +256,48 @@ pub fn read(
             continue;
         }
         let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(&name, error))?;
-        let mut attributes = ConfigAttributes { format: ConfigFormat::of_file(id), ..ConfigAttributes::default() };
-        attributes.app = apps.get(line_key(&key).as_str()).map(|app| CompactString::from(*app));
-        if let Some(YamlIndexEntry { app_name, desc, format, .. }) = entry.flatten() {
+        let mut attributes = ConfigAttributes {
+            format: ConfigFormat::of_file(id),
+            ..ConfigAttributes::default()
+        };
+        attributes.app = apps
+            .get(line_key(&key).as_str())
+            .map(|app| CompactString::from(*app));
+        if let Some(YamlIndexEntry {
+            app_name,
+            desc,
+            format,
+            ..
+        }) = entry.flatten()
+        {
             attributes.app = app_name.map(Into::into);
             attributes.description = desc.map(Into::into);
-            attributes.format = format.as_deref().and_then(ConfigFormat::named).unwrap_or(attributes.format);
+            attributes.format = format
+                .as_deref()
+                .and_then(ConfigFormat::named)
+                .unwrap_or(attributes.format);
         }
-        let text = String::from_utf8(bytes).map_err(|_| invalid(&name, "it is no text in UTF-8"))?;
-        archive.configs.push(Config::new(key, &text, attributes, by.clone()));
+        let text =
+            String::from_utf8(bytes).map_err(|_| invalid(&name, "it is no text in UTF-8"))?;
+        archive
+            .configs
+            .push(Config::new(key, &text, attributes, by.clone()));
     }
-    archive
-        .unrecognized
-        .extend(entries.into_iter().flatten().map(|(name, _)| format!("Item not found in file: {name}")));
+    archive.unrecognized.extend(
+        entries
+            .into_iter()
+            .flatten()
+            .map(|(name, _)| format!("Item not found in file: {name}")),
+    );
     Ok(archive)
 }
 
-/// Parses a YAML index into its entries, by file name (`GROUP/dataId`). The YAML parser's size limits apply, except for
-/// a local file.
-fn read_index(text: &str, limits: ArchiveLimits) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
+/// Parses a YAML index into its entries, by file name (`GROUP/dataId`). The YAML parser's size
+/// limits apply, except for a local file.
+fn read_index(
+    text: &str,
+    limits: ArchiveLimits,
+) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
     let options = if limits == ArchiveLimits::LOCAL {
         serde_saphyr::options! { budget: None }
     } else {
@@ -230,7 +305,11 @@ fn read_index(text: &str, limits: ArchiveLimits) -> Result<BTreeMap<String, Yaml
     };
     let index: YamlIndex = serde_saphyr::from_str_with_options(text, options)
         .map_err(|error| invalid(IndexFormat::Yaml.file_name(), error.without_snippet()))?;
-    Ok(index.metadata.into_iter().map(|entry| (format!("{}/{}", entry.group, entry.data_id), entry)).collect())
+    Ok(index
+        .metadata
+        .into_iter()
+        .map(|entry| (format!("{}/{}", entry.group, entry.data_id), entry))
+        .collect())
 }
 
 #[cfg(test)]

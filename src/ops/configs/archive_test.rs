@@ -2,7 +2,10 @@
 
 use super::*;
 
-const LIMITS: ArchiveLimits = ArchiveLimits { bytes: 4 << 20, ..ArchiveLimits::UPLOAD };
+const LIMITS: ArchiveLimits = ArchiveLimits {
+    bytes: 4 << 20,
+    ..ArchiveLimits::UPLOAD
+};
 
 fn parse(bytes: &[u8]) -> Result<ConfigArchive, ArchiveError> {
     read(bytes, "dev", &ChangedBy::default(), LIMITS)
@@ -11,7 +14,11 @@ fn parse(bytes: &[u8]) -> Result<ConfigArchive, ArchiveError> {
 fn zipped(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, bytes) in files {
-        zip.start_file(name, SimpleFileOptions::default().compression_level(Some(1))).expect("written");
+        zip.start_file(
+            name,
+            SimpleFileOptions::default().compression_level(Some(1)),
+        )
+        .expect("written");
         zip.write_all(bytes).expect("written");
     }
     zip.finish().expect("written").into_inner()
@@ -19,44 +26,96 @@ fn zipped(files: &[(&str, &[u8])]) -> Vec<u8> {
 
 #[test]
 fn the_exports_of_nacos_are_read_and_written_again() {
-    let long =
-        "a long description that goes on and on, so that the writer of the index has to fold it into a second line";
-    let described = [Some(r#"limits: "main" # of the shop"#), Some("库存"), Some(long)];
+    let long = "a long description that goes on and on, so that the writer of the index has to \
+                fold it into a second line";
+    let described = [
+        Some(r#"limits: "main" # of the shop"#),
+        Some("库存"),
+        Some(long),
+    ];
     for (zip, format, descriptions) in [
-        (&include_bytes!("fixtures/2.5.1-export.zip")[..], IndexFormat::Lines, [None; 3]),
-        (include_bytes!("fixtures/2.5.1-exportV2.zip"), IndexFormat::Yaml, described),
-        (include_bytes!("fixtures/3.0.3-export.zip"), IndexFormat::Yaml, described),
+        (
+            &include_bytes!("fixtures/2.5.1-export.zip")[..],
+            IndexFormat::Lines,
+            [None; 3],
+        ),
+        (
+            include_bytes!("fixtures/2.5.1-exportV2.zip"),
+            IndexFormat::Yaml,
+            described,
+        ),
+        (
+            include_bytes!("fixtures/3.0.3-export.zip"),
+            IndexFormat::Yaml,
+            described,
+        ),
     ] {
-        let ConfigArchive { configs, unrecognized } = parse(zip).expect("readable");
-        let shown = configs.iter().map(|Config { key, attributes, content, .. }| {
-            format!(
-                "{key} {} {} {:?}",
-                attributes.format.name(),
-                attributes.app.as_deref().unwrap_or(""),
-                content.text()
-            )
-        });
+        let ConfigArchive {
+            configs,
+            unrecognized,
+        } = parse(zip).expect("readable");
+        let shown = configs.iter().map(
+            |Config {
+                 key,
+                 attributes,
+                 content,
+                 ..
+             }| {
+                format!(
+                    "{key} {} {} {:?}",
+                    attributes.format.name(),
+                    attributes.app.as_deref().unwrap_or(""),
+                    content.text()
+                )
+            },
+        );
         let expected = [
             r#"dev:DEFAULT_GROUP:app.yaml yaml shop "server:\n  port: 8080\n""#,
             r#"dev:STOCK:db.v2.properties properties stock "name=库存\r\nsize=5""#,
             r#"dev:STOCK:123 text  "plain""#,
         ];
-        assert_eq!((shown.collect::<Vec<_>>(), unrecognized.len()), (expected.map(String::from).to_vec(), 0));
-        assert!(configs.iter().map(|config| config.attributes.description.as_deref()).eq(descriptions));
-        assert_eq!(parse(&write(&configs, format).expect("written")).expect("readable").configs, configs);
+        assert_eq!(
+            (shown.collect::<Vec<_>>(), unrecognized.len()),
+            (expected.map(String::from).to_vec(), 0)
+        );
+        assert!(
+            configs
+                .iter()
+                .map(|config| config.attributes.description.as_deref())
+                .eq(descriptions)
+        );
+        assert_eq!(
+            parse(&write(&configs, format).expect("written"))
+                .expect("readable")
+                .configs,
+            configs
+        );
     }
 }
 
 #[test]
 fn a_damaged_zip_is_refused_or_has_the_same_contents() {
     let zip = include_bytes!("fixtures/2.5.1-exportV2.zip");
-    let contents = |archive: ConfigArchive| archive.configs.into_iter().map(|config| config.md5).collect::<Vec<_>>();
+    let contents = |archive: ConfigArchive| {
+        archive
+            .configs
+            .into_iter()
+            .map(|config| config.md5)
+            .collect::<Vec<_>>()
+    };
     let original = contents(parse(zip).expect("readable"));
     for at in 0..zip.len() {
         assert!(parse(&zip[..at]).is_err(), "cut at {at}");
         let mut damaged = zip.to_vec();
         damaged[at] ^= 0x10;
-        assert!(parse(&damaged).map(contents).unwrap_or_default().iter().all(|md5| original.contains(md5)), "at {at}");
+        assert!(
+            parse(&damaged)
+                .map(contents)
+                .unwrap_or_default()
+                .iter()
+                .all(|md5| original.contains(md5)),
+            "at {at}"
+        );
     }
 }
 
@@ -71,7 +130,9 @@ fn bad_names_and_contents_are_refused() {
         (".metadata.yml", b"metadata: ["),
         ("export/.metadata.yml", b"metadata: []"),
     ] {
-        let error = parse(&zipped(&[("g/good", b"x"), (name, bytes)])).expect_err(name).to_string();
+        let error = parse(&zipped(&[("g/good", b"x"), (name, bytes)]))
+            .expect_err(name)
+            .to_string();
         assert!(error.contains(name), "{error}");
     }
 }
@@ -79,19 +140,32 @@ fn bad_names_and_contents_are_refused() {
 #[test]
 fn a_zip_that_unpacks_to_too_much_is_refused() {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
-    let mut one = ZipArchive::new(Cursor::new(zipped(&[("g/a", &vec![b' '; 1 << 20])]))).expect("readable");
+    let mut one =
+        ZipArchive::new(Cursor::new(zipped(&[("g/a", &vec![b' '; 1 << 20])]))).expect("readable");
     for number in 0..=LIMITS.bytes >> 20 {
-        zip.raw_copy_file_rename(one.by_index(0).expect("a file"), format!("g/{number}")).expect("written");
+        zip.raw_copy_file_rename(one.by_index(0).expect("a file"), format!("g/{number}"))
+            .expect("written");
     }
-    assert!(matches!(parse(&zip.finish().expect("written").into_inner()), Err(ArchiveError::TooLarge(_))));
+    assert!(matches!(
+        parse(&zip.finish().expect("written").into_inner()),
+        Err(ArchiveError::TooLarge(_))
+    ));
 }
 
 #[test]
 fn no_file_is_left_out_silently_and_macos_adds_no_config() {
-    let zip = zipped(&[("g/a", b"1"), ("g/b", b"2"), ("g/empty", b""), ("g/.DS_Store", b"x"), ("__MACOSX/._g", b"x")]);
+    let zip = zipped(&[
+        ("g/a", b"1"),
+        ("g/b", b"2"),
+        ("g/empty", b""),
+        ("g/.DS_Store", b"x"),
+        ("__MACOSX/._g", b"x"),
+    ]);
     let archive = parse(&zip).expect("readable");
     assert_eq!((archive.configs.len(), archive.unrecognized.len()), (2, 3));
     let mut twice = zip.clone();
-    (0..zip.len()).filter(|at| zip[*at..].starts_with(b"g/b")).for_each(|at| twice[at + 2] = b'a');
+    (0..zip.len())
+        .filter(|at| zip[*at..].starts_with(b"g/b"))
+        .for_each(|at| twice[at + 2] = b'a');
     assert!(matches!(parse(&twice), Err(ArchiveError::Directory)));
 }

@@ -1,5 +1,5 @@
-//! Imports, copies and removes several configs. All of them are checked before the first is changed. Each is one
-//! proposal, and one entry in the audit trail.
+//! Imports, copies and removes several configs. All of them are checked before the first is
+//! changed. Each is one proposal, and one entry in the audit trail.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use roster_auth::{AuthError, Principal};
 use roster_cluster::raft::GroupError;
 use roster_engine::{acl::OperationId, configs::Configs, node::NodeError};
 use roster_model::{
-    ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, Precondition,
-    Proposal, RegistryError,
+    ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation,
+    DEFAULT_NAMESPACE, Precondition, Proposal, RegistryError,
 };
 use roster_schema::{ImportAction, PlannedImport};
 use thiserror::Error;
@@ -23,7 +23,8 @@ pub(crate) const AT_ONCE: usize = 16;
 /// What happens to a config that exists already (Nacos `SameConfigPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConflictPolicy {
-    /// The existing config stays, and the rest of the batch is skipped. Earlier configs of the batch are imported.
+    /// The existing config stays, and the rest of the batch is skipped. Earlier configs of the
+    /// batch are imported.
     Abort,
     /// The existing config stays, and the import continues.
     Skip,
@@ -57,7 +58,8 @@ pub enum BatchError {
     /// The request is invalid for this reason.
     #[error("{0}; nothing was changed")]
     Invalid(String),
-    /// The number of changed configs, the number of all configs, and the error that stopped the batch.
+    /// The number of changed configs, the number of all configs, and the error that stopped the
+    /// batch.
     #[error("{0} of {1} configs were changed, perhaps a few more, and then: {2}")]
     Interrupted(usize, usize, GroupError),
 }
@@ -80,9 +82,9 @@ pub struct BatchSender {
 }
 
 impl Ops {
-    /// Publishes configs in a namespace, after checking permissions and limits for all of them. `policy` decides about
-    /// configs that exist already. The namespace must exist. The import is not atomic: after
-    /// [`BatchError::Interrupted`], the configs so far stay.
+    /// Publishes configs in a namespace, after checking permissions and limits for all of them.
+    /// `policy` decides about configs that exist already. The namespace must exist. The import is
+    /// not atomic: after [`BatchError::Interrupted`], the configs so far stay.
     pub async fn import_configs(
         &self,
         sender: &BatchSender,
@@ -92,9 +94,14 @@ impl Ops {
     ) -> Result<ImportReport, BatchError> {
         let mut keys = BTreeSet::new();
         for config in &configs {
-            sender.principal.authorize(OperationId::PublishConfig, &config.key)?;
+            sender
+                .principal
+                .authorize(OperationId::PublishConfig, &config.key)?;
             if !keys.insert(&config.key) {
-                return Err(BatchError::Invalid(format!("{} is there twice", config.key)));
+                return Err(BatchError::Invalid(format!(
+                    "{} is there twice",
+                    config.key
+                )));
             }
         }
         self.group.catch_up().await?;
@@ -103,25 +110,37 @@ impl Ops {
         let mut report = ImportReport::default();
         let mut new = Vec::new();
         for config in configs {
-            known.check([&config]).map_err(|error| BatchError::Invalid(format!("{}: {error}", config.key)))?;
+            known
+                .check([&config])
+                .map_err(|error| BatchError::Invalid(format!("{}: {error}", config.key)))?;
             match policy {
                 _ if !report.failed.is_empty() => report.skipped.push(config.key),
-                _ if policy == ConflictPolicy::Overwrite || known.get(&config.key, "").is_none() => new.push(config),
+                _ if policy == ConflictPolicy::Overwrite
+                    || known.get(&config.key, "").is_none() =>
+                {
+                    new.push(config)
+                }
                 _ => report.conflicts(policy).push(config.key),
             }
         }
         self.check_writes(&known, &new)?;
-        let expected =
-            if policy == ConflictPolicy::Overwrite { Precondition::None } else { Precondition::Md5("".into()) };
-        let operations = new.into_iter().map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
+        let expected = if policy == ConflictPolicy::Overwrite {
+            Precondition::None
+        } else {
+            Precondition::Md5("".into())
+        };
+        let operations = new
+            .into_iter()
+            .map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
         let (imported, created_meanwhile) = self.change_all(sender, operations.collect()).await?;
         report.imported = imported;
         report.conflicts(policy).extend(created_meanwhile);
         Ok(report)
     }
 
-    /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write one of them, if the
-    /// namespace does not exist, or if the import would be refused for one of its writes.
+    /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write
+    /// one of them, if the namespace does not exist, or if the import would be refused for one of
+    /// its writes.
     pub fn preview_import(
         &self,
         principal: &Principal,
@@ -131,11 +150,24 @@ impl Ops {
     ) -> Result<Vec<PlannedImport>, BatchError> {
         let known = self.all_configs()?;
         let mut planned = Vec::new();
-        for Config { key, md5, attributes, content, .. } in configs {
+        for Config {
+            key,
+            md5,
+            attributes,
+            content,
+            ..
+        } in configs
+        {
             principal.authorize(OperationId::PublishConfig, key)?;
             // Somebody who may only write must not learn whether a guess is the content.
             let may_read = principal.filter(OperationId::GetConfig, key).is_some();
-            let existing = known.get(key, "").map(|existing| if may_read { existing.md5.as_str() } else { "hidden" });
+            let existing = known.get(key, "").map(|existing| {
+                if may_read {
+                    existing.md5.as_str()
+                } else {
+                    "hidden"
+                }
+            });
             planned.push(PlannedImport {
                 group: key.group.clone(),
                 data_id: key.id.clone(),
@@ -145,17 +177,23 @@ impl Ops {
             });
         }
         self.require_namespace(namespace)?;
-        let written = configs.iter().filter(|config| overwrite || known.get(&config.key, "").is_none());
+        let written = configs
+            .iter()
+            .filter(|config| overwrite || known.get(&config.key, "").is_none());
         self.check_writes(&known, &written.cloned().collect::<Vec<_>>())?;
         Ok(planned)
     }
 
-    /// Fails if one of the `new` configs would be refused, so that an import does not stop after a part of them.
+    /// Fails if one of the `new` configs would be refused, so that an import does not stop after a
+    /// part of them.
     fn check_writes(&self, known: &Configs, new: &[Config]) -> Result<(), BatchError> {
         let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());
         let version = self.group.state()?.version();
         for config in new {
-            let stored = known.get(&config.key, "").into_iter().chain(known.gray_releases(&config.key));
+            let stored = known
+                .get(&config.key, "")
+                .into_iter()
+                .chain(known.gray_releases(&config.key));
             config.check_data_key(stored, version).map_err(invalid)?;
         }
         known.check(new).map_err(invalid)
@@ -170,10 +208,10 @@ impl Ops {
         }
     }
 
-    /// Copies configs into a namespace, without their tags. Each entry of `wanted` has the serial number of the source,
-    /// and the group and the `dataId` of the copy. An empty group or `dataId` means that of the source. The copies are
-    /// written as an import with `policy`. Fails without a change if a source does not exist, or if the sender may not
-    /// read it.
+    /// Copies configs into a namespace, without their tags. Each entry of `wanted` has the serial
+    /// number of the source, and the group and the `dataId` of the copy. An empty group or `dataId`
+    /// means that of the source. The copies are written as an import with `policy`. Fails without a
+    /// change if a source does not exist, or if the sender may not read it.
     pub async fn clone_configs(
         &self,
         sender: &BatchSender,
@@ -185,49 +223,89 @@ impl Ops {
         let known = self.all_configs()?;
         let mut copies = Vec::new();
         for (serial, group, id) in wanted {
-            // A forbidden config looks like a missing one, so the sender cannot learn that it exists.
+            // A forbidden config looks like a missing one, so the sender cannot learn that it
+            // exists.
             let source = known.with_serial(serial);
-            let source = source.filter(|source| sender.principal.filter(OperationId::GetConfig, &source.key).is_some());
-            let source =
-                source.ok_or_else(|| BatchError::Invalid(format!("there is no config with the id {serial}")))?;
-            let or = |given: CompactString, own: &CompactString| if given.is_empty() { own.clone() } else { given };
-            let key = ConfigKey::new(namespace, &or(group, &source.key.group), &or(id, &source.key.id));
+            let source = source.filter(|source| {
+                sender
+                    .principal
+                    .filter(OperationId::GetConfig, &source.key)
+                    .is_some()
+            });
+            let source = source.ok_or_else(|| {
+                BatchError::Invalid(format!("there is no config with the id {serial}"))
+            })?;
+            let or = |given: CompactString, own: &CompactString| {
+                if given.is_empty() { own.clone() } else { given }
+            };
+            let key = ConfigKey::new(
+                namespace,
+                &or(group, &source.key.group),
+                &or(id, &source.key.id),
+            );
             let key = key.map_err(|error| BatchError::Invalid(error.to_string()))?;
-            let attributes = ConfigAttributes { tags: None, ..source.attributes.clone() };
-            copies.push(Config { key, attributes, changed: sender.by.clone(), ..source.clone() });
+            let attributes = ConfigAttributes {
+                tags: None,
+                ..source.attributes.clone()
+            };
+            copies.push(Config {
+                key,
+                attributes,
+                changed: sender.by.clone(),
+                ..source.clone()
+            });
         }
         self.import_configs(sender, namespace, copies, policy).await
     }
 
-    /// Removes the configs with these serial numbers, and skips unknown numbers. Removes nothing if the sender lacks
-    /// the permission for one of the configs. The removal is not atomic: a failure of Raft can interrupt it.
-    pub async fn remove_configs(&self, sender: &BatchSender, serials: &[u64]) -> Result<(), BatchError> {
+    /// Removes the configs with these serial numbers, and skips unknown numbers. Removes nothing if
+    /// the sender lacks the permission for one of the configs. The removal is not atomic: a failure
+    /// of Raft can interrupt it.
+    pub async fn remove_configs(
+        &self,
+        sender: &BatchSender,
+        serials: &[u64],
+    ) -> Result<(), BatchError> {
         self.group.catch_up().await?;
         let known = self.all_configs()?;
         let mut operations = Vec::new();
-        for config in serials.iter().filter_map(|serial| known.with_serial(*serial)) {
-            sender.principal.authorize(OperationId::RemoveConfig, &config.key)?;
-            operations.push(ConfigOperation::remove(config.key.clone(), "", sender.by.clone()));
+        for config in serials
+            .iter()
+            .filter_map(|serial| known.with_serial(*serial))
+        {
+            sender
+                .principal
+                .authorize(OperationId::RemoveConfig, &config.key)?;
+            operations.push(ConfigOperation::remove(
+                config.key.clone(),
+                "",
+                sender.by.clone(),
+            ));
         }
         self.change_all(sender, operations).await.map(drop)
     }
 
-    /// Proposes the operations to Raft, several at a time. Returns how many were applied, and the configs whose
-    /// precondition failed. Any other error interrupts the batch.
+    /// Proposes the operations to Raft, several at a time. Returns how many were applied, and the
+    /// configs whose precondition failed. Any other error interrupts the batch.
     async fn change_all(
         &self,
-        BatchSender { principal, agent, .. }: &BatchSender,
+        BatchSender {
+            principal, agent, ..
+        }: &BatchSender,
         operations: Vec<ConfigOperation>,
     ) -> Result<(usize, Vec<ConfigKey>), BatchError> {
         let all = operations.len();
         let mut done = 0;
         let mut conflicts = Vec::new();
-        let propose = |operation| principal.propose(&self.group, Proposal::Config(operation), agent);
+        let propose =
+            |operation| principal.propose(&self.group, Proposal::Config(operation), agent);
         let mut results = stream::iter(operations).map(propose).buffered(AT_ONCE);
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) => done += 1,
-                Err(GroupError::Rejected(NodeError::Registry(RegistryError::Config(ConfigError::Changed(key))))) => {
+                Err(GroupError::Rejected(NodeError::Registry(RegistryError::Config(
+                    ConfigError::Changed(key),
+                )))) => {
                     conflicts.push(key);
                 }
                 Err(error) => return Err(BatchError::Interrupted(done, all, error)),
@@ -240,6 +318,10 @@ impl Ops {
 impl ImportReport {
     /// The list in which this policy reports configs that exist already: `failed` or `skipped`.
     fn conflicts(&mut self, policy: ConflictPolicy) -> &mut Vec<ConfigKey> {
-        if policy == ConflictPolicy::Abort { &mut self.failed } else { &mut self.skipped }
+        if policy == ConflictPolicy::Abort {
+            &mut self.failed
+        } else {
+            &mut self.skipped
+        }
     }
 }

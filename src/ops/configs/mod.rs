@@ -1,7 +1,7 @@
 //! Operations on configs, for all APIs.
 //!
-//! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks all nodes who has
-//! which content, and `compare.rs` shows how two contents differ.
+//! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks
+//! all nodes who has which content, and `compare.rs` shows how two contents differ.
 
 pub mod archive;
 pub mod batch;
@@ -39,19 +39,24 @@ pub struct ConfigHistoryEntry {
     pub kind: ChangeKind,
     /// Who made the change, and when.
     pub by: ChangedBy,
-    /// For an insert, the version that was created. For an update or a delete, the version that the change *ended*.
+    /// For an insert, the version that was created. For an update or a delete, the version that the
+    /// change *ended*.
     pub config: Config,
 }
 
 impl Ops {
-    /// The current version of a config, or of its gray release `gray` unless that is empty. `None` if it does not
-    /// exist. Fails while this node may lack committed data.
-    pub fn config(&self, key: &Authorized<ConfigKey>, gray: &str) -> Result<Option<Config>, NodeError> {
+    /// The current version of a config, or of its gray release `gray` unless that is empty. `None`
+    /// if it does not exist. Fails while this node may lack committed data.
+    pub fn config(
+        &self,
+        key: &Authorized<ConfigKey>,
+        gray: &str,
+    ) -> Result<Option<Config>, NodeError> {
         Ok(self.all_configs()?.get(key, gray).cloned())
     }
 
-    /// Returns the version of a config that this client is served: a gray release for it, or the normal content. With a
-    /// `tag`, only a gray release is returned.
+    /// Returns the version of a config that this client is served: a gray release for it, or the
+    /// normal content. With a `tag`, only a gray release is returned.
     pub fn query_config(
         &self,
         key: &Authorized<ConfigKey>,
@@ -61,9 +66,14 @@ impl Ops {
         Ok(self.all_configs()?.query(key, client, tag))
     }
 
-    /// Whether the content that this client is served now, which may be a gray release, differs from the content with
-    /// this MD5. A long poll uses this to find the configs that have changed.
-    pub fn is_outdated(&self, key: &Authorized<ConfigKey>, client: &Recipient, md5: &str) -> Result<bool, NodeError> {
+    /// Whether the content that this client is served now, which may be a gray release, differs
+    /// from the content with this MD5. A long poll uses this to find the configs that have changed.
+    pub fn is_outdated(
+        &self,
+        key: &Authorized<ConfigKey>,
+        client: &Recipient,
+        md5: &str,
+    ) -> Result<bool, NodeError> {
         Ok(self.all_configs()?.served_md5(key, client) != md5)
     }
 
@@ -72,32 +82,63 @@ impl Ops {
         Ok(self.all_configs()?.count(namespace))
     }
 
-    /// All versions of a config and of its gray releases, the newest first. Each comes with the change that replaced or
-    /// removed it, or with `None` if it is current.
-    pub fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
-        Ok(self.all_configs()?.versions(key).into_iter().map(|(config, end)| (config.clone(), end.cloned())).collect())
+    /// All versions of a config and of its gray releases, the newest first. Each comes with the
+    /// change that replaced or removed it, or with `None` if it is current.
+    pub fn versions(
+        &self,
+        key: &Authorized<ConfigKey>,
+    ) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
+        Ok(self
+            .all_configs()?
+            .versions(key)
+            .into_iter()
+            .map(|(config, end)| (config.clone(), end.cloned()))
+            .collect())
     }
 
     /// The changes of a config and of its gray releases, the newest first.
-    pub fn config_history(&self, key: &Authorized<ConfigKey>) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
+    pub fn config_history(
+        &self,
+        key: &Authorized<ConfigKey>,
+    ) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
         let mut all = Vec::new();
         for (config, end) in self.versions(key)? {
-            if let Some(VersionEnd { revision, by, is_removal }) = end {
-                let kind = if is_removal { ChangeKind::Delete } else { ChangeKind::Update };
-                all.push(ConfigHistoryEntry { revision, kind, by, config: config.clone() });
+            if let Some(VersionEnd {
+                revision,
+                by,
+                is_removal,
+            }) = end
+            {
+                let kind = if is_removal {
+                    ChangeKind::Delete
+                } else {
+                    ChangeKind::Update
+                };
+                all.push(ConfigHistoryEntry {
+                    revision,
+                    kind,
+                    by,
+                    config: config.clone(),
+                });
             }
             if config.serial == config.revision {
                 let revision = config.revision;
                 let by = config.changed.clone();
-                all.push(ConfigHistoryEntry { revision, kind: ChangeKind::Insert, by, config });
+                all.push(ConfigHistoryEntry {
+                    revision,
+                    kind: ChangeKind::Insert,
+                    by,
+                    config,
+                });
             }
         }
         all.sort_by_key(|entry| Reverse(entry.revision));
         Ok(all)
     }
 
-    /// Runs CPU-heavy `work`, such as a search or an export of configs, on a blocking thread, one job at a time.
-    /// `principal` only serves to queue callers fairly: no permission is checked. Fails if `work` panics.
+    /// Runs CPU-heavy `work`, such as a search or an export of configs, on a blocking thread, one
+    /// job at a time. `principal` only serves to queue callers fairly: no permission is checked.
+    /// Fails if `work` panics.
     pub async fn work_on_configs<T: Send + 'static>(
         &self,
         principal: &Principal,
@@ -105,6 +146,8 @@ impl Ops {
     ) -> Result<T, OpsError> {
         let turn = self.config_work.turn(principal.party()).await;
         // The turn lasts as long as the work, also if its caller hangs up.
-        spawn_blocking(move || (work(), turn).0).await.map_err(|_| OpsError::Search)
+        spawn_blocking(move || (work(), turn).0)
+            .await
+            .map_err(|_| OpsError::Search)
     }
 }

@@ -11,8 +11,8 @@ use serde::de::IgnoredAny;
 /// The line and the column of a mistake, and what it is.
 type Mistake = ((usize, usize), String);
 
-/// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of its format would
-/// refuse. A leading byte order mark is ignored. Text and HTML are always valid.
+/// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of
+/// its format would refuse. A leading byte order mark is ignored. Text and HTML are always valid.
 pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
     let checked = match format {
@@ -21,12 +21,19 @@ pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
         ConfigFormat::Json => json(text),
         ConfigFormat::Properties => properties(text),
         ConfigFormat::Xml => xml(text),
-        ConfigFormat::Toml => text
-            .parse::<toml::Table>()
-            .map(drop)
-            .map_err(|error| (position(text, error.span().map_or(0, |span| span.start)), error.message().to_owned())),
+        ConfigFormat::Toml => text.parse::<toml::Table>().map(drop).map_err(|error| {
+            (
+                position(text, error.span().map_or(0, |span| span.start)),
+                error.message().to_owned(),
+            )
+        }),
     };
-    checked.map_err(|((line, column), problem)| SyntaxError { format: format.name().into(), line, column, problem })
+    checked.map_err(|((line, column), problem)| SyntaxError {
+        format: format.name().into(),
+        line,
+        column,
+        problem,
+    })
 }
 
 /// The line and the column, in characters, of a byte offset in `text`. Both count from 1.
@@ -36,40 +43,72 @@ fn position(text: &str, offset: usize) -> (usize, usize) {
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
-/// The message of a parser's error without its closing "at line …", because `SyntaxError` shows the position itself.
+/// The message of a parser's error without its closing "at line …", because `SyntaxError` shows the
+/// position itself.
 fn problem(error: &impl ToString) -> String {
     let text = error.to_string();
-    text.rsplit_once(" at line ").map_or(text.as_str(), |(problem, _)| problem).to_owned()
+    text.rsplit_once(" at line ")
+        .map_or(text.as_str(), |(problem, _)| problem)
+        .to_owned()
 }
 
 /// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
 fn yaml(text: &str) -> Result<(), Mistake> {
     let options = serde_saphyr::options! { non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough, ignore_binary_tag_for_string: true, budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false }, };
-    serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options).map(drop).map_err(|error| {
-        let at = error.location().map_or((1, 1), |at| (at.line() as usize, at.column() as usize));
-        // Cut off the parser's advice about its own options, which is useless to the author of a config.
-        (at, problem(error.without_snippet()).split(", set Duplicate").next().unwrap_or_default().to_owned())
-    })
+    serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options)
+        .map(drop)
+        .map_err(|error| {
+            let at = error
+                .location()
+                .map_or((1, 1), |at| (at.line() as usize, at.column() as usize));
+            // Cut off the parser's advice about its own options, which is useless to the author of
+            // a config.
+            (
+                at,
+                problem(error.without_snippet())
+                    .split(", set Duplicate")
+                    .next()
+                    .unwrap_or_default()
+                    .to_owned(),
+            )
+        })
 }
 
 /// Checks JSON syntax.
 fn json(text: &str) -> Result<(), Mistake> {
-    serde_json::from_str::<IgnoredAny>(text).map(drop).map_err(|error| {
-        // serde_json counts columns in bytes, but people count characters.
-        let start: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
-        (position(text, start + error.column().saturating_sub(1)), problem(&error))
-    })
+    serde_json::from_str::<IgnoredAny>(text)
+        .map(drop)
+        .map_err(|error| {
+            // serde_json counts columns in bytes, but people count characters.
+            let start: usize = text
+                .split_inclusive('\n')
+                .take(error.line().saturating_sub(1))
+                .map(str::len)
+                .sum();
+            (
+                position(text, start + error.column().saturating_sub(1)),
+                problem(&error),
+            )
+        })
 }
 
-/// Checks the syntax of Java properties. `java.util.Properties` refuses only `\u` without four hexadecimal digits.
+/// Checks the syntax of Java properties. `java.util.Properties` refuses only `\u` without four
+/// hexadecimal digits.
 fn properties(text: &str) -> Result<(), Mistake> {
-    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with(['#', '!'])) {
+    for (index, line) in text
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !line.trim_start().starts_with(['#', '!']))
+    {
         let mut rest = line;
         while let Some((_, escape)) = rest.split_once('\\') {
             let is_hex = |digits: &str| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
             if escape.starts_with('u') && !escape.get(1..5).is_some_and(is_hex) {
                 let column = line[..line.len() - escape.len()].chars().count();
-                return Err(((index + 1, column), r"\u needs four hexadecimal digits; write a backslash as \\".into()));
+                return Err((
+                    (index + 1, column),
+                    r"\u needs four hexadecimal digits; write a backslash as \\".into(),
+                ));
             }
             rest = escape.strip_prefix('\\').unwrap_or(escape);
         }
@@ -77,7 +116,8 @@ fn properties(text: &str) -> Result<(), Mistake> {
     Ok(())
 }
 
-/// Checks that XML is well-formed, including rules that quick-xml does not enforce, such as a single root element.
+/// Checks that XML is well-formed, including rules that quick-xml does not enforce, such as a
+/// single root element.
 fn xml(text: &str) -> Result<(), Mistake> {
     let mut reader = quick_xml::Reader::from_str(text);
     reader.config_mut().check_comments = true;
@@ -87,8 +127,13 @@ fn xml(text: &str) -> Result<(), Mistake> {
     // A document type may declare more entities.
     let has_doctype = text.contains("<!DOCTYPE");
     let is_escaped = |part: &str| {
-        let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || "._-:".contains(c));
-        let entity = |name: &str| resolve_predefined_entity(name).or((has_doctype && is_name(name)).then_some(""));
+        let is_name = |name: &str| {
+            name.chars()
+                .all(|c| c.is_alphanumeric() || "._-:".contains(c))
+        };
+        let entity = |name: &str| {
+            resolve_predefined_entity(name).or((has_doctype && is_name(name)).then_some(""))
+        };
         unescape_with(part, entity).is_ok()
     };
     loop {
@@ -116,7 +161,12 @@ fn xml(text: &str) -> Result<(), Mistake> {
             }
             Ok(Event::Decl(_)) if at > 0 => return mistake(at, &"nothing may come before <?xml"),
             Ok(Event::End(_)) => drop(open.pop()),
-            Ok(Event::Text(_)) if open.is_empty() && !text[at..reader.buffer_position() as usize].trim().is_empty() => {
+            Ok(Event::Text(_))
+                if open.is_empty()
+                    && !text[at..reader.buffer_position() as usize]
+                        .trim()
+                        .is_empty() =>
+            {
                 return mistake(at, &"this text is outside of the root element");
             }
             Ok(Event::Eof) => {
@@ -141,13 +191,22 @@ mod tests {
     fn usual_configs_are_valid() {
         for (format, text) in [
             (Yaml, "a: ${b:1}\nlist: [1, 2]\n---\na: 2\n"),
-            (Yaml, "base: &base {a: 1}\nown:\n  <<: *base\n  a: 2\n404: .inf\n"),
+            (
+                Yaml,
+                "base: &base {a: 1}\nown:\n  <<: *base\n  a: 2\n404: .inf\n",
+            ),
             (Yaml, "rules:\n- !SHARDING\n  tables: {}\n- !SINGLE\n"),
             (Yaml, &format!("a: &a 1\nb:\n{}", "- *a\n".repeat(150))),
             (Yaml, "# only a comment\n"),
             (Json, "\u{feff}[{\"resource\": \"名\"}]"),
-            (Properties, "# c:\\users\npath=c:\\\\users\nname=\\u540d\nnothing\n"),
-            (Xml, "<?xml version=\"1.0\"?>\n<!DOCTYPE a>\n<a b=\"1\"><c/>&amp;</a>\n"),
+            (
+                Properties,
+                "# c:\\users\npath=c:\\\\users\nname=\\u540d\nnothing\n",
+            ),
+            (
+                Xml,
+                "<?xml version=\"1.0\"?>\n<!DOCTYPE a>\n<a b=\"1\"><c/>&amp;</a>\n",
+            ),
             (Toml, "[a]\nb = 1\n"),
             (Text, "{"),
         ] {
@@ -176,14 +235,22 @@ mod tests {
         ] {
             let error = check(format, text).expect_err(text);
             assert_eq!((error.line, error.column), at, "{error}");
-            assert!(!error.problem.contains("line") && !error.problem.contains("Policy"), "{error}");
+            assert!(
+                !error.problem.contains("line") && !error.problem.contains("Policy"),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn deep_nesting_does_not_overflow_the_stack() {
         let nested = |start: &str| start.repeat(20_000);
-        for (format, text) in [(Yaml, nested("[")), (Yaml, nested("- ")), (Json, nested("[")), (Xml, nested("<a>"))] {
+        for (format, text) in [
+            (Yaml, nested("[")),
+            (Yaml, nested("- ")),
+            (Json, nested("[")),
+            (Xml, nested("<a>")),
+        ] {
             assert!(check(format, &text).is_err());
         }
         assert!(check(Toml, &format!("a = {}", nested("["))).is_err());

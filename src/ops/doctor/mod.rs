@@ -1,7 +1,7 @@
 //! `roster doctor`: what is wrong with the cluster and its clients, and what to do.
 //!
-//! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what only a comparison of
-//! nodes shows.
+//! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what
+//! only a comparison of nodes shows.
 
 mod findings;
 
@@ -16,24 +16,25 @@ use tokio::time::{Instant, sleep};
 pub use self::findings::Finding;
 use crate::{Ops, OpsError, origins::StatusDepth, scatter_gather::OtherNodes};
 
-/// Nodes that still have other lists after this time, and whose lists did not change meanwhile, will not converge by
-/// themselves.
+/// Nodes that still have other lists after this time, and whose lists did not change meanwhile,
+/// will not converge by themselves.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The findings of several nodes.
 pub struct Diagnosis {
-    /// Serious findings and causes first, each with the nodes that reported it. That list is empty for a finding about
-    /// the cluster as a whole.
+    /// Serious findings and causes first, each with the nodes that reported it. That list is empty
+    /// for a finding about the cluster as a whole.
     pub findings: Vec<(Finding, Vec<CompactString>)>,
     /// Main addresses of the nodes that responded.
     pub nodes: Vec<CompactString>,
 }
 
 impl Ops {
-    /// Answers `roster doctor`: runs the diagnostics on all nodes, or with `local_only` on this node, and merges equal
-    /// findings. Without `recorded`, this node does not search its flight recorder for flapping instances. If nodes
-    /// have different lists, the call takes up to about 12 s, to rule out changes in flight.
+    /// Answers `roster doctor`: runs the diagnostics on all nodes, or with `local_only` on this
+    /// node, and merges equal findings. Without `recorded`, this node does not search its flight
+    /// recorder for flapping instances. If nodes have different lists, the call takes up to about
+    /// 12 s, to rule out changes in flight.
     pub async fn diagnose(
         self: &Arc<Self>,
         language: Language,
@@ -45,8 +46,14 @@ impl Ops {
             if local_only {
                 return (Vec::new(), None, Vec::new(), None);
             }
-            let request = proto::ExamineRequest { language: language.code().to_owned() };
-            let findings = others.gather(request, |mut node, request| async move { node.examine(request).await }, Some);
+            let request = proto::ExamineRequest {
+                language: language.code().to_owned(),
+            };
+            let findings = others.gather(
+                request,
+                |mut node, request| async move { node.examine(request).await },
+                Some,
+            );
             tokio::join!(
                 findings,
                 divergence(language, self, &others),
@@ -65,13 +72,20 @@ impl Ops {
                 .filter(|(_, one)| !one.auth.is_empty())
                 .map(|(node, one)| (node.clone(), one.auth.clone())),
         );
-        let responses = responses.into_iter().map(|(node, response)| (node, decode(response))).collect();
+        let responses = responses
+            .into_iter()
+            .map(|(node, response)| (node, decode(response)))
+            .collect();
         let merged = others.merge(own?, responses);
         let mut all = BTreeMap::<Finding, Vec<CompactString>>::new();
         for (node, finding) in merged.entries {
             all.entry(finding).or_default().push(node);
         }
-        let silent = merged.silent.iter().filter(|_| !local_only).map(|node| of_silent(language, node));
+        let silent = merged
+            .silent
+            .iter()
+            .filter(|_| !local_only)
+            .map(|node| of_silent(language, node));
         all.extend(
             silent
                 .chain(different)
@@ -88,39 +102,79 @@ impl Ops {
 
 /// Converts the response of another node into its findings.
 fn decode(response: proto::ExamineAnswer) -> Vec<Finding> {
-    let finding = |proto::Finding { serious, kind, problem, advice }| Finding { serious, kind, problem, advice };
+    let finding = |proto::Finding {
+                       serious,
+                       kind,
+                       problem,
+                       advice,
+                   }| Finding {
+        serious,
+        kind,
+        problem,
+        advice,
+    };
     response.findings.into_iter().map(finding).collect()
 }
 
-/// Reports that nodes differ in the setting `auth`, or `None` if they agree. `modes` has the value by node address.
+/// Reports that nodes differ in the setting `auth`, or `None` if they agree. `modes` has the value
+/// by node address.
 fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) -> Option<Finding> {
-    let all = modes.iter().map(|(node, mode)| format!("{mode} at {node}")).collect::<Vec<_>>().join(", ");
+    let all = modes
+        .iter()
+        .map(|(node, mode)| format!("{mode} at {node}"))
+        .collect::<Vec<_>>()
+        .join(", ");
     let problem = phrase!(language, "nodes-differ-setting-auth", all);
     let advice = phrase!(language, "give-all-nodes-same");
-    (modes.values().min() != modes.values().max()).then(|| Finding::new(true, "auth_differs", problem, advice))
+    (modes.values().min() != modes.values().max())
+        .then(|| Finding::new(true, "auth_differs", problem, advice))
 }
 
 /// Reports the nodes that store their data in the clear, if others encrypt it.
 async fn unencrypted(language: Language, ops: &Arc<Ops>) -> Option<Finding> {
     let reports = ops.node_reports().await;
     let with_key = |has_key: bool| {
-        reports.iter().filter(move |node| node.encryption.as_ref().is_some_and(|own| own.key.is_some() == has_key))
+        reports.iter().filter(move |node| {
+            node.encryption
+                .as_ref()
+                .is_some_and(|own| own.key.is_some() == has_key)
+        })
     };
     with_key(true).next()?;
-    let nodes = with_key(false).map(|node| node.address.as_str()).collect::<Vec<_>>().join(", ");
+    let nodes = with_key(false)
+        .map(|node| node.address.as_str())
+        .collect::<Vec<_>>()
+        .join(", ");
     let problem = phrase!(language, "nodes-unencrypted", nodes);
-    (!nodes.is_empty()).then(|| Finding::new(true, "unencrypted", problem, phrase!(language, "give-key-file")))
+    (!nodes.is_empty()).then(|| {
+        Finding::new(
+            true,
+            "unencrypted",
+            problem,
+            phrase!(language, "give-key-file"),
+        )
+    })
 }
 
 /// Reports each blocker that would make a next step of the migration from Nacos refuse.
 async fn blockers(language: Language, ops: &Ops) -> Vec<Finding> {
-    let migration =
-        ops.origin_statuses(StatusDepth::Blockers).await.into_iter().filter(|status| status.name == Origin::NACOS);
+    let migration = ops
+        .origin_statuses(StatusDepth::Blockers)
+        .await
+        .into_iter()
+        .filter(|status| status.name == Origin::NACOS);
     let advice = phrase!(language, "roster-migrate-status-names");
-    let summaries = migration.flat_map(|status| status.blockers).map(|blocker| blocker.summary(language));
+    let summaries = migration
+        .flat_map(|status| status.blockers)
+        .map(|blocker| blocker.summary(language));
     summaries
         .map(|summary| {
-            Finding::new(false, "migration_blocker", phrase!(language, "migration-blocker", summary), advice.clone())
+            Finding::new(
+                false,
+                "migration_blocker",
+                phrase!(language, "migration-blocker", summary),
+                advice.clone(),
+            )
         })
         .collect()
 }
@@ -135,8 +189,8 @@ fn of_silent(language: Language, node: &str) -> Finding {
     )
 }
 
-/// Reports nodes whose instance lists differ and stay unchanged for [`CONVERGENCE_TIMEOUT`]. `None` as soon as any
-/// state hash changes, because the difference may then be replication in flight.
+/// Reports nodes whose instance lists differ and stay unchanged for [`CONVERGENCE_TIMEOUT`]. `None`
+/// as soon as any state hash changes, because the difference may then be replication in flight.
 async fn divergence(language: Language, ops: &Ops, others: &OtherNodes) -> Option<Finding> {
     let begin = Instant::now();
     let before = nodes_by_state_hash(ops, others).await;
@@ -150,7 +204,10 @@ async fn divergence(language: Language, ops: &Ops, others: &OtherNodes) -> Optio
 }
 
 /// Asks all nodes for the hash of their instance lists, and groups their addresses by hash.
-async fn nodes_by_state_hash(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHash, Vec<CompactString>> {
+async fn nodes_by_state_hash(
+    ops: &Ops,
+    others: &OtherNodes,
+) -> BTreeMap<StateHash, Vec<CompactString>> {
     let own = (ops.cluster().address.clone(), ops.state_hash());
     let mut states = BTreeMap::<_, Vec<_>>::new();
     let remote = others.gather(
@@ -168,8 +225,15 @@ async fn nodes_by_state_hash(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHa
 }
 
 /// Reports a divergence if the nodes have more than one state hash.
-fn of_divergence(language: Language, states: &BTreeMap<StateHash, Vec<CompactString>>) -> Option<Finding> {
-    let groups = states.values().map(|nodes| nodes.join(", ")).collect::<Vec<_>>().join(" | ");
+fn of_divergence(
+    language: Language,
+    states: &BTreeMap<StateHash, Vec<CompactString>>,
+) -> Option<Finding> {
+    let groups = states
+        .values()
+        .map(|nodes| nodes.join(", "))
+        .collect::<Vec<_>>()
+        .join(" | ");
     let problem = phrase!(language, "nodes-different-lists-instances", groups);
     let advice = phrase!(language, "check-network-between-them");
     (states.len() > 1).then(|| Finding::new(true, "divergence", problem, advice))
@@ -181,9 +245,18 @@ mod tests {
 
     #[test]
     fn nodes_with_different_lists_are_named() {
-        let states = [(StateHash(1), vec!["n0".into(), "n2".into()]), (StateHash(2), vec!["n1".into()])];
+        let states = [
+            (StateHash(1), vec!["n0".into(), "n2".into()]),
+            (StateHash(2), vec!["n1".into()]),
+        ];
         let found = of_divergence(Language::English, &states.clone().into()).expect("different");
-        assert_eq!(found.problem, "nodes have different lists of instances: n0, n2 | n1");
-        assert_eq!(of_divergence(Language::English, &[states[0].clone()].into()), None);
+        assert_eq!(
+            found.problem,
+            "nodes have different lists of instances: n0, n2 | n1"
+        );
+        assert_eq!(
+            of_divergence(Language::English, &[states[0].clone()].into()),
+            None
+        );
     }
 }

@@ -1,7 +1,9 @@
 //! Outages and harmless changes of a registry, and what counts as a loss.
 
 use roster_engine::registry::{Registry, RegistryLimits, address};
-use roster_model::{ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published};
+use roster_model::{
+    ClientId, CloseReason, Event, EventKind, HybridTime, Instance, Publication, Published,
+};
 
 use super::*;
 
@@ -22,54 +24,126 @@ fn key(name: &str) -> Arc<ServiceKey> {
 }
 
 fn instance(host: u8) -> Instance {
-    let metadata = [("zone".into(), if host < 100 { "a" } else { "b" }.into())].into_iter().collect();
-    Instance { ip: format!("10.0.0.{host}").into(), port: 80, healthy: true, metadata, ..Instance::default() }
+    let metadata = [("zone".into(), if host < 100 { "a" } else { "b" }.into())]
+        .into_iter()
+        .collect();
+    Instance {
+        ip: format!("10.0.0.{host}").into(),
+        port: 80,
+        healthy: true,
+        metadata,
+        ..Instance::default()
+    }
 }
 
 impl Fleet {
     /// These instances have run for an hour.
     fn of(services: &[&str], hosts: &[u8]) -> Self {
-        let limits = RegistryLimits { empty_service_expiry: 1, encodings: 0, client: usize::MAX, metadata: 0 };
+        let limits = RegistryLimits {
+            empty_service_expiry: 1,
+            encodings: 0,
+            client: usize::MAX,
+            metadata: 0,
+        };
         let (registry, (tracker, registered)) = (Registry::new(limits), Default::default());
-        let mut fleet = Self { registry, tracker, now: DAY, registered };
-        services.iter().for_each(|service| hosts.iter().for_each(|host| fleet.start(service, *host)));
+        let mut fleet = Self {
+            registry,
+            tracker,
+            now: DAY,
+            registered,
+        };
+        services
+            .iter()
+            .for_each(|service| hosts.iter().for_each(|host| fleet.start(service, *host)));
         fleet.wait(MISSED);
         fleet
     }
 
-    fn publish(&mut self, service: &str, host: u8, content: Published, kind: impl FnOnce(ClientId) -> EventKind) {
-        let (client, at) = (ClientId::from(format!("{service}-{host}").as_str()), HybridTime::at(self.now));
+    fn publish(
+        &mut self,
+        service: &str,
+        host: u8,
+        content: Published,
+        kind: impl FnOnce(ClientId) -> EventKind,
+    ) {
+        let (client, at) = (
+            ClientId::from(format!("{service}-{host}").as_str()),
+            HybridTime::at(self.now),
+        );
         let published = self.registered[&(service.into(), host)];
-        self.registry.replicate(&client, &key(service), Publication { published, ..Publication::newest(content) });
+        self.registry.replicate(
+            &client,
+            &key(service),
+            Publication {
+                published,
+                ..Publication::newest(content)
+            },
+        );
         let (service, address) = (Some(key(service)), Some(address(&instance(host))));
-        self.tracker.note(&Event { at, ahead: 0, service, address, kind: kind(client) });
+        self.tracker.note(&Event {
+            at,
+            ahead: 0,
+            service,
+            address,
+            kind: kind(client),
+        });
     }
 
     fn start(&mut self, service: &str, host: u8) {
         let published = HybridTime::at(self.now);
         self.registered.insert((service.into(), host), published);
-        let kind = |client| EventKind::Registered { client, agent: "".into(), published, cause: Cause::Client };
+        let kind = |client| EventKind::Registered {
+            client,
+            agent: "".into(),
+            published,
+            cause: Cause::Client,
+        };
         self.publish(service, host, Published::One(instance(host)), kind);
     }
 
     fn stop(&mut self, service: &str, host: u8, cause: Cause) {
-        let (published, zone) = (self.registered[&(service.into(), host)], instance(host).zone().into());
+        let (published, zone) = (
+            self.registered[&(service.into(), host)],
+            instance(host).zone().into(),
+        );
         let healthy = !matches!(cause, Cause::Silence(_));
         let nothing = Published::Batch([].into());
-        self.publish(service, host, nothing, |client| EventKind::Ended { client, published, cause, zone, healthy });
+        self.publish(service, host, nothing, |client| EventKind::Ended {
+            client,
+            published,
+            cause,
+            zone,
+            healthy,
+        });
     }
 
     fn fall_silent(&mut self, service: &str, host: u8) {
-        let kind = |client| EventKind::Health { client, healthy: false, cause: Cause::Silence(15_000) };
-        self.publish(service, host, Published::One(Instance { healthy: false, ..instance(host) }), kind);
+        let kind = |client| EventKind::Health {
+            client,
+            healthy: false,
+            cause: Cause::Silence(15_000),
+        };
+        self.publish(
+            service,
+            host,
+            Published::One(Instance {
+                healthy: false,
+                ..instance(host)
+            }),
+            kind,
+        );
     }
 
-    /// Lets time pass. Returns how many instances each service with a loss has lost, and how many are left.
+    /// Lets time pass. Returns how many instances each service with a loss has lost, and how many
+    /// are left.
     fn wait(&mut self, millis: Millis) -> Vec<(usize, usize)> {
         self.tracker.judge(self.now, DAY, self.registry.views());
         self.now += millis;
         self.tracker.judge(self.now, DAY, self.registry.views());
-        self.tracker.current(self.registry.views()).map(|loss| (loss.lost, loss.left)).collect()
+        self.tracker
+            .current(self.registry.views())
+            .map(|loss| (loss.lost, loss.left))
+            .collect()
     }
 
     /// The cause of each incident, and its number of services.
@@ -97,9 +171,14 @@ fn an_outage_is_a_loss_until_the_instances_are_back() {
             fleet.stop("orders", host, cause.clone());
         }
         assert_eq!(fleet.wait(2 * MINUTE), [(3, 0)], "{cause:?}");
-        let absent = fleet.tracker.summary(&mut 0, fleet.registry.views()).map(|summary| summary.absent);
+        let absent = fleet
+            .tracker
+            .summary(&mut 0, fleet.registry.views())
+            .map(|summary| summary.absent);
         assert_eq!(absent, Some([(key("orders"), true)].into()));
-        [1, 7, 8].into_iter().for_each(|host| fleet.start("orders", host));
+        [1, 7, 8]
+            .into_iter()
+            .for_each(|host| fleet.start("orders", host));
         assert_eq!(fleet.wait(0), []);
     }
 }
@@ -107,7 +186,12 @@ fn an_outage_is_a_loss_until_the_instances_are_back() {
 #[test]
 fn rolling_updates_and_a_scale_in_are_no_losses() {
     for pause in [0, 100, 20_000] {
-        for (cause, is_surge) in [(Cause::Client, true), (Cause::Client, false), (KILLED, true), (KILLED, false)] {
+        for (cause, is_surge) in [
+            (Cause::Client, true),
+            (Cause::Client, false),
+            (KILLED, true),
+            (KILLED, false),
+        ] {
             let mut fleet = Fleet::of(&["orders"], &[1, 2, 3, 4]);
             for host in 1..=4 {
                 for starts in [is_surge, !is_surge] {
@@ -118,16 +202,25 @@ fn rolling_updates_and_a_scale_in_are_no_losses() {
                     }
                     // Nobody can know yet that a killed instance will be replaced.
                     let is_open = cause == KILLED && !is_surge && !starts;
-                    assert!(pause == 0 || fleet.wait(pause).is_empty() != is_open, "{cause:?} {is_surge} {host}");
+                    assert!(
+                        pause == 0 || fleet.wait(pause).is_empty() != is_open,
+                        "{cause:?} {is_surge} {host}"
+                    );
                 }
             }
             assert_eq!(fleet.wait(1_000), [], "{cause:?} {is_surge} {pause}");
             fleet.stop("orders", 11, KILLED);
-            assert_eq!(fleet.wait(0), [(1, 3)], "a crash afterwards: {cause:?} {is_surge} {pause}");
+            assert_eq!(
+                fleet.wait(0),
+                [(1, 3)],
+                "a crash afterwards: {cause:?} {is_surge} {pause}"
+            );
         }
     }
     let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
-    [1, 2].into_iter().for_each(|host| fleet.stop("orders", host, Cause::Client));
+    [1, 2]
+        .into_iter()
+        .for_each(|host| fleet.stop("orders", host, Cause::Client));
     assert_eq!(fleet.wait(MINUTE), []);
 }
 
@@ -158,7 +251,14 @@ fn neither_a_reconnect_nor_a_rolling_update_hides_a_crash() {
     assert_eq!(fleet.wait(1_000), [(1, 1)]);
     fleet.start("orders", 4);
     assert_eq!(fleet.wait(1_000), [(1, 2)]);
-    assert_eq!(fleet.tracker.lost(&key("orders")).map(|one| &one.address.ip).collect::<Vec<_>>(), ["10.0.0.1"]);
+    assert_eq!(
+        fleet
+            .tracker
+            .lost(&key("orders"))
+            .map(|one| &one.address.ip)
+            .collect::<Vec<_>>(),
+        ["10.0.0.1"]
+    );
     assert_eq!(fleet.wait(MISSED), [], "then it is the normal size");
 }
 
@@ -201,7 +301,9 @@ fn a_scale_in_is_no_part_of_a_later_outage() {
     let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
     fleet.stop("orders", 1, Cause::Client);
     fleet.wait(MINUTE);
-    [2, 3].into_iter().for_each(|host| fleet.stop("orders", host, KILLED));
+    [2, 3]
+        .into_iter()
+        .for_each(|host| fleet.stop("orders", host, KILLED));
     assert_eq!(fleet.wait(0), [(2, 0)]);
 }
 
@@ -210,23 +312,50 @@ fn losses_with_a_common_cause_are_one_incident() {
     let services = ["a", "b", "c"];
     let incidents = |hosts: &[u8], cause: Cause| {
         let mut fleet = Fleet::of(&services, &[1, 2, 101, 102]);
-        services.iter().for_each(|service| hosts.iter().for_each(|host| fleet.stop(service, *host, cause.clone())));
+        services.iter().for_each(|service| {
+            hosts
+                .iter()
+                .for_each(|host| fleet.stop(service, *host, cause.clone()))
+        });
         fleet.incidents()
     };
-    assert_eq!(incidents(&[1], KILLED), [(Some(CommonCause::Host("10.0.0.1".into())), 3)]);
-    assert_eq!(incidents(&[101, 102], KILLED), [(Some(CommonCause::Zone("b".into())), 3)]);
-    assert_eq!(incidents(&[1, 101], Cause::LeaseOver(NodeId(7))), [(Some(CommonCause::Node(NodeId(7))), 3)]);
+    assert_eq!(
+        incidents(&[1], KILLED),
+        [(Some(CommonCause::Host("10.0.0.1".into())), 3)]
+    );
+    assert_eq!(
+        incidents(&[101, 102], KILLED),
+        [(Some(CommonCause::Zone("b".into())), 3)]
+    );
+    assert_eq!(
+        incidents(&[1, 101], Cause::LeaseOver(NodeId(7))),
+        [(Some(CommonCause::Node(NodeId(7))), 3)]
+    );
     assert_eq!(incidents(&[1, 101], KILLED).len(), 3);
 
     let mut fleet = Fleet::of(&services, &[1, 2, 3]);
     fleet.stop("a", 2, KILLED);
     fleet.wait(4_000);
-    services.iter().for_each(|service| fleet.stop(service, 1, KILLED));
-    assert_eq!(fleet.incidents(), [(Some(CommonCause::Host("10.0.0.1".into())), 3)], "despite an earlier loss");
+    services
+        .iter()
+        .for_each(|service| fleet.stop(service, 1, KILLED));
+    assert_eq!(
+        fleet.incidents(),
+        [(Some(CommonCause::Host("10.0.0.1".into())), 3)],
+        "despite an earlier loss"
+    );
 
     let mut fleet = Fleet::of(&["a", "b"], &[1, 2]);
-    ["a", "b"].iter().for_each(|service| [1, 2].into_iter().for_each(|host| fleet.stop(service, host, KILLED)));
-    assert_eq!(fleet.incidents().len(), 2, "nothing shows that their zone is the cause");
+    ["a", "b"].iter().for_each(|service| {
+        [1, 2]
+            .into_iter()
+            .for_each(|host| fleet.stop(service, host, KILLED))
+    });
+    assert_eq!(
+        fleet.incidents().len(),
+        2,
+        "nothing shows that their zone is the cause"
+    );
 
     let mut fleet = Fleet::of(&["a", "b", "later", "orders"], &[1, 2]);
     [("a", 1), ("b", 1), ("orders", 1), ("orders", 2)]
@@ -234,7 +363,14 @@ fn losses_with_a_common_cause_are_one_incident() {
         .for_each(|(name, host)| fleet.stop(name, host, KILLED));
     fleet.wait(5 * MINUTE);
     fleet.stop("later", 1, KILLED);
-    assert_eq!(fleet.incidents(), [(Some(CommonCause::Host("10.0.0.1".into())), 2), (None, 1), (None, 1)]);
+    assert_eq!(
+        fleet.incidents(),
+        [
+            (Some(CommonCause::Host("10.0.0.1".into())), 2),
+            (None, 1),
+            (None, 1)
+        ]
+    );
 }
 
 #[test]
@@ -254,17 +390,33 @@ fn a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
 
 #[test]
 fn large_outages_keep_their_numbers_and_displace_no_other() {
-    let (names, hosts) = (Vec::from_iter((0..40).map(|number| format!("large-{number}"))), Vec::from_iter(1..=250));
+    let (names, hosts) = (
+        Vec::from_iter((0..40).map(|number| format!("large-{number}"))),
+        Vec::from_iter(1..=250),
+    );
     let mut fleet = Fleet::of(&Vec::from_iter(names.iter().map(String::as_str)), &hosts);
     for name in &names {
-        hosts.iter().for_each(|host| fleet.stop(name, *host, KILLED));
+        hosts
+            .iter()
+            .for_each(|host| fleet.stop(name, *host, KILLED));
         fleet.wait(1);
     }
     assert_eq!(fleet.wait(MINUTE), [(250, 0); 40]);
     names.iter().for_each(|name| {
-        let named = Vec::from_iter(fleet.tracker.lost(&key(name)).map(|one| one.address.ip.clone()));
-        let stays_away = hosts.iter().find(|host| !named.contains(&instance(**host).ip)).unwrap_or(&1);
-        hosts.iter().filter(|host| *host != stays_away).for_each(|host| fleet.start(name, *host));
+        let named = Vec::from_iter(
+            fleet
+                .tracker
+                .lost(&key(name))
+                .map(|one| one.address.ip.clone()),
+        );
+        let stays_away = hosts
+            .iter()
+            .find(|host| !named.contains(&instance(**host).ip))
+            .unwrap_or(&1);
+        hosts
+            .iter()
+            .filter(|host| *host != stays_away)
+            .for_each(|host| fleet.start(name, *host));
     });
     assert_eq!(fleet.wait(20 * MINUTE), [(1, 249); 40]);
 }
@@ -272,10 +424,18 @@ fn large_outages_keep_their_numbers_and_displace_no_other() {
 #[test]
 fn a_disabled_instance_does_not_hide_an_outage() {
     let mut fleet = Fleet::of(&["orders"], &[1, 2]);
-    let is_outage = |fleet: &mut Fleet| fleet.wait(0) == [(1, 1)] && fleet.tracker.losses().all(|loss| loss.is_outage);
+    let is_outage = |fleet: &mut Fleet| {
+        fleet.wait(0) == [(1, 1)] && fleet.tracker.losses().all(|loss| loss.is_outage)
+    };
     fleet.stop("orders", 1, KILLED);
     assert!(!is_outage(&mut fleet));
-    let disabled = Published::One(Instance { enabled: false, ..instance(2) });
-    fleet.publish("orders", 2, disabled, |_| EventKind::Drained { at: None, by: None });
+    let disabled = Published::One(Instance {
+        enabled: false,
+        ..instance(2)
+    });
+    fleet.publish("orders", 2, disabled, |_| EventKind::Drained {
+        at: None,
+        by: None,
+    });
     assert!(is_outage(&mut fleet));
 }

@@ -8,8 +8,8 @@ use roster_schema::{MigrationProgress, ServicePlacement};
 use crate::Ops;
 
 impl Ops {
-    /// Sorts the ephemeral services by where their instances are registered. Scans all services, so it fails while this
-    /// node does not have all of them.
+    /// Sorts the ephemeral services by where their instances are registered. Scans all services, so
+    /// it fails while this node does not have all of them.
     pub(super) fn migration_progress(&self) -> Result<MigrationProgress, NodeError> {
         let mut progress = MigrationProgress::default();
         for service in self.unfiltered()?.services(None) {
@@ -24,7 +24,11 @@ impl Ops {
             };
             sample.count += 1;
             if sample.services.len() < NAMED {
-                sample.services.push(ServicePlacement { service: (&*service.key).into(), in_nacos, in_roster });
+                sample.services.push(ServicePlacement {
+                    service: (&*service.key).into(),
+                    in_nacos,
+                    in_roster,
+                });
             }
         }
         Ok(progress)

@@ -6,7 +6,8 @@ use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, Servic
 
 use crate::recorder::{FlightRecorder, segments::SegmentSnapshot};
 
-/// An instance flaps if it disappeared, or became healthy again, so often within the time that is searched.
+/// An instance flaps if it disappeared, or became healthy again, so often within the time that is
+/// searched.
 const FLAPPING_THRESHOLD: u32 = 5;
 
 /// An instance that disappears and returns again and again.
@@ -18,8 +19,9 @@ pub(crate) struct FlappingInstance {
     pub address: Address,
 }
 
-/// Whether this event counts as one absence of an instance: it ended without being replaced or moved, or it became
-/// healthy again. Becoming unhealthy does not count, so that no absence is counted twice.
+/// Whether this event counts as one absence of an instance: it ended without being replaced or
+/// moved, or it became healthy again. Becoming unhealthy does not count, so that no absence is
+/// counted twice.
 fn is_absence(kind: &EventKind) -> bool {
     match kind {
         EventKind::Ended { cause, .. } => !matches!(
@@ -33,15 +35,21 @@ fn is_absence(kind: &EventKind) -> bool {
 
 impl FlightRecorder {
     /// Finds up to `limit` instances that disappeared often since a hybrid time.
-    pub(crate) async fn flapping(self: &Arc<Self>, since: Millis, limit: usize) -> io::Result<Vec<FlappingInstance>> {
+    pub(crate) async fn flapping(
+        self: &Arc<Self>,
+        since: Millis,
+        limit: usize,
+    ) -> io::Result<Vec<FlappingInstance>> {
         self.search(move |files| files.flapping(since, limit)).await
     }
 }
 
 impl SegmentSnapshot {
-    /// Scans the files for up to `limit` instances with at least [`FLAPPING_THRESHOLD`] absences since a hybrid time.
+    /// Scans the files for up to `limit` instances with at least [`FLAPPING_THRESHOLD`] absences
+    /// since a hybrid time.
     fn flapping(&self, since: Millis, limit: usize) -> io::Result<Vec<FlappingInstance>> {
-        // Decoding is costly. So first count the records by their hashes, to skip the instances with few events.
+        // Decoding is costly. So first count the records by their hashes, to skip the instances
+        // with few events.
         let mut events = HashMap::<(u32, u32), u32>::new();
         self.each(since, |record| {
             if let Some(instance) = record.instance() {
@@ -55,13 +63,26 @@ impl SegmentSnapshot {
         let mut counts = HashMap::<(Arc<ServiceKey>, Address), u32>::new();
         let mut found = Vec::new();
         self.each(since, |record| {
-            let has_many = record.instance().is_some_and(|instance| events.contains_key(&instance));
+            let has_many = record
+                .instance()
+                .is_some_and(|instance| events.contains_key(&instance));
             let event = if has_many { record.decode() } else { None };
-            let Some(Event { service: Some(service), address: Some(address), at, kind, .. }) = event else { return };
+            let Some(Event {
+                service: Some(service),
+                address: Some(address),
+                at,
+                kind,
+                ..
+            }) = event
+            else {
+                return;
+            };
             if at.millis() < since || !is_absence(&kind) {
                 return;
             }
-            let count = counts.entry((service.clone(), address.clone())).or_default();
+            let count = counts
+                .entry((service.clone(), address.clone()))
+                .or_default();
             *count += 1;
             if *count == FLAPPING_THRESHOLD && found.len() < limit {
                 found.push(FlappingInstance { service, address });
@@ -83,14 +104,25 @@ mod tests {
     #[test]
     fn an_instance_flaps_if_it_disappears_often() {
         let dir = tempfile::tempdir().expect("a directory");
-        let settings = RecorderSettings { bytes: 1 << 20, age: Duration::from_secs(10) };
+        let settings = RecorderSettings {
+            bytes: 1 << 20,
+            age: Duration::from_secs(10),
+        };
         let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
         let service = Arc::new(ServiceKey::new("", "", "orders").expect("legal"));
         for at in 1..=6 {
             let mut block = EventBlock::default();
             let mut add = |port, cause, kind: fn(ClientId, HybridTime, Cause) -> EventKind| {
-                let address = Address { ip: "10.0.0.5".into(), port, cluster: "DEFAULT".into() };
-                let kind = kind(ClientId::address("10.0.0.5", port), HybridTime::at(at), cause);
+                let address = Address {
+                    ip: "10.0.0.5".into(),
+                    port,
+                    cluster: "DEFAULT".into(),
+                };
+                let kind = kind(
+                    ClientId::address("10.0.0.5", port),
+                    HybridTime::at(at),
+                    cause,
+                );
                 block.add(&Event {
                     at: HybridTime::at(at),
                     ahead: 0,
@@ -99,8 +131,12 @@ mod tests {
                     kind,
                 });
             };
-            let registered =
-                |client, published, cause| EventKind::Registered { client, agent: "".into(), published, cause };
+            let registered = |client, published, cause| EventKind::Registered {
+                client,
+                agent: "".into(),
+                published,
+                cause,
+            };
             let ended = |client, published, cause| EventKind::Ended {
                 client,
                 published,
@@ -115,7 +151,9 @@ mod tests {
             segments.append(at, &block).expect("writes");
         }
         let flapping = |since, limit| segments.files(6).flapping(since, limit).expect("reads");
-        let ports = |found: Vec<FlappingInstance>| found.iter().map(|one| one.address.port).collect::<Vec<_>>();
+        let ports = |found: Vec<FlappingInstance>| {
+            found.iter().map(|one| one.address.port).collect::<Vec<_>>()
+        };
         assert_eq!(ports(flapping(0, 9)), [80]);
         assert_eq!(ports(flapping(2, 9)), [80]);
         assert_eq!(ports(flapping(3, 9)), [0; 0], "four times are not often");

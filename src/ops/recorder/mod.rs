@@ -1,9 +1,11 @@
-//! The flight recorder: persists the events of instances, services and nodes for `roster explain` and `roster doctor`.
+//! The flight recorder: persists the events of instances, services and nodes for `roster explain`
+//! and `roster doctor`.
 //!
-//! The engine traces events in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes
-//! these traces, describes and encodes them, and appends them to a file. It works only when something happened. A
-//! reader has the newest traces written first, and then searches the files, the newest first. So events are not kept in
-//! memory, and there is no index. Each event also goes to the tracker of losses.
+//! The engine traces events in a few steps (`engine/registry/trace.rs`). Ten times a second at
+//! most, the recorder takes these traces, describes and encodes them, and appends them to a file.
+//! It works only when something happened. A reader has the newest traces written first, and then
+//! searches the files, the newest first. So events are not kept in memory, and there is no index.
+//! Each event also goes to the tracker of losses.
 
 mod flapping;
 mod record;
@@ -46,8 +48,8 @@ pub struct RecorderSettings {
 /// Which events to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// Only events of this service, and those of nodes. None for all services. Then only events with an address are
-    /// read.
+    /// Only events of this service, and those of nodes. None for all services. Then only events
+    /// with an address are read.
     pub service: Option<ServiceKey>,
     /// Only events of instances with this IP or host name, and those without an address.
     pub ip: Option<String>,
@@ -90,14 +92,29 @@ struct EventWriter {
 }
 
 impl FlightRecorder {
-    /// Creates the flight recorder of a node, and finds the event files of earlier runs in its data directory. Fails if
-    /// their folder cannot be created or read. The caller must start `run`, which writes new events.
-    pub fn open(settings: RecorderSettings, runtime: Arc<Runtime>, data: &DataDir) -> io::Result<Arc<Self>> {
+    /// Creates the flight recorder of a node, and finds the event files of earlier runs in its data
+    /// directory. Fails if their folder cannot be created or read. The caller must start `run`,
+    /// which writes new events.
+    pub fn open(
+        settings: RecorderSettings,
+        runtime: Arc<Runtime>,
+        data: &DataDir,
+    ) -> io::Result<Arc<Self>> {
         let segments = Segments::open(data.events(), settings)?;
-        let writer =
-            EventWriter { segments, taken: Vec::new(), block: EventBlock::default(), lost: 0, is_failing: false };
+        let writer = EventWriter {
+            segments,
+            taken: Vec::new(),
+            block: EventBlock::default(),
+            lost: 0,
+            is_failing: false,
+        };
         let retention = settings.age.as_millis() as Millis;
-        Ok(Arc::new(Self { runtime, writer: Mutex::new(writer), losses: Mutex::default(), retention }))
+        Ok(Arc::new(Self {
+            runtime,
+            writer: Mutex::new(writer),
+            losses: Mutex::default(),
+            retention,
+        }))
     }
 
     /// Writes the engine's events to disk, in batches of `PAUSE`. Never completes.
@@ -115,13 +132,14 @@ impl FlightRecorder {
         propagate_panic(tokio::task::spawn_blocking(move || recorder.write(events)).await);
     }
 
-    /// Returns the recorded events that match the filter, including all that happened before the call.
+    /// Returns the recorded events that match the filter, including all that happened before the
+    /// call.
     pub(crate) async fn read(self: &Arc<Self>, filter: EventFilter) -> io::Result<FoundEvents> {
         self.search(move |files| files.find(&filter)).await
     }
 
-    /// Replays recorded events into the loss tracker, so that losses and vanished services survive a restart. To be
-    /// called when the node has loaded.
+    /// Replays recorded events into the loss tracker, so that losses and vanished services survive
+    /// a restart. To be called when the node has loaded.
     pub async fn recall_losses(self: &Arc<Self>) {
         let recorder = self.clone();
         let recalled = self.search(move |files| {
@@ -135,9 +153,22 @@ impl FlightRecorder {
                     recorder.judge(&mut losses);
                 }
             };
-            files.each(0, |record| note(record.instance().is_none().then(|| record.decode()).flatten()))?;
+            files.each(0, |record| {
+                note(
+                    record
+                        .instance()
+                        .is_none()
+                        .then(|| record.decode())
+                        .flatten(),
+                )
+            })?;
             files.each(since, |record| {
-                note(record.instance().and_then(|_| record.decode()).filter(|it| it.at.millis() >= since));
+                note(
+                    record
+                        .instance()
+                        .and_then(|_| record.decode())
+                        .filter(|it| it.at.millis() >= since),
+                );
             })
         });
         if let Err(error) = recalled.await {
@@ -151,10 +182,13 @@ impl FlightRecorder {
         read: impl FnOnce(&LossTracker, &Views) -> T + Send + 'static,
     ) -> Result<T, OpsError> {
         let recorder = self.clone();
-        tokio::task::spawn_blocking(move || recorder.read_losses(read)).await.map_err(|_| OpsError::Search)
+        tokio::task::spawn_blocking(move || recorder.read_losses(read))
+            .await
+            .map_err(|_| OpsError::Search)
     }
 
-    /// Brings the loss tracker up to date and runs `read` on it. Blocks, because it first writes the pending events.
+    /// Brings the loss tracker up to date and runs `read` on it. Blocks, because it first writes
+    /// the pending events.
     pub(crate) fn read_losses<T>(&self, read: impl FnOnce(&LossTracker, &Views) -> T) -> T {
         self.write(Vec::new());
         let mut losses = self.losses.lock();
@@ -164,10 +198,15 @@ impl FlightRecorder {
 
     /// Lets the tracker recompute its losses against the current registry.
     fn judge(&self, losses: &mut LossTracker) {
-        losses.judge(self.runtime.time(), self.retention, tracked_views(&self.runtime));
+        losses.judge(
+            self.runtime.time(),
+            self.retention,
+            tracked_views(&self.runtime),
+        );
     }
 
-    /// Writes the pending events, and then runs `search` on a snapshot of the files, on a blocking thread.
+    /// Writes the pending events, and then runs `search` on a snapshot of the files, on a blocking
+    /// thread.
     async fn search<T: Send + 'static>(
         self: &Arc<Self>,
         search: impl FnOnce(SegmentSnapshot) -> io::Result<T> + Send + 'static,
@@ -182,8 +221,9 @@ impl FlightRecorder {
         .await?
     }
 
-    /// Takes the engine's pending events, passes them to the loss tracker, and appends them and `events` to the newest
-    /// file. If events were dropped, it records their number, so that readers know of the gap. Blocks.
+    /// Takes the engine's pending events, passes them to the loss tracker, and appends them and
+    /// `events` to the newest file. If events were dropped, it records their number, so that
+    /// readers know of the gap. Blocks.
     fn write(&self, events: Vec<EventKind>) {
         let mut writer = self.writer.lock();
         let mut taken = std::mem::take(&mut writer.taken);
@@ -209,7 +249,13 @@ impl FlightRecorder {
         let lost = std::mem::take(&mut writer.lost);
         let missing = (lost > 0).then_some(EventKind::Lost(lost));
         for kind in events.into_iter().chain(missing) {
-            writer.block.add(&Event { at: HybridTime::at(now), ahead, service: None, address: None, kind });
+            writer.block.add(&Event {
+                at: HybridTime::at(now),
+                ahead,
+                service: None,
+                address: None,
+                kind,
+            });
         }
         if writer.block.len() > 0 && !writer.append(now) {
             writer.lost += lost;
@@ -218,8 +264,8 @@ impl FlightRecorder {
 }
 
 impl EventWriter {
-    /// Writes the buffered block of events to disk, and clears it. If that fails, the events are dropped and counted as
-    /// lost, and the result is false.
+    /// Writes the buffered block of events to disk, and clears it. If that fails, the events are
+    /// dropped and counted as lost, and the result is false.
     fn append(&mut self, now: Millis) -> bool {
         let written = self.segments.append(now, &self.block);
         if let Err(error) = &written {

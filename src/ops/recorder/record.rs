@@ -1,9 +1,10 @@
 //! Events in the files of the flight recorder.
 //!
-//! A block has compressed records. It begins with their length and their CRC-32, 4 bytes each. So a reader notices a
-//! block that was not written completely. Each record begins with its length and the hashes of the names of its service
-//! and of its IP, 4 bytes each, or zero without one. So a reader decodes only a few of all events. After that comes the
-//! event in MessagePack. Numbers are big endian.
+//! A block has compressed records. It begins with their length and their CRC-32, 4 bytes each. So a
+//! reader notices a block that was not written completely. Each record begins with its length and
+//! the hashes of the names of its service and of its IP, 4 bytes each, or zero without one. So a
+//! reader decodes only a few of all events. After that comes the event in MessagePack. Numbers are
+//! big endian.
 
 use bytes::Buf;
 use roster_model::Event;
@@ -26,12 +27,18 @@ pub(super) struct EventBlock {
 }
 
 impl EventBlock {
-    /// Encodes an event and appends it to the block in memory, after a header with the hashes of its service name and
-    /// IP.
+    /// Encodes an event and appends it to the block in memory, after a header with the hashes of
+    /// its service name and IP.
     pub(super) fn add(&mut self, event: &Event) {
         let start = self.bytes.len();
-        let service = event.service.as_ref().map_or(0, |service| hash(&service.name));
-        let ip = event.address.as_ref().map_or(0, |address| hash(&address.ip));
+        let service = event
+            .service
+            .as_ref()
+            .map_or(0, |service| hash(&service.name));
+        let ip = event
+            .address
+            .as_ref()
+            .map_or(0, |address| hash(&address.ip));
         self.bytes.extend([0; 4]);
         self.bytes.extend(service.to_be_bytes());
         self.bytes.extend(ip.to_be_bytes());
@@ -54,10 +61,16 @@ impl EventBlock {
     /// Returns the block as it is stored: length, CRC-32 and compressed records.
     pub(super) fn finish(&self) -> Vec<u8> {
         let records = compress(&self.bytes);
-        [&(records.len() as u32).to_be_bytes()[..], &crc32fast::hash(&records).to_be_bytes(), &records].concat()
+        [
+            &(records.len() as u32).to_be_bytes()[..],
+            &crc32fast::hash(&records).to_be_bytes(),
+            &records,
+        ]
+        .concat()
     }
 
-    /// Removes all events. Keeps the memory for the next block, except what an unusually large block has added.
+    /// Removes all events. Keeps the memory for the next block, except what an unusually large
+    /// block has added.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(2 * super::BLOCK_BYTES);
@@ -65,7 +78,8 @@ impl EventBlock {
     }
 }
 
-/// Hashes a service name or an IP for the header of a record. Never zero, because zero means "none".
+/// Hashes a service name or an IP for the header of a record. Never zero, because zero means
+/// "none".
 fn hash(text: &str) -> u32 {
     (xxh3_64(text.as_bytes()) as u32).max(1)
 }
@@ -84,14 +98,15 @@ impl EventRecord<'_> {
         decode(self.event).ok()
     }
 
-    /// The hashes of the service name and the IP, to group records by instance without decoding them. Different
-    /// instances may collide. `None` if the event is about no instance.
+    /// The hashes of the service name and the IP, to group records by instance without decoding
+    /// them. Different instances may collide. `None` if the event is about no instance.
     pub(super) fn instance(&self) -> Option<(u32, u32)> {
         (self.ip != 0).then_some((self.service, self.ip))
     }
 }
 
-/// The decompressed blocks of a file, the newest first. The first incomplete or damaged block ends the file.
+/// The decompressed blocks of a file, the newest first. The first incomplete or damaged block ends
+/// the file.
 pub(super) fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let blocks = std::iter::from_fn(move || {
         let length = bytes.try_get_u32().ok()?;
@@ -100,7 +115,11 @@ pub(super) fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         bytes = rest;
         (crc32fast::hash(block) == crc).then_some(block)
     });
-    blocks.collect::<Vec<_>>().into_iter().rev().filter_map(|block| decompress(block, usize::MAX))
+    blocks
+        .collect::<Vec<_>>()
+        .into_iter()
+        .rev()
+        .filter_map(|block| decompress(block, usize::MAX))
 }
 
 /// The events in a decompressed block, in their order.
@@ -116,9 +135,12 @@ pub(super) fn records(mut block: &[u8]) -> impl Iterator<Item = EventRecord<'_>>
     })
 }
 
-/// The events of a decompressed block that match the filter, the newest first. The hashes in the headers let it skip
-/// most other events without decoding them. The filter's limit is not applied.
-pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Iterator<Item = Event> + 'a {
+/// The events of a decompressed block that match the filter, the newest first. The hashes in the
+/// headers let it skip most other events without decoding them. The filter's limit is not applied.
+pub(super) fn newest<'a>(
+    bytes: &'a [u8],
+    filter: &'a EventFilter,
+) -> impl Iterator<Item = Event> + 'a {
     let service = filter.service.as_ref().map(|service| hash(&service.name));
     let ip = filter.ip.as_ref().map(|ip| hash(ip));
     let may_match = |record: &EventRecord<'_>| match (service, ip) {
@@ -130,18 +152,22 @@ pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Itera
         }
     };
     let some: Vec<EventRecord<'_>> = records(bytes).filter(may_match).collect();
-    some.into_iter().rev().filter_map(|record| record.decode().filter(|event| filter.matches(event)))
+    some.into_iter()
+        .rev()
+        .filter_map(|record| record.decode().filter(|event| filter.matches(event)))
 }
 
 impl EventFilter {
-    /// Whether an event passes the filter. An event without a service or an address passes the conditions on them.
+    /// Whether an event passes the filter. An event without a service or an address passes the
+    /// conditions on them.
     fn matches(&self, event: &Event) -> bool {
         let is_of_service = match (&self.service, &event.service) {
             (Some(wanted), Some(service)) => **service == *wanted,
             _ => true,
         };
         let is_at = event.address.as_ref().is_none_or(|address| {
-            self.ip.as_ref().is_none_or(|ip| address.ip == *ip) && self.port.is_none_or(|port| address.port == port)
+            self.ip.as_ref().is_none_or(|ip| address.ip == *ip)
+                && self.port.is_none_or(|port| address.port == port)
         });
         event.at.millis() >= self.since && is_of_service && is_at
     }
@@ -151,18 +177,33 @@ impl EventFilter {
 mod tests {
     use std::sync::Arc;
 
-    use roster_model::{Address, Cause, ClientId, EventKind, HybridTime, NodeId, Override, ServiceKey};
+    use roster_model::{
+        Address, Cause, ClientId, EventKind, HybridTime, NodeId, Override, ServiceKey,
+    };
 
     use super::*;
 
     fn event(at: u64, service: Option<&str>, ip: Option<&str>, kind: EventKind) -> Event {
         let service = service.map(|name| Arc::new(ServiceKey::new("", "", name).expect("legal")));
-        let address = ip.map(|ip| Address { ip: ip.into(), port: 80, cluster: "DEFAULT".into() });
-        Event { at: HybridTime::at(at), ahead: 0, service, address, kind }
+        let address = ip.map(|ip| Address {
+            ip: ip.into(),
+            port: 80,
+            cluster: "DEFAULT".into(),
+        });
+        Event {
+            at: HybridTime::at(at),
+            ahead: 0,
+            service,
+            address,
+            kind,
+        }
     }
 
     fn ended(at: u64, service: &str, ip: &str) -> Event {
-        let told = Cause::Reported(NodeId(u128::MAX - 7), Some(Box::new(Cause::Silence(30_000))));
+        let told = Cause::Reported(
+            NodeId(u128::MAX - 7),
+            Some(Box::new(Cause::Silence(30_000))),
+        );
         let kind = EventKind::Ended {
             client: ClientId::address(ip, 80),
             published: HybridTime(9),
@@ -174,35 +215,85 @@ mod tests {
     }
 
     fn found(bytes: &[u8], filter: &EventFilter) -> Vec<Event> {
-        let mut all: Vec<Event> = blocks(bytes).flat_map(|block| Vec::from_iter(newest(&block, filter))).collect();
+        let mut all: Vec<Event> = blocks(bytes)
+            .flat_map(|block| Vec::from_iter(newest(&block, filter)))
+            .collect();
         all.reverse();
         all
     }
 
     #[test]
     fn events_are_found_by_service_address_and_time() {
-        let set = Override { weight: Some(0.5), ..Override::default() };
+        let set = Override {
+            weight: Some(0.5),
+            ..Override::default()
+        };
         let events = [
             ended(1, "orders", "10.0.0.1"),
             ended(2, "orders", "10.0.0.2"),
             ended(3, "carts", "10.0.0.1"),
             event(4, Some("orders"), None, EventKind::Listed(false)),
-            event(5, Some("orders"), Some("10.0.0.1"), EventKind::Inherited(set)),
+            event(
+                5,
+                Some("orders"),
+                Some("10.0.0.1"),
+                EventKind::Inherited(set),
+            ),
             event(6, None, None, EventKind::Lost(7)),
         ];
         let mut block = EventBlock::default();
         events.iter().for_each(|event| block.add(event));
         let bytes = &block.finish();
-        let times = |filter: &EventFilter| found(bytes, filter).iter().map(|one| one.at.millis()).collect::<Vec<_>>();
+        let times = |filter: &EventFilter| {
+            found(bytes, filter)
+                .iter()
+                .map(|one| one.at.millis())
+                .collect::<Vec<_>>()
+        };
         let service = Some(ServiceKey::new("", "", "orders").expect("legal"));
-        let all = EventFilter { service, ..EventFilter::default() };
-        assert_eq!(found(bytes, &EventFilter { service: None, ..all.clone() })[0], events[0]);
+        let all = EventFilter {
+            service,
+            ..EventFilter::default()
+        };
+        assert_eq!(
+            found(
+                bytes,
+                &EventFilter {
+                    service: None,
+                    ..all.clone()
+                }
+            )[0],
+            events[0]
+        );
         assert_eq!(times(&all), [1, 2, 4, 5, 6]);
-        let one = EventFilter { ip: Some("10.0.0.1".into()), port: Some(80), ..all };
+        let one = EventFilter {
+            ip: Some("10.0.0.1".into()),
+            port: Some(80),
+            ..all
+        };
         assert_eq!(times(&one), [1, 4, 5, 6]);
-        assert_eq!(times(&EventFilter { since: 5, ..one.clone() }), [5, 6]);
-        assert_eq!(times(&EventFilter { service: None, ..one.clone() }), [1, 3, 5, 6], "in all services");
-        assert_eq!(times(&EventFilter { port: Some(81), ..one }), [4, 6]);
+        assert_eq!(
+            times(&EventFilter {
+                since: 5,
+                ..one.clone()
+            }),
+            [5, 6]
+        );
+        assert_eq!(
+            times(&EventFilter {
+                service: None,
+                ..one.clone()
+            }),
+            [1, 3, 5, 6],
+            "in all services"
+        );
+        assert_eq!(
+            times(&EventFilter {
+                port: Some(81),
+                ..one
+            }),
+            [4, 6]
+        );
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The segment files of the flight recorder.
 //!
-//! Each has the events of some time, and its name is the hybrid time of its first event in milliseconds. When all files
-//! together are too large, or too old, the oldest is removed. A node never appends to a file of an earlier run, which
-//! may end with an incomplete block.
+//! Each has the events of some time, and its name is the hybrid time of its first event in
+//! milliseconds. When all files together are too large, or too old, the oldest is removed. A node
+//! never appends to a file of an earlier run, which may end with an incomplete block.
 
 use std::{
     collections::VecDeque,
@@ -21,7 +21,8 @@ use crate::recorder::{
 
 /// There are about this many files. So this share of the events is removed at once.
 const FILES: u64 = 16;
-/// The newest events are read first, without the rest of their file. They are at least so many bytes.
+/// The newest events are read first, without the rest of their file. They are at least so many
+/// bytes.
 const TAIL_BYTES: u64 = 32 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -57,27 +58,44 @@ fn path(dir: &Path, begins: Millis) -> PathBuf {
 }
 
 impl Segments {
-    /// Lists the segment files of earlier runs in `dir`, which is created if it does not exist. No file is opened: the
-    /// first append begins a new one.
+    /// Lists the segment files of earlier runs in `dir`, which is created if it does not exist. No
+    /// file is opened: the first append begins a new one.
     pub(super) fn open(dir: PathBuf, settings: RecorderSettings) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let mut all = Vec::new();
         for entry in fs::read_dir(&dir)? {
             let entry = entry?;
-            if let Some(begins) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
-                all.push(Segment { begins, bytes: entry.metadata()?.len() });
+            if let Some(begins) = entry
+                .file_name()
+                .to_str()
+                .and_then(|name| name.parse().ok())
+            {
+                all.push(Segment {
+                    begins,
+                    bytes: entry.metadata()?.len(),
+                });
             }
         }
         all.sort_by_key(|segment| segment.begins);
-        Ok(Self { dir, settings, all: all.into(), open: None, tails: [0; 2] })
+        Ok(Self {
+            dir,
+            settings,
+            all: all.into(),
+            open: None,
+            tails: [0; 2],
+        })
     }
 
-    /// Appends a block to the newest file, or to a new one if that is full, and removes old files. `now` is the hybrid
-    /// time.
+    /// Appends a block to the newest file, or to a new one if that is full, and removes old files.
+    /// `now` is the hybrid time.
     pub(super) fn append(&mut self, now: Millis, block: &EventBlock) -> io::Result<()> {
         let bytes = block.finish();
         let full = (self.settings.bytes / FILES).max(1);
-        let file = match self.open.take().filter(|_| self.all.back().is_some_and(|last| last.bytes < full)) {
+        let file = match self
+            .open
+            .take()
+            .filter(|_| self.all.back().is_some_and(|last| last.bytes < full))
+        {
             Some(file) => file,
             None => self.begin(now)?,
         };
@@ -93,7 +111,8 @@ impl Segments {
         written.and(self.remove_old(now))
     }
 
-    /// Creates the next segment file, named by `now`, or by a later time if needed to keep the names in order.
+    /// Creates the next segment file, named by `now`, or by a later time if needed to keep the
+    /// names in order.
     fn begin(&mut self, now: Millis) -> io::Result<File> {
         let begins = self.all.back().map_or(now, |last| now.max(last.begins + 1));
         let file = File::create_new(path(&self.dir, begins))?;
@@ -102,13 +121,16 @@ impl Segments {
         Ok(file)
     }
 
-    /// Deletes the oldest files while they exceed the retention by age or total size. The newest file always stays.
+    /// Deletes the oldest files while they exceed the retention by age or total size. The newest
+    /// file always stays.
     fn remove_old(&mut self, now: Millis) -> io::Result<()> {
         let oldest = self.oldest(now);
         while let [first, second, ..] = self.all.make_contiguous() {
             let begins = first.begins;
             let ends = second.begins;
-            if ends >= oldest && self.all.iter().map(|segment| segment.bytes).sum::<u64>() <= self.settings.bytes {
+            if ends >= oldest
+                && self.all.iter().map(|segment| segment.bytes).sum::<u64>() <= self.settings.bytes
+            {
                 break;
             }
             match fs::remove_file(path(&self.dir, begins)) {
@@ -125,19 +147,33 @@ impl Segments {
         now.saturating_sub(self.settings.age.as_millis() as Millis)
     }
 
-    /// Takes a snapshot of the list of files, so that a search can read them without holding the writer's lock. `now`
-    /// is the hybrid time, which decides what is too old to be shown.
+    /// Takes a snapshot of the list of files, so that a search can read them without holding the
+    /// writer's lock. `now` is the hybrid time, which decides what is too old to be shown.
     pub(super) fn files(&self, now: Millis) -> SegmentSnapshot {
         let begins = self.all.iter().map(|segment| segment.begins).collect();
-        SegmentSnapshot { dir: self.dir.clone(), begins, tail: self.tails[0], oldest: self.oldest(now) }
+        SegmentSnapshot {
+            dir: self.dir.clone(),
+            begins,
+            tail: self.tails[0],
+            oldest: self.oldest(now),
+        }
     }
 }
 
 impl SegmentSnapshot {
-    /// Returns the newest events that match the filter, the oldest first. Stops reading files at the filter's limit.
+    /// Returns the newest events that match the filter, the oldest first. Stops reading files at
+    /// the filter's limit.
     pub(super) fn find(&self, filter: &EventFilter) -> io::Result<FoundEvents> {
-        let filter = EventFilter { since: filter.since.max(self.oldest), ..filter.clone() };
-        let begins = self.begins.front().copied().unwrap_or_default().max(self.oldest);
+        let filter = EventFilter {
+            since: filter.since.max(self.oldest),
+            ..filter.clone()
+        };
+        let begins = self
+            .begins
+            .front()
+            .copied()
+            .unwrap_or_default()
+            .max(self.oldest);
         let mut events = VecDeque::new();
         let mut is_cut = false;
         self.read_back(filter.since, |bytes| {
@@ -150,12 +186,21 @@ impl SegmentSnapshot {
             }
             !is_cut
         })?;
-        Ok(FoundEvents { events: events.into(), begins, is_cut })
+        Ok(FoundEvents {
+            events: events.into(),
+            begins,
+            is_cut,
+        })
     }
 
-    /// Calls `found` with each undecoded record since the hybrid time `since`, in no particular order. Files are read
-    /// whole, so older records are passed too, and the caller must filter by time.
-    pub(super) fn each(&self, since: Millis, mut found: impl FnMut(EventRecord<'_>)) -> io::Result<()> {
+    /// Calls `found` with each undecoded record since the hybrid time `since`, in no particular
+    /// order. Files are read whole, so older records are passed too, and the caller must filter by
+    /// time.
+    pub(super) fn each(
+        &self,
+        since: Millis,
+        mut found: impl FnMut(EventRecord<'_>),
+    ) -> io::Result<()> {
         self.read_back(since.max(self.oldest), |bytes| {
             for record in records(bytes) {
                 found(record);
@@ -164,7 +209,8 @@ impl SegmentSnapshot {
         })
     }
 
-    /// Reads the blocks of the files with events since a hybrid time, the newest first, as long as `read` returns true.
+    /// Reads the blocks of the files with events since a hybrid time, the newest first, as long as
+    /// `read` returns true.
     fn read_back(&self, since: Millis, mut read: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
         for (age, begins) in self.begins.iter().rev().enumerate() {
             let file = match File::open(path(&self.dir, *begins)) {
@@ -198,22 +244,41 @@ mod tests {
 
     use super::*;
 
-    const SETTINGS: RecorderSettings = RecorderSettings { bytes: 16_000, age: Duration::from_millis(1_000) };
+    const SETTINGS: RecorderSettings = RecorderSettings {
+        bytes: 16_000,
+        age: Duration::from_millis(1_000),
+    };
 
     fn write(segments: &mut Segments, at: Millis) {
         let mut block = EventBlock::default();
-        block.add(&Event { at: HybridTime::at(at), ahead: 0, service: None, address: None, kind: EventKind::Lost(at) });
+        block.add(&Event {
+            at: HybridTime::at(at),
+            ahead: 0,
+            service: None,
+            address: None,
+            kind: EventKind::Lost(at),
+        });
         segments.append(at, &block).expect("writes");
     }
 
     fn times(segments: &Segments, now: Millis, limit: usize) -> (Vec<Millis>, bool) {
-        let found = segments.files(now).find(&EventFilter { limit, ..EventFilter::default() }).expect("reads");
-        (found.events.iter().map(|event| event.at.millis()).collect(), found.is_cut)
+        let found = segments
+            .files(now)
+            .find(&EventFilter {
+                limit,
+                ..EventFilter::default()
+            })
+            .expect("reads");
+        (
+            found.events.iter().map(|event| event.at.millis()).collect(),
+            found.is_cut,
+        )
     }
 
     fn bytes(dir: &Path) -> u64 {
         let all = fs::read_dir(dir).expect("a directory");
-        all.map(|entry| entry.expect("an entry").metadata().expect("known").len()).sum()
+        all.map(|entry| entry.expect("an entry").metadata().expect("known").len())
+            .sum()
     }
 
     #[test]
@@ -224,14 +289,27 @@ mod tests {
             write(&mut segments, at);
         }
         assert!(bytes(dir.path()) <= SETTINGS.bytes, "{}", bytes(dir.path()));
-        assert!(bytes(dir.path()) > SETTINGS.bytes / 2, "{}", bytes(dir.path()));
-        assert_eq!(times(&segments, 2_000, 5), ((1_996..=2_000).collect(), true));
+        assert!(
+            bytes(dir.path()) > SETTINGS.bytes / 2,
+            "{}",
+            bytes(dir.path())
+        );
+        assert_eq!(
+            times(&segments, 2_000, 5),
+            ((1_996..=2_000).collect(), true)
+        );
         let (all, is_cut) = times(&segments, 2_000, 10_000);
-        assert!(!is_cut && all.is_sorted() && all.len() > 100 && all.last() == Some(&2_000), "{all:?}");
+        assert!(
+            !is_cut && all.is_sorted() && all.len() > 100 && all.last() == Some(&2_000),
+            "{all:?}"
+        );
         // Old events are not shown, also if nothing new removes them.
         assert_eq!(times(&segments, 3_000, 10_000).0, [2_000]);
         write(&mut segments, 9_000);
-        assert!(segments.all.len() <= 2, "only the file of the last events is left");
+        assert!(
+            segments.all.len() <= 2,
+            "only the file of the last events is left"
+        );
     }
 
     #[test]
@@ -251,12 +329,18 @@ mod tests {
     fn the_tail_and_the_rest_of_a_file_have_each_event_once() {
         let (dir, settings) = (
             tempfile::tempdir().expect("a directory"),
-            RecorderSettings { bytes: 1 << 24, age: Duration::from_secs(9) },
+            RecorderSettings {
+                bytes: 1 << 24,
+                age: Duration::from_secs(9),
+            },
         );
         let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
         (1..=5_000).for_each(|at| write(&mut segments, at));
         assert!(segments.tails[0] > 0 && segments.all.len() == 1);
-        assert_eq!(times(&segments, 5_000, 9_999), ((1..=5_000).collect(), false));
+        assert_eq!(
+            times(&segments, 5_000, 9_999),
+            ((1..=5_000).collect(), false)
+        );
     }
 
     #[test]
@@ -267,7 +351,12 @@ mod tests {
             assert_eq!(times(&segments, 10, 10).0, (0..run).collect::<Vec<_>>());
             write(&mut segments, run);
             let last = path(dir.path(), segments.all.back().expect("one").begins);
-            File::options().append(true).open(last).expect("opens").write_all(&[0, 0, 0, 9, 1, 2]).expect("writes");
+            File::options()
+                .append(true)
+                .open(last)
+                .expect("opens")
+                .write_all(&[0, 0, 0, 9, 1, 2])
+                .expect("writes");
         }
     }
 
@@ -276,16 +365,32 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
         write(&mut segments, 1);
-        let mut real = segments.open.replace(File::options().write(true).open("/dev/full").expect("opens"));
+        let mut real = segments.open.replace(
+            File::options()
+                .write(true)
+                .open("/dev/full")
+                .expect("opens"),
+        );
         let mut block = EventBlock::default();
-        block.add(&Event { at: HybridTime::at(2), ahead: 0, service: None, address: None, kind: EventKind::Started });
+        block.add(&Event {
+            at: HybridTime::at(2),
+            ahead: 0,
+            service: None,
+            address: None,
+            kind: EventKind::Started,
+        });
         for _ in 0..3 {
             segments.append(2, &block).expect_err("the disk is full");
         }
         let end = bytes(dir.path());
-        FileCursor::new(real.as_mut().expect("open"), end).write_all(&[7; 100]).expect("a part of a block");
+        FileCursor::new(real.as_mut().expect("open"), end)
+            .write_all(&[7; 100])
+            .expect("a part of a block");
         segments.open = real;
         write(&mut segments, 3);
-        assert_eq!((times(&segments, 3, 10).0, segments.all.len()), (vec![1, 3], 1));
+        assert_eq!(
+            (times(&segments, 3, 10).0, segments.all.len()),
+            (vec![1, 3], 1)
+        );
     }
 }

@@ -30,21 +30,30 @@ pub(crate) struct SearchCache {
 type ErasedSearch = Box<dyn FnOnce(&SearchIndex, &Views) -> Box<dyn Any + Send> + Send>;
 
 impl Ops {
-    /// Brings the search index up to date and calls `run` with it, on a blocking thread, one search at a time.
-    /// `for_words` asks for an index that finds words, which is slower to build than one for lists and totals.
-    /// `principal` only serves to queue callers fairly: `run` must leave out what it may not read.
+    /// Brings the search index up to date and calls `run` with it, on a blocking thread, one search
+    /// at a time. `for_words` asks for an index that finds words, which is slower to build than one
+    /// for lists and totals. `principal` only serves to queue callers fairly: `run` must leave out
+    /// what it may not read.
     pub async fn with_index<T: Send + 'static>(
         self: &Arc<Self>,
         principal: &Principal,
         for_words: bool,
         run: impl FnOnce(&SearchIndex, &Views) -> T + Send + 'static,
     ) -> Result<T, OpsError> {
-        let result = self.run_search(principal, for_words, Box::new(|search, views| Box::new(run(search, views))));
-        Ok(*result.await?.downcast().expect("the type that `run` returns"))
+        let result = self.run_search(
+            principal,
+            for_words,
+            Box::new(|search, views| Box::new(run(search, views))),
+        );
+        Ok(*result
+            .await?
+            .downcast()
+            .expect("the type that `run` returns"))
     }
 
-    /// Waits for the caller's turn, updates or builds the index, and runs the search on a blocking thread. Restarts the
-    /// timer that drops an unused index. This is the non-generic part of [`Ops::with_index`].
+    /// Waits for the caller's turn, updates or builds the index, and runs the search on a blocking
+    /// thread. Restarts the timer that drops an unused index. This is the non-generic part of
+    /// [`Ops::with_index`].
     async fn run_search(
         self: &Arc<Self>,
         principal: &Principal,
@@ -52,7 +61,12 @@ impl Ops {
         run: ErasedSearch,
     ) -> Result<Box<dyn Any + Send>, OpsError> {
         let turn = self.search.queue.turn(principal.party()).await;
-        let idle = self.search.idle.lock().take().filter(|search| search.has_terms || !for_words);
+        let idle = self
+            .search
+            .idle
+            .lock()
+            .take()
+            .filter(|search| search.has_terms || !for_words);
         let ops = self.clone();
         let mut search = idle.unwrap_or_else(|| SearchIndex::new(for_words));
         // The turn lasts as long as the work, even if nobody waits for the result any more.

@@ -37,8 +37,16 @@ const SEPARATOR: char = '\n';
 
 impl fmt::Display for IndexEntry {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ServiceKey { namespace, group, name } = &*self.service;
-        write!(out, "{}{SEPARATOR}{namespace}{SEPARATOR}{group}{SEPARATOR}{name}", self.term)
+        let ServiceKey {
+            namespace,
+            group,
+            name,
+        } = &*self.service;
+        write!(
+            out,
+            "{}{SEPARATOR}{namespace}{SEPARATOR}{group}{SEPARATOR}{name}",
+            self.term
+        )
     }
 }
 
@@ -46,9 +54,18 @@ impl IndexEntry {
     /// Parses a page cursor, which is an entry as `Display` writes it. `None` if it is malformed.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.split(SEPARATOR).collect();
-        let &[term, namespace, group, name] = parts.as_slice() else { return None };
-        let service = ServiceKey { namespace: namespace.into(), group: group.into(), name: name.into() };
-        Some(Self { term: term.into(), service: Arc::new(service) })
+        let &[term, namespace, group, name] = parts.as_slice() else {
+            return None;
+        };
+        let service = ServiceKey {
+            namespace: namespace.into(),
+            group: group.into(),
+            name: name.into(),
+        };
+        Some(Self {
+            term: term.into(),
+            service: Arc::new(service),
+        })
     }
 
     /// The sort key: namespace, term and service.
@@ -58,8 +75,14 @@ impl IndexEntry {
 
     /// The smallest possible entry with this namespace and term, as the start of a range.
     fn first(namespace: &str, term: &str) -> Self {
-        let service = ServiceKey { namespace: namespace.into(), ..ServiceKey::default() };
-        Self { term: term.into(), service: Arc::new(service) }
+        let service = ServiceKey {
+            namespace: namespace.into(),
+            ..ServiceKey::default()
+        };
+        Self {
+            term: term.into(),
+            service: Arc::new(service),
+        }
     }
 }
 
@@ -102,26 +125,37 @@ pub(super) struct TermIndex {
 
 impl TermIndex {
     pub(super) fn new(has_terms: bool) -> Self {
-        Self { has_terms, ..Self::default() }
+        Self {
+            has_terms,
+            ..Self::default()
+        }
     }
 
-    /// Adds a service, without instances yet, with the terms of its name, and counts it in the totals. The service must
-    /// not be in the index already.
+    /// Adds a service, without instances yet, with the terms of its name, and counts it in the
+    /// totals. The service must not be in the index already.
     pub(super) fn add(&mut self, service: &Arc<ServiceKey>) {
-        self.services.insert(service.clone(), IndexedService::default());
+        self.services
+            .insert(service.clone(), IndexedService::default());
         self.empty.insert(service.clone());
         if terms::is_too_long_for_file(service) {
             self.long.insert(service.clone());
         }
-        self.totals.entry(service.namespace.clone()).or_default().services += 1;
+        self.totals
+            .entry(service.namespace.clone())
+            .or_default()
+            .services += 1;
         if self.has_terms {
             self.replace_terms(service, &[], terms::of_name(service));
         }
     }
 
-    /// Makes this an index of exactly these services, without instances. The map says whether each is failing.
+    /// Makes this an index of exactly these services, without instances. The map says whether each
+    /// is failing.
     pub(super) fn replace(&mut self, all: &BTreeMap<Arc<ServiceKey>, bool>) {
-        let stale = self.services.keys().filter(|service| all.get(*service) != Some(&self.is_failing(service)));
+        let stale = self
+            .services
+            .keys()
+            .filter(|service| all.get(*service) != Some(&self.is_failing(service)));
         let stale: Vec<_> = stale.cloned().collect();
         for service in &stale {
             self.remove(service);
@@ -132,7 +166,10 @@ impl TermIndex {
                 if *is_failing {
                     self.failing.insert(service.clone());
                 }
-                self.totals.entry(service.namespace.clone()).or_default().failing += usize::from(*is_failing);
+                self.totals
+                    .entry(service.namespace.clone())
+                    .or_default()
+                    .failing += usize::from(*is_failing);
             }
         }
     }
@@ -141,16 +178,25 @@ impl TermIndex {
         self.services.contains_key(service)
     }
 
-    /// Removes a service with its instances and terms, and subtracts it from the totals. Does nothing if it is unknown.
+    /// Removes a service with its instances and terms, and subtracts it from the totals. Does
+    /// nothing if it is unknown.
     pub(super) fn remove(&mut self, service: &Arc<ServiceKey>) {
-        let Some(known) = self.services.remove(service) else { return };
+        let Some(known) = self.services.remove(service) else {
+            return;
+        };
         self.long.remove(service);
         self.unhealthy.remove(service);
         self.empty.remove(service);
         for term in known.terms.into_keys() {
-            self.places.remove(&IndexEntry { term, service: service.clone() });
+            self.places.remove(&IndexEntry {
+                term,
+                service: service.clone(),
+            });
         }
-        let totals = self.totals.get_mut(&service.namespace).expect("a namespace with a service");
+        let totals = self
+            .totals
+            .get_mut(&service.namespace)
+            .expect("a namespace with a service");
         totals.services -= 1;
         totals.instances -= known.instances.len();
         totals.healthy -= known.healthy;
@@ -160,9 +206,14 @@ impl TermIndex {
         }
     }
 
-    /// Updates the terms and counts for the instance at an address. `None` removes the instance. Adds the service if it
-    /// is new.
-    pub(super) fn set(&mut self, service: &Arc<ServiceKey>, address: Address, instance: Option<&Instance>) {
+    /// Updates the terms and counts for the instance at an address. `None` removes the instance.
+    /// Adds the service if it is new.
+    pub(super) fn set(
+        &mut self,
+        service: &Arc<ServiceKey>,
+        address: Address,
+        instance: Option<&Instance>,
+    ) {
         if !self.services.contains_key(service) {
             self.add(service);
         }
@@ -178,39 +229,65 @@ impl TermIndex {
         let texts = self.replace_terms(service, &before.texts, new);
         let known = self.services.get_mut(service).expect("added above");
         if instance.is_some() {
-            known.instances.insert(address, IndexedInstance { healthy, callable, texts });
+            known.instances.insert(
+                address,
+                IndexedInstance {
+                    healthy,
+                    callable,
+                    texts,
+                },
+            );
         }
         known.healthy = known.healthy + usize::from(healthy) - usize::from(before.healthy);
         known.callable = known.callable + usize::from(callable) - usize::from(before.callable);
         let is_empty = known.instances.is_empty();
         let is_failing = known.callable == 0 && !is_empty;
         let is_unhealthy = known.healthy < known.instances.len();
-        for (services, has_it) in
-            [(&mut self.failing, is_failing), (&mut self.empty, is_empty), (&mut self.unhealthy, is_unhealthy)]
-        {
+        for (services, has_it) in [
+            (&mut self.failing, is_failing),
+            (&mut self.empty, is_empty),
+            (&mut self.unhealthy, is_unhealthy),
+        ] {
             if has_it {
                 services.insert(service.clone());
             } else {
                 services.remove(service);
             }
         }
-        let totals = self.totals.get_mut(&service.namespace).expect("a namespace with a service");
+        let totals = self
+            .totals
+            .get_mut(&service.namespace)
+            .expect("a namespace with a service");
         totals.instances = totals.instances + usize::from(instance.is_some()) - usize::from(had);
         totals.healthy = totals.healthy + usize::from(healthy) - usize::from(before.healthy);
         totals.failing = totals.failing + usize::from(is_failing) - usize::from(was_failing);
     }
 
-    /// Replaces the terms `before` of a service by `now`, and returns the new terms as shared strings. Terms are
-    /// reference-counted, because several instances may have the same one.
-    fn replace_terms(&mut self, service: &Arc<ServiceKey>, before: &[Arc<str>], now: Vec<String>) -> Box<[Arc<str>]> {
-        let terms = &mut self.services.get_mut(service).expect("a known service").terms;
+    /// Replaces the terms `before` of a service by `now`, and returns the new terms as shared
+    /// strings. Terms are reference-counted, because several instances may have the same one.
+    fn replace_terms(
+        &mut self,
+        service: &Arc<ServiceKey>,
+        before: &[Arc<str>],
+        now: Vec<String>,
+    ) -> Box<[Arc<str>]> {
+        let terms = &mut self
+            .services
+            .get_mut(service)
+            .expect("a known service")
+            .terms;
         let mut kept = Vec::with_capacity(now.len());
         for term in now {
-            let term = terms.get_key_value(term.as_str()).map_or_else(|| term.into(), |(term, _)| term.clone());
+            let term = terms
+                .get_key_value(term.as_str())
+                .map_or_else(|| term.into(), |(term, _)| term.clone());
             let uses = terms.entry(term.clone()).or_default();
             *uses += 1;
             if *uses == 1 {
-                self.places.insert(IndexEntry { term: term.clone(), service: service.clone() });
+                self.places.insert(IndexEntry {
+                    term: term.clone(),
+                    service: service.clone(),
+                });
             }
             kept.push(term);
         }
@@ -219,37 +296,65 @@ impl TermIndex {
             *uses -= 1;
             if *uses == 0 {
                 terms.remove(term);
-                self.places.remove(&IndexEntry { term: term.clone(), service: service.clone() });
+                self.places.remove(&IndexEntry {
+                    term: term.clone(),
+                    service: service.clone(),
+                });
             }
         }
         kept.into()
     }
 
-    /// The candidates for a query after the cursor, in page order: the entries whose term begins with `word`. Without a
-    /// word they are all services, or only the failing or unhealthy ones if the query says so.
+    /// The candidates for a query after the cursor, in page order: the entries whose term begins
+    /// with `word`. Without a word they are all services, or only the failing or unhealthy ones if
+    /// the query says so.
     pub(super) fn entries<'a>(
         &'a self,
         query: &'a SearchQuery,
         word: Option<&'a String>,
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
-        let first = query.namespace.clone().or_else(|| after.as_ref().map(|after| after.service.namespace.clone()));
-        let namespaces = self.totals.range(first.unwrap_or_default()..).map(|(namespace, _)| namespace);
-        let namespaces = namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
-        namespaces.filter(|it| !query.skipped.contains(*it)).flat_map(move |namespace| {
-            let from = after.clone().filter(|it| it.service.namespace == *namespace);
-            let start = word.map_or("", |it| it);
-            let from = from.map_or_else(|| Bound::Included(IndexEntry::first(namespace, start)), Bound::Excluded);
-            let services = (from.clone().map(|from| from.service), Bound::Unbounded);
-            let entry = |service: &Arc<ServiceKey>| IndexEntry { term: "".into(), service: service.clone() };
-            let all: Box<dyn Iterator<Item = IndexEntry>> = match word {
-                Some(_) => Box::new(self.places.range((from, Bound::Unbounded)).cloned()),
-                None if query.failing => Box::new(self.failing.range(services).map(entry)),
-                None if query.unhealthy => Box::new(self.unhealthy.range(services).map(entry)),
-                None => Box::new(self.services.range(services).map(|(service, _)| service).map(entry)),
-            };
-            all.take_while(move |it| it.service.namespace == *namespace && it.term.starts_with(start))
-        })
+        let first = query
+            .namespace
+            .clone()
+            .or_else(|| after.as_ref().map(|after| after.service.namespace.clone()));
+        let namespaces = self
+            .totals
+            .range(first.unwrap_or_default()..)
+            .map(|(namespace, _)| namespace);
+        let namespaces =
+            namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
+        namespaces
+            .filter(|it| !query.skipped.contains(*it))
+            .flat_map(move |namespace| {
+                let from = after
+                    .clone()
+                    .filter(|it| it.service.namespace == *namespace);
+                let start = word.map_or("", |it| it);
+                let from = from.map_or_else(
+                    || Bound::Included(IndexEntry::first(namespace, start)),
+                    Bound::Excluded,
+                );
+                let services = (from.clone().map(|from| from.service), Bound::Unbounded);
+                let entry = |service: &Arc<ServiceKey>| IndexEntry {
+                    term: "".into(),
+                    service: service.clone(),
+                };
+                let all: Box<dyn Iterator<Item = IndexEntry>> = match word {
+                    Some(_) => Box::new(self.places.range((from, Bound::Unbounded)).cloned()),
+                    None if query.failing => Box::new(self.failing.range(services).map(entry)),
+                    None if query.unhealthy => Box::new(self.unhealthy.range(services).map(entry)),
+                    None => Box::new(
+                        self.services
+                            .range(services)
+                            .map(|(service, _)| service)
+                            .map(entry),
+                    ),
+                };
+                all.take_while(move |it| {
+                    it.service.namespace == *namespace && it.term.starts_with(start)
+                })
+            })
     }
 
     /// The namespaces that have at least one service in the index, sorted.
@@ -259,13 +364,17 @@ impl TermIndex {
 
     /// The alphabetically first term of a service that begins with `word`.
     pub(super) fn first_like(&self, service: &Arc<ServiceKey>, word: &str) -> Option<&Arc<str>> {
-        let (term, _) =
-            self.services.get(service)?.terms.range::<str, _>((Bound::Included(word), Bound::Unbounded)).next()?;
+        let (term, _) = self
+            .services
+            .get(service)?
+            .terms
+            .range::<str, _>((Bound::Included(word), Bound::Unbounded))
+            .next()?;
         term.starts_with(word).then_some(term)
     }
 
-    /// Whether the service has instances, but none that clients call. In the index of absent services: whether it lost
-    /// all its instances.
+    /// Whether the service has instances, but none that clients call. In the index of absent
+    /// services: whether it lost all its instances.
     pub(super) fn is_failing(&self, service: &Arc<ServiceKey>) -> bool {
         self.failing.contains(service)
     }
@@ -276,13 +385,21 @@ impl TermIndex {
     }
 
     /// The addresses of the unhealthy instances of a service.
-    pub(super) fn unhealthy_instances(&self, service: &ServiceKey) -> impl Iterator<Item = &Address> {
-        let all = self.services.get(service).into_iter().flat_map(|known| &known.instances);
-        all.filter(|(_, instance)| !instance.healthy).map(|(address, _)| address)
+    pub(super) fn unhealthy_instances(
+        &self,
+        service: &ServiceKey,
+    ) -> impl Iterator<Item = &Address> {
+        let all = self
+            .services
+            .get(service)
+            .into_iter()
+            .flat_map(|known| &known.instances);
+        all.filter(|(_, instance)| !instance.healthy)
+            .map(|(address, _)| address)
     }
 
-    /// Builds the search hit for an entry, with the service's instance counts. The caller fills in `lost` and
-    /// `unhealthy`.
+    /// Builds the search hit for an entry, with the service's instance counts. The caller fills in
+    /// `lost` and `unhealthy`.
     pub(super) fn found(&self, place: &IndexEntry) -> SearchHit {
         let known = self.services.get(&place.service);
         SearchHit {
@@ -294,7 +411,9 @@ impl TermIndex {
             instances: known.map_or(0, |known| known.instances.len()),
             healthy: known.map_or(0, |known| known.healthy),
             callable: known.map_or(0, |known| known.callable),
-            matching: Some(&place.term).filter(|term| !term.is_empty()).map(|term| term.to_string()),
+            matching: Some(&place.term)
+                .filter(|term| !term.is_empty())
+                .map(|term| term.to_string()),
         }
     }
 

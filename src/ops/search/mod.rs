@@ -1,7 +1,8 @@
 //! Finds services by a part of their name, by the address of an instance, or by its metadata.
 //!
-//! Only people search, so a registration should not pay for it. A [`SearchIndex`] is a watcher of all services, with an
-//! index of its own. It reads what changed when somebody searches, and can be dropped at any time.
+//! Only people search, so a registration should not pay for it. A [`SearchIndex`] is a watcher of
+//! all services, with an index of its own. It reads what changed when somebody searches, and can be
+//! dropped at any time.
 
 mod cache;
 mod index;
@@ -36,11 +37,12 @@ pub struct SearchQuery {
     pub namespace: Option<CompactString>,
     /// Namespaces that are not looked at.
     pub skipped: BTreeSet<CompactString>,
-    /// Words. A service matches if one of its terms begins with each word. Its terms are the words in its name and
-    /// group, the addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all
-    /// services match.
+    /// Words. A service matches if one of its terms begins with each word. Its terms are the words
+    /// in its name and group, the addresses `ip:port`, and the metadata: each pair `key=value`, and
+    /// each value. Without words all services match.
     pub text: String,
-    /// Whether to find only failing services: clients call none of their instances, or they lost all of them.
+    /// Whether to find only failing services: clients call none of their instances, or they lost
+    /// all of them.
     pub failing: bool,
     /// Whether to find only services with unhealthy instances.
     pub unhealthy: bool,
@@ -69,8 +71,8 @@ pub struct SearchHit {
     pub lost: usize,
     /// Some of its unhealthy instances, if the query asks for such services.
     pub unhealthy: Vec<Address>,
-    /// What matches the longest word, in lower case: a part of the name, an address, or a pair of the metadata. None
-    /// without words.
+    /// What matches the longest word, in lower case: a part of the name, an address, or a pair of
+    /// the metadata. None without words.
     pub matching: Option<String>,
 }
 
@@ -79,8 +81,8 @@ pub struct SearchHit {
 pub struct SearchPage {
     /// Services that begin like the words come first. Without words they are ordered by name.
     pub found: Vec<SearchHit>,
-    /// Where the next page begins. None if this is the last one. A page may be short or empty although there is a next
-    /// one, because one request looks at a limited number of entries.
+    /// Where the next page begins. None if this is the last one. A page may be short or empty
+    /// although there is a next one, because one request looks at a limited number of entries.
     pub next: Option<String>,
 }
 
@@ -92,7 +94,8 @@ pub struct CursorError;
 /// An index of all services.
 #[derive(Debug)]
 pub struct SearchIndex {
-    /// Whether the index finds services by words. An index only for lists and totals is much faster to build.
+    /// Whether the index finds services by words. An index only for lists and totals is much faster
+    /// to build.
     pub has_terms: bool,
     watcher: Watcher,
     index: TermIndex,
@@ -104,16 +107,24 @@ pub struct SearchIndex {
 }
 
 impl SearchIndex {
-    /// Creates an empty index, which the first `follow` fills. Without `has_terms` it serves only lists and totals, and
-    /// finds no words.
+    /// Creates an empty index, which the first `follow` fills. Without `has_terms` it serves only
+    /// lists and totals, and finds no words.
     pub(crate) fn new(has_terms: bool) -> Self {
         let everything = WatchScope::parse("*", "*", "*").expect("legal names");
         let index = TermIndex::new(has_terms);
         let absent = TermIndex::new(has_terms);
-        Self { has_terms, watcher: Watcher::new(everything), index, absent, lost: BTreeMap::new(), losses_version: 0 }
+        Self {
+            has_terms,
+            watcher: Watcher::new(everything),
+            index,
+            absent,
+            lost: BTreeMap::new(),
+            losses_version: 0,
+        }
     }
 
-    /// Copies from the tracker which services vanished or lost instances, if that has changed since the last call.
+    /// Copies from the tracker which services vanished or lost instances, if that has changed since
+    /// the last call.
     fn follow_losses(&mut self, tracker: &LossTracker, views: &Views) {
         if let Some(summary) = tracker.summary(&mut self.losses_version, views) {
             self.absent.replace(&summary.absent);
@@ -126,26 +137,33 @@ impl SearchIndex {
         self.absent.is_failing(service)
     }
 
-    /// Merges the candidates among listed and absent services, in page order and without duplicates. Absent services
-    /// are included only in searches for words or for failing services.
+    /// Merges the candidates among listed and absent services, in page order and without
+    /// duplicates. Absent services are included only in searches for words or for failing services.
     fn entries<'a>(
         &'a self,
         query: &'a SearchQuery,
         word: Option<&'a String>,
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
-        let absent = (word.is_some() || query.failing).then(|| self.absent.entries(query, word, after.clone()));
+        let absent = (word.is_some() || query.failing)
+            .then(|| self.absent.entries(query, word, after.clone()));
         let mut listed = self.index.entries(query, word, after).peekable();
         let mut absent = absent.into_iter().flatten().peekable();
         std::iter::from_fn(move || {
-            let next = listed.peek().into_iter().chain(absent.peek()).min()?.clone();
+            let next = listed
+                .peek()
+                .into_iter()
+                .chain(absent.peek())
+                .min()?
+                .clone();
             listed.next_if_eq(&next);
             absent.next_if_eq(&next);
             Some(next)
         })
     }
 
-    /// Applies the registry's changes since the last call to the index. The first call reads all services.
+    /// Applies the registry's changes since the last call to the index. The first call reads all
+    /// services.
     pub(crate) fn follow(&mut self, views: &Views) {
         loop {
             let WatchUpdate { events, state } = self.watcher.next(views);
@@ -168,10 +186,16 @@ impl SearchIndex {
                 self.index.remove(&service.key);
                 self.index.add(&service.key);
                 for (_, instance) in view.visible() {
-                    self.index.set(&service.key, address(&instance), Some(&instance));
+                    self.index
+                        .set(&service.key, address(&instance), Some(&instance));
                 }
             }
-            WatchEvent::Changed { service, view, instances, .. } => {
+            WatchEvent::Changed {
+                service,
+                view,
+                instances,
+                ..
+            } => {
                 for address in instances {
                     let instance = view.instance(&address).map(|(_, instance)| instance);
                     self.index.set(&service.key, address, instance.as_ref());
@@ -180,30 +204,57 @@ impl SearchIndex {
         }
     }
 
-    /// Returns one page of the services that match the query and that `may_read` allows. Fails for an invalid cursor.
-    pub fn find(&self, query: &SearchQuery, may_read: impl Fn(&ServiceKey) -> bool) -> Result<SearchPage, CursorError> {
+    /// Returns one page of the services that match the query and that `may_read` allows. Fails for
+    /// an invalid cursor.
+    pub fn find(
+        &self,
+        query: &SearchQuery,
+        may_read: impl Fn(&ServiceKey) -> bool,
+    ) -> Result<SearchPage, CursorError> {
         let words = terms::words(&query.text);
-        let after = query.after.as_deref().map(|after| IndexEntry::parse(after).ok_or(CursorError)).transpose()?;
+        let after = query
+            .after
+            .as_deref()
+            .map(|after| IndexEntry::parse(after).ok_or(CursorError))
+            .transpose()?;
         let size = query.size.clamp(1, limits::FOUND);
         let mut page = SearchPage::default();
         // The cursor shows an entry, so nothing below may see one that the caller may not read.
-        let readable = self.entries(query, words.first(), after).filter(|entry| may_read(&entry.service));
+        let readable = self
+            .entries(query, words.first(), after)
+            .filter(|entry| may_read(&entry.service));
         for (scanned, entry) in readable.enumerate() {
             let service = &entry.service;
-            let terms = if self.index.has(service) { &self.index } else { &self.absent };
+            let terms = if self.index.has(service) {
+                &self.index
+            } else {
+                &self.absent
+            };
             let is_failing = self.index.is_failing(service) || self.is_lost(service);
             // A service may have several terms that match. It is found by the first one.
-            let is_match = words.first().is_none_or(|word| terms.first_like(service, word) == Some(&entry.term))
-                && words.iter().skip(1).all(|word| terms.first_like(service, word).is_some())
+            let is_match = words
+                .first()
+                .is_none_or(|word| terms.first_like(service, word) == Some(&entry.term))
+                && words
+                    .iter()
+                    .skip(1)
+                    .all(|word| terms.first_like(service, word).is_some())
                 && (!query.failing || is_failing)
                 && (!query.unhealthy || self.index.is_unhealthy(service));
             if is_match {
-                let named =
-                    self.index.unhealthy_instances(service).take(if query.unhealthy { MAX_UNHEALTHY } else { 0 });
+                let named = self
+                    .index
+                    .unhealthy_instances(service)
+                    .take(if query.unhealthy { MAX_UNHEALTHY } else { 0 });
                 let mut unhealthy: Vec<Address> = named.cloned().collect();
                 unhealthy.sort_by_cached_key(|one| numeric_order(&one.ip, one.port));
                 let lost = self.lost.get(service).copied().unwrap_or_default();
-                page.found.push(SearchHit { is_failing, lost, unhealthy, ..self.index.found(&entry) });
+                page.found.push(SearchHit {
+                    is_failing,
+                    lost,
+                    unhealthy,
+                    ..self.index.found(&entry)
+                });
             }
             if page.found.len() == size || scanned + 1 == limits::SEARCHED {
                 page.next = Some(entry.to_string());
@@ -213,10 +264,14 @@ impl SearchIndex {
         Ok(page)
     }
 
-    /// Collects from all pages the services of all namespaces that match the words in `text`. Checks no permission, so
-    /// the caller must leave out what its principal may not read.
+    /// Collects from all pages the services of all namespaces that match the words in `text`.
+    /// Checks no permission, so the caller must leave out what its principal may not read.
     pub(crate) fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
-        let mut query = SearchQuery { text: text.to_owned(), size: limits::FOUND, ..SearchQuery::default() };
+        let mut query = SearchQuery {
+            text: text.to_owned(),
+            size: limits::FOUND,
+            ..SearchQuery::default()
+        };
         let mut all = Vec::new();
         loop {
             let SearchPage { found, next } = self.find(&query, |_| true).unwrap_or_default();
@@ -243,10 +298,13 @@ impl SearchIndex {
         self.index.long.iter()
     }
 
-    /// Sums up the services and instances of the namespaces that `is_wanted` selects. `failing` includes services that
-    /// lost all instances, even if they are no longer listed.
+    /// Sums up the services and instances of the namespaces that `is_wanted` selects. `failing`
+    /// includes services that lost all instances, even if they are no longer listed.
     pub fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let listed = self.index.totals(is_wanted);
-        ServiceTotals { failing: listed.failing + self.absent.totals(is_wanted).failing, ..listed }
+        ServiceTotals {
+            failing: listed.failing + self.absent.totals(is_wanted).failing,
+            ..listed
+        }
     }
 }

@@ -8,21 +8,39 @@ use roster_model::{Instance, Publication, Published};
 use super::*;
 
 const GROUPS: [&str; 2] = ["", "billing"];
-const NAMES: [&str; 6] = ["orders", "order-archive", "com.acme.OrderService", "OldOrders", "users", "user_orders"];
+const NAMES: [&str; 6] = [
+    "orders",
+    "order-archive",
+    "com.acme.OrderService",
+    "OldOrders",
+    "users",
+    "user_orders",
+];
 
 fn registry() -> Registry {
-    Registry::new(RegistryLimits { empty_service_expiry: 1, encodings: 0, client: usize::MAX, metadata: 0 })
+    Registry::new(RegistryLimits {
+        empty_service_expiry: 1,
+        encodings: 0,
+        client: usize::MAX,
+        metadata: 0,
+    })
 }
 
 fn instance(chance: &mut fastrand::Rng) -> Instance {
-    let pairs = [("zone", ["a", "b", "B2"][chance.usize(..3)]), ("version", ["1.0", "2.0"][chance.usize(..2)])];
+    let pairs = [
+        ("zone", ["a", "b", "B2"][chance.usize(..3)]),
+        ("version", ["1.0", "2.0"][chance.usize(..2)]),
+    ];
     Instance {
         ip: format!("10.0.0.{}", chance.u8(1..20)).into(),
         port: 80,
         healthy: chance.bool(),
         enabled: chance.u8(..4) > 0,
         weight: f64::from(chance.u8(..4)),
-        metadata: pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        metadata: pairs
+            .into_iter()
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect(),
         ..Instance::default()
     }
 }
@@ -45,36 +63,79 @@ fn all(search: &SearchIndex, query: &SearchQuery) -> Vec<SearchHit> {
 fn expected(views: &Views, query: &SearchQuery) -> BTreeSet<Arc<ServiceKey>> {
     let matches = |service: &Arc<ServiceKey>| {
         let view = views.find(service).expect("listed").view();
-        let instances: Vec<Instance> = view.visible().map(|(_, instance)| instance.into_owned()).collect();
+        let instances: Vec<Instance> = view
+            .visible()
+            .map(|(_, instance)| instance.into_owned())
+            .collect();
         let mut texts = terms::of_name(service);
-        texts.extend(instances.iter().flat_map(|instance| terms::of_instance(&address(instance), instance)));
-        let has = |word: &str| texts.iter().any(|text| text.starts_with(&word.to_lowercase()));
+        texts.extend(
+            instances
+                .iter()
+                .flat_map(|instance| terms::of_instance(&address(instance), instance)),
+        );
+        let has = |word: &str| {
+            texts
+                .iter()
+                .any(|text| text.starts_with(&word.to_lowercase()))
+        };
         let fails = !instances.is_empty() && !instances.iter().any(Instance::is_callable);
         view.listed
             && query.text.split_whitespace().all(has)
             && (fails || !query.failing)
             && (instances.iter().any(|one| !one.healthy) || !query.unhealthy)
     };
-    views.services(query.namespace.as_deref()).map(|service| service.key.clone()).filter(matches).collect()
+    views
+        .services(query.namespace.as_deref())
+        .map(|service| service.key.clone())
+        .filter(matches)
+        .collect()
 }
 
 #[test]
 fn pages_have_each_service_that_matches_once() {
-    let (mut registry, mut search, mut chance) = (registry(), SearchIndex::new(true), fastrand::Rng::with_seed(7));
-    let texts = ["", "order", "ORDERS", "service", "acme.ord", "10.0.0.1", "10.0.0.1:80", "zone=b", "b2", "none"];
+    let (mut registry, mut search, mut chance) = (
+        registry(),
+        SearchIndex::new(true),
+        fastrand::Rng::with_seed(7),
+    );
+    let texts = [
+        "",
+        "order",
+        "ORDERS",
+        "service",
+        "acme.ord",
+        "10.0.0.1",
+        "10.0.0.1:80",
+        "zone=b",
+        "b2",
+        "none",
+    ];
     let mut some = 0;
     for round in 0..300 {
         for _ in 0..chance.usize(1..8) {
             let namespace = ["", "prod"][chance.usize(..2)];
-            let service = ServiceKey::new(namespace, GROUPS[chance.usize(..2)], NAMES[chance.usize(..6)]);
+            let service = ServiceKey::new(
+                namespace,
+                GROUPS[chance.usize(..2)],
+                NAMES[chance.usize(..6)],
+            );
             let count = chance.usize(0..4);
             let published = Published::Batch((0..count).map(|_| instance(&mut chance)).collect());
             let client = format!("client{}", chance.u8(..3)).as_str().into();
-            registry.replicate(&client, &service.expect("legal"), Publication::newest(published));
+            registry.replicate(
+                &client,
+                &service.expect("legal"),
+                Publication::newest(published),
+            );
         }
         search.follow(registry.views());
-        let text = format!("{} {}", texts[chance.usize(..10)], texts[chance.usize(..10)]);
-        let namespace = [None, Some("public".into()), Some("prod".into())][chance.usize(..3)].clone();
+        let text = format!(
+            "{} {}",
+            texts[chance.usize(..10)],
+            texts[chance.usize(..10)]
+        );
+        let namespace =
+            [None, Some("public".into()), Some("prod".into())][chance.usize(..3)].clone();
         let query = SearchQuery {
             namespace,
             text,
@@ -87,20 +148,54 @@ fn pages_have_each_service_that_matches_once() {
         let found = all(&search, &query);
         let names: BTreeSet<_> = found.iter().map(|found| found.service.clone()).collect();
         assert_eq!(names.len(), found.len(), "no service twice: {query:?}");
-        assert_eq!(names, expected(registry.views(), &query), "round {round}: {query:?}");
+        assert_eq!(
+            names,
+            expected(registry.views(), &query),
+            "round {round}: {query:?}"
+        );
         some += found.len();
-        for SearchHit { service, instances, healthy, .. } in found {
-            let summary = registry.views().find(&service).expect("listed").view().summary();
-            assert_eq!((instances, healthy), (summary.instances, summary.healthy), "{service:?}");
+        for SearchHit {
+            service,
+            instances,
+            healthy,
+            ..
+        } in found
+        {
+            let summary = registry
+                .views()
+                .find(&service)
+                .expect("listed")
+                .view()
+                .summary();
+            assert_eq!(
+                (instances, healthy),
+                (summary.instances, summary.healthy),
+                "{service:?}"
+            );
         }
     }
     assert!(some > 500, "the searches find something: {some}");
-    let everything = all(&search, &SearchQuery { size: 7, ..SearchQuery::default() });
+    let everything = all(
+        &search,
+        &SearchQuery {
+            size: 7,
+            ..SearchQuery::default()
+        },
+    );
     let totals = search.totals(&|_| true);
     let sum = |count: fn(&SearchHit) -> usize| everything.iter().map(count).sum::<usize>();
-    assert_eq!((totals.services, totals.instances), (everything.len(), sum(|found| found.instances)));
-    let failing = everything.iter().filter(|found| found.instances > 0 && found.callable == 0).count();
-    assert_eq!((totals.healthy, totals.failing), (sum(|found| found.healthy), failing));
+    assert_eq!(
+        (totals.services, totals.instances),
+        (everything.len(), sum(|found| found.instances))
+    );
+    let failing = everything
+        .iter()
+        .filter(|found| found.instances > 0 && found.callable == 0)
+        .count();
+    assert_eq!(
+        (totals.healthy, totals.failing),
+        (sum(|found| found.healthy), failing)
+    );
 }
 
 #[test]
@@ -108,31 +203,84 @@ fn a_request_looks_at_a_limited_number_of_entries() {
     let mut registry = registry();
     for number in 0..limits::SEARCHED + 10 {
         let service = ServiceKey::new("", "", &format!("s{number}")).expect("legal");
-        let instance = Instance { ip: "10.0.0.1".into(), port: 80, ..Instance::default() };
-        registry.replicate(&"a".into(), &service, Publication::newest(Published::One(instance)));
+        let instance = Instance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            ..Instance::default()
+        };
+        registry.replicate(
+            &"a".into(),
+            &service,
+            Publication::newest(Published::One(instance)),
+        );
     }
     let mut search = SearchIndex::new(true);
     search.follow(registry.views());
-    let query = SearchQuery { size: 100, text: "s".into(), failing: true, ..SearchQuery::default() };
+    let query = SearchQuery {
+        size: 100,
+        text: "s".into(),
+        failing: true,
+        ..SearchQuery::default()
+    };
     let page = search.find(&query, |_| true).expect("the first page");
-    assert!(page.found.is_empty() && page.next.is_some(), "the rest is on the next page");
-    let next = SearchQuery { after: page.next, ..query };
-    assert_eq!(search.find(&next, |_| true), Ok(SearchPage::default()), "the last page");
-    assert_eq!(search.find(&SearchQuery { after: Some("s1".into()), ..next }, |_| true), Err(CursorError));
+    assert!(
+        page.found.is_empty() && page.next.is_some(),
+        "the rest is on the next page"
+    );
+    let next = SearchQuery {
+        after: page.next,
+        ..query
+    };
+    assert_eq!(
+        search.find(&next, |_| true),
+        Ok(SearchPage::default()),
+        "the last page"
+    );
+    assert_eq!(
+        search.find(
+            &SearchQuery {
+                after: Some("s1".into()),
+                ..next
+            },
+            |_| true
+        ),
+        Err(CursorError)
+    );
 }
 
 #[test]
 fn a_large_service_of_others_is_in_no_cursor_and_hides_nothing() {
     let (mut registry, mut search) = (registry(), SearchIndex::new(true));
     for (namespace, count) in [("others", limits::SEARCHED as u16 + 1), ("own", 1)] {
-        let all = (0..count).map(|port| Instance { ip: "127.0.0.1".into(), port, ..Instance::default() });
+        let all = (0..count).map(|port| Instance {
+            ip: "127.0.0.1".into(),
+            port,
+            ..Instance::default()
+        });
         let service = ServiceKey::new(namespace, "", "orders").expect("legal");
-        registry.replicate(&"client".into(), &service, Publication::newest(Published::Batch(all.collect())));
+        registry.replicate(
+            &"client".into(),
+            &service,
+            Publication::newest(Published::Batch(all.collect())),
+        );
     }
     search.follow(registry.views());
-    let query = SearchQuery { text: "127".into(), size: 10, ..SearchQuery::default() };
-    let page = search.find(&query, |service| service.namespace == "own").expect("the first page");
+    let query = SearchQuery {
+        text: "127".into(),
+        size: 10,
+        ..SearchQuery::default()
+    };
+    let page = search
+        .find(&query, |service| service.namespace == "own")
+        .expect("the first page");
     assert_eq!((page.found.len(), page.next), (1, None));
-    let query = SearchQuery { skipped: ["others".into()].into(), ..query };
-    assert_eq!(search.find(&query, |_| true).map(|page| page.found), Ok(page.found), "it is not looked at");
+    let query = SearchQuery {
+        skipped: ["others".into()].into(),
+        ..query
+    };
+    assert_eq!(
+        search.find(&query, |_| true).map(|page| page.found),
+        Ok(page.found),
+        "it is not looked at"
+    );
 }

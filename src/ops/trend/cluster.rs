@@ -1,4 +1,5 @@
-//! Instances, connections and push latency of the cluster. Each node keeps its own samples until it stops.
+//! Instances, connections and push latency of the cluster. Each node keeps its own samples until it
+//! stops.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,47 +25,66 @@ const RESOLUTION: Millis = 15_000;
 #[derive(Default)]
 pub(crate) struct LoadSamples(Mutex<VecDeque<LoadSample>>);
 
-/// Merges a later sample into `sum`: pushes add up, the slowest push is kept, and the other values are replaced.
+/// Merges a later sample into `sum`: pushes add up, the slowest push is kept, and the other values
+/// are replaced.
 fn append(sum: &mut LoadSample, later: &LoadSample) {
     let pushes = sum.pushes + later.pushes;
     let push_millis = sum.push_millis + later.push_millis;
-    *sum = LoadSample { pushes, push_millis, slowest_push: sum.slowest_push.max(later.slowest_push), ..*later };
+    *sum = LoadSample {
+        pushes,
+        push_millis,
+        slowest_push: sum.slowest_push.max(later.slowest_push),
+        ..*later
+    };
 }
 
-/// Merges the samples of one node into time buckets of `step` milliseconds. Each gets the start of its bucket as its
-/// time, which is the same on all nodes.
+/// Merges the samples of one node into time buckets of `step` milliseconds. Each gets the start of
+/// its bucket as its time, which is the same on all nodes.
 fn in_steps<'a>(samples: impl Iterator<Item = &'a LoadSample>, step: Millis) -> Vec<LoadSample> {
     let mut steps = BTreeMap::<Millis, LoadSample>::new();
     for sample in samples {
-        append(steps.entry(sample.at - sample.at % step).or_default(), sample);
+        append(
+            steps.entry(sample.at - sample.at % step).or_default(),
+            sample,
+        );
     }
-    steps.into_iter().map(|(at, sample)| LoadSample { at, ..sample }).collect()
+    steps
+        .into_iter()
+        .map(|(at, sample)| LoadSample { at, ..sample })
+        .collect()
 }
 
-/// Merges the samples of all nodes into one for each time bucket. Connections and pushes add up. Of the instances the
-/// maximum counts, because every node has all of them.
+/// Merges the samples of all nodes into one for each time bucket. Connections and pushes add up. Of
+/// the instances the maximum counts, because every node has all of them.
 fn of_all_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
     let mut steps = BTreeMap::<Millis, LoadSample>::new();
     for sample in samples {
         let sum = steps.entry(sample.at).or_default();
         let instances = sum.instances.max(sample.instances);
         let connections = sum.connections + sample.connections;
-        append(sum, &LoadSample { instances, connections, ..sample });
+        append(
+            sum,
+            &LoadSample {
+                instances,
+                connections,
+                ..sample
+            },
+        );
     }
     steps.into_values().collect()
 }
 
 impl Ops {
-    /// Records this node's instances, connections and push latency for the cluster's trend, and updates the metrics of
-    /// losses and failovers. The server calls it every `SAMPLE_INTERVAL`.
+    /// Records this node's instances, connections and push latency for the cluster's trend, and
+    /// updates the metrics of losses and failovers. The server calls it every `SAMPLE_INTERVAL`.
     pub async fn sample(&self) {
         self.publish_losses().await;
         self.publish_failovers();
         self.take_sample();
     }
 
-    /// Records this node's instances and connections, and its pushes since the last sample. Keeps one sample for each
-    /// [`RESOLUTION`], for [`LONGEST_PERIOD`].
+    /// Records this node's instances and connections, and its pushes since the last sample. Keeps
+    /// one sample for each [`RESOLUTION`], for [`LONGEST_PERIOD`].
     fn take_sample(&self) {
         let runtime = self.connections.runtime();
         let mut samples = self.load.0.lock();
@@ -87,14 +107,20 @@ impl Ops {
         }
     }
 
-    /// Takes a fresh sample, and returns this node's samples from `since` on, merged into steps of `step` milliseconds.
+    /// Takes a fresh sample, and returns this node's samples from `since` on, merged into steps of
+    /// `step` milliseconds.
     pub(crate) fn local_load(&self, LoadRequest { since, step }: LoadRequest) -> LoadAnswer {
         self.take_sample();
-        LoadAnswer { samples: in_steps(self.load.0.lock().iter().filter(|one| one.at >= since), step.max(RESOLUTION)) }
+        LoadAnswer {
+            samples: in_steps(
+                self.load.0.lock().iter().filter(|one| one.at >= since),
+                step.max(RESOLUTION),
+            ),
+        }
     }
 
-    /// The instances, connections and push latency of the cluster over the last `within` milliseconds, and the nodes
-    /// that did not respond.
+    /// The instances, connections and push latency of the cluster over the last `within`
+    /// milliseconds, and the nodes that did not respond.
     pub async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, Vec<CompactString>) {
         let now = self.connections.runtime().clock().now().wall;
         let since = now.saturating_sub(within);
@@ -104,11 +130,16 @@ impl Ops {
         let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
             node.load(request).await
         };
-        let responses = others.gather(request, call, |answer| Some(answer.samples)).await;
+        let responses = others
+            .gather(request, call, |answer| Some(answer.samples))
+            .await;
         let all = others.merge(self.local_load(request).samples, responses);
         let mut samples = of_all_nodes(all.entries.into_iter().map(|(_, sample)| sample));
         // The last step lasts until now.
-        samples.extend(samples.last().map(|last| LoadSample { at: now.max(last.at), ..*last }));
+        samples.extend(samples.last().map(|last| LoadSample {
+            at: now.max(last.at),
+            ..*last
+        }));
         (samples, all.silent)
     }
 }
@@ -118,15 +149,37 @@ mod tests {
     use super::*;
 
     fn sample(at: Millis, instances: u64, connections: u64, slowest_push: u64) -> LoadSample {
-        LoadSample { at, instances, connections, pushes: 1, push_millis: slowest_push, slowest_push }
+        LoadSample {
+            at,
+            instances,
+            connections,
+            pushes: 1,
+            push_millis: slowest_push,
+            slowest_push,
+        }
     }
 
     #[test]
     fn connections_and_pushes_add_up_and_instances_do_not() {
-        let one = in_steps([sample(11, 5, 1, 30), sample(19, 7, 2, 10), sample(20, 7, 2, 1)].iter(), 10);
+        let one = in_steps(
+            [
+                sample(11, 5, 1, 30),
+                sample(19, 7, 2, 10),
+                sample(20, 7, 2, 1),
+            ]
+            .iter(),
+            10,
+        );
         let other = in_steps([sample(15, 6, 4, 20)].iter(), 10);
         let all = of_all_nodes(one.into_iter().chain(other));
-        let first = LoadSample { at: 10, instances: 7, connections: 6, pushes: 3, push_millis: 60, slowest_push: 30 };
+        let first = LoadSample {
+            at: 10,
+            instances: 7,
+            connections: 6,
+            pushes: 3,
+            push_millis: 60,
+            slowest_push: 30,
+        };
         assert_eq!(all, [first, sample(20, 7, 2, 1)]);
     }
 }

@@ -1,4 +1,5 @@
-//! Numbers over time, for graphs: of a service from the flight recorder, and of the cluster from samples in memory.
+//! Numbers over time, for graphs: of a service from the flight recorder, and of the cluster from
+//! samples in memory.
 
 mod cluster;
 mod service;

@@ -1,5 +1,5 @@
-//! The numbers of all and of healthy instances of a service. They are computed backwards from the service as it is now,
-//! with the events of this node. So a registration pays nothing for them.
+//! The numbers of all and of healthy instances of a service. They are computed backwards from the
+//! service as it is now, with the events of this node. So a registration pays nothing for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,28 +46,37 @@ struct AddressState {
 impl AddressState {
     /// What this address adds to the numbers of all and of healthy instances: 0 or 1 each.
     fn counts(&self) -> (usize, usize) {
-        (usize::from(!self.clients.is_empty()), usize::from(!self.clients.is_empty() && !self.is_unhealthy))
+        (
+            usize::from(!self.clients.is_empty()),
+            usize::from(!self.clients.is_empty() && !self.is_unhealthy),
+        )
     }
 
-    /// Rewinds the state to before an event. `is_renewal` says that a registration only repeated an existing one, so
-    /// undoing it removes nothing.
+    /// Rewinds the state to before an event. `is_renewal` says that a registration only repeated an
+    /// existing one, so undoing it removes nothing.
     fn undo(&mut self, kind: &EventKind, is_renewal: bool) {
         match kind {
-            EventKind::Registered { client, .. } if !is_renewal => drop(self.clients.remove(client)),
-            EventKind::Ended { client, healthy, .. } => {
+            EventKind::Registered { client, .. } if !is_renewal => {
+                drop(self.clients.remove(client))
+            }
+            EventKind::Ended {
+                client, healthy, ..
+            } => {
                 if self.clients.is_empty() {
                     self.is_unhealthy = !healthy;
                 }
                 self.clients.insert(client.clone());
             }
-            EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => self.is_unhealthy = *healthy,
+            EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => {
+                self.is_unhealthy = *healthy
+            }
             _ => {}
         }
     }
 }
 
-/// The current clients and health of each address of a service, from which the trend is computed backwards. Instances
-/// of linked sites are not counted as clients.
+/// The current clients and health of each address of a service, from which the trend is computed
+/// backwards. Instances of linked sites are not counted as clients.
 fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
     let mut all = BTreeMap::<Address, AddressState>::new();
     let publishers = view.iter().flat_map(|view| view.publications.values());
@@ -84,9 +93,13 @@ fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
     all
 }
 
-/// Undoes the events, starting from the current `states`, to find the instance counts at `begins` and after each
-/// change. Returns them with the oldest first.
-fn counts(mut states: BTreeMap<Address, AddressState>, events: &[Event], begins: Millis) -> Vec<InstanceCount> {
+/// Undoes the events, starting from the current `states`, to find the instance counts at `begins`
+/// and after each change. Returns them with the oldest first.
+fn counts(
+    mut states: BTreeMap<Address, AddressState>,
+    events: &[Event],
+    begins: Millis,
+) -> Vec<InstanceCount> {
     let mut registered = BTreeSet::new();
     let renewals = events.iter().map(|event| match &event.kind {
         EventKind::Registered { client, .. } => !registered.insert((&event.address, client)),
@@ -94,22 +107,34 @@ fn counts(mut states: BTreeMap<Address, AddressState>, events: &[Event], begins:
         _ => false,
     });
     let renewals: Vec<bool> = renewals.collect();
-    let (mut instances, mut healthy) =
-        states.values().map(AddressState::counts).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    let (mut instances, mut healthy) = states
+        .values()
+        .map(AddressState::counts)
+        .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
     let mut all = Vec::new();
     for (event, is_renewal) in events.iter().zip(renewals).rev() {
-        let Some(address) = &event.address else { continue };
+        let Some(address) = &event.address else {
+            continue;
+        };
         let state = states.entry(address.clone()).or_default();
         let after = state.counts();
         state.undo(&event.kind, is_renewal);
         let before = state.counts();
         if before != after {
-            all.push(InstanceCount { at: wall_time(event).max(begins), instances, healthy });
+            all.push(InstanceCount {
+                at: wall_time(event).max(begins),
+                instances,
+                healthy,
+            });
             instances = instances + before.0 - after.0;
             healthy = healthy + before.1 - after.1;
         }
     }
-    all.push(InstanceCount { at: begins, instances, healthy });
+    all.push(InstanceCount {
+        at: begins,
+        instances,
+        healthy,
+    });
     all.reverse();
     all
 }
@@ -119,11 +144,16 @@ fn wall_time(event: &Event) -> Millis {
     event.at.millis().saturating_sub(event.ahead)
 }
 
-/// Downsamples the counts for a graph. Keeps the very first, and of each `step` milliseconds the last and the one with
-/// the fewest healthy instances, so that a short outage stays visible.
+/// Downsamples the counts for a graph. Keeps the very first, and of each `step` milliseconds the
+/// last and the one with the fewest healthy instances, so that a short outage stays visible.
 fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
-    let steps = all.get(1..).unwrap_or_default().chunk_by(|a, b| a.at / step == b.at / step);
-    let kept = steps.flat_map(|step| [step.iter().min_by_key(|one| one.healthy), step.last()]).flatten();
+    let steps = all
+        .get(1..)
+        .unwrap_or_default()
+        .chunk_by(|a, b| a.at / step == b.at / step);
+    let kept = steps
+        .flat_map(|step| [step.iter().min_by_key(|one| one.healthy), step.last()])
+        .flatten();
     let mut kept: Vec<InstanceCount> = all.first().into_iter().chain(kept).copied().collect();
     kept.dedup();
     // The clock may have been set back.
@@ -132,9 +162,9 @@ fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
 }
 
 impl Ops {
-    /// The instance counts of a service, and the changes that people made to it, over the last `within` milliseconds or
-    /// as far back as this node's flight recorder reaches. Fails if the recorder is off. `principal` only serves to
-    /// queue callers fairly.
+    /// The instance counts of a service, and the changes that people made to it, over the last
+    /// `within` milliseconds or as far back as this node's flight recorder reaches. Fails if the
+    /// recorder is off. `principal` only serves to queue callers fairly.
     pub async fn service_trend(
         self: &Arc<Self>,
         principal: &Principal,
@@ -148,25 +178,46 @@ impl Ops {
         let time = runtime.time();
         let now = runtime.clock().now().wall;
         let since = time.saturating_sub(within);
-        let filter =
-            EventFilter { service: Some(ServiceKey::clone(service)), since, limit: MAX_EVENTS, ..Default::default() };
+        let filter = EventFilter {
+            service: Some(ServiceKey::clone(service)),
+            since,
+            limit: MAX_EVENTS,
+            ..Default::default()
+        };
         let mut found = self.local_events(filter).await?;
-        let known =
-            found.events.first().filter(|_| found.is_cut).map_or(found.begins.max(since), |first| first.at.millis());
+        let known = found
+            .events
+            .first()
+            .filter(|_| found.is_cut)
+            .map_or(found.begins.max(since), |first| first.at.millis());
         let begins = now.saturating_sub(time.saturating_sub(known));
         // Later events are not in the view.
-        found.events.retain(|event| view.as_ref().is_none_or(|view| event.at <= view.revision));
+        found
+            .events
+            .retain(|event| view.as_ref().is_none_or(|view| event.at <= view.revision));
         let computed = tokio::task::spawn_blocking(move || {
-            let mut counts =
-                thinned(&counts(states(view.as_ref()), &found.events, begins), ((now - begins) / STEPS).max(1));
-            counts.extend(counts.last().map(|last| InstanceCount { at: now.max(last.at), ..*last }));
-            let by_people = found.events.iter().rev().filter(|event| event.kind.requester().is_some());
+            let mut counts = thinned(
+                &counts(states(view.as_ref()), &found.events, begins),
+                ((now - begins) / STEPS).max(1),
+            );
+            counts.extend(counts.last().map(|last| InstanceCount {
+                at: now.max(last.at),
+                ..*last
+            }));
+            let by_people = found
+                .events
+                .iter()
+                .rev()
+                .filter(|event| event.kind.requester().is_some());
             let marks = by_people.filter_map(|event| {
                 let text = describe_operation(language, &event.kind)?;
                 let address = event.address.as_ref();
                 Some((
                     wall_time(event),
-                    address.map_or_else(|| text.clone(), |one| format!("{}: {text}", one.host_port())),
+                    address.map_or_else(
+                        || text.clone(),
+                        |one| format!("{}: {text}", one.host_port()),
+                    ),
                 ))
             });
             let mut marks: Vec<_> = marks.take(MAX_MARKS).collect();
@@ -184,7 +235,11 @@ mod tests {
     use super::*;
 
     fn at(port: u16) -> Address {
-        Address { ip: "10.0.0.1".into(), port, cluster: "DEFAULT".into() }
+        Address {
+            ip: "10.0.0.1".into(),
+            port,
+            cluster: "DEFAULT".into(),
+        }
     }
 
     #[test]
@@ -196,12 +251,24 @@ mod tests {
             published,
             cause: Cause::Client,
         };
-        let ended =
-            |cause, healthy| EventKind::Ended { client: client.clone(), published, cause, zone: "".into(), healthy };
+        let ended = |cause, healthy| EventKind::Ended {
+            client: client.clone(),
+            published,
+            cause,
+            zone: "".into(),
+            healthy,
+        };
         let events = [
             (2, registered("a")),
             (2, registered("a")),
-            (1, EventKind::Health { client: client.clone(), healthy: false, cause: Cause::Silence(1) }),
+            (
+                1,
+                EventKind::Health {
+                    client: client.clone(),
+                    healthy: false,
+                    cause: Cause::Silence(1),
+                },
+            ),
             (1, ended(Cause::Silence(2), false)),
             // Its client moves.
             (2, registered("b")),
@@ -215,11 +282,24 @@ mod tests {
             kind,
         };
         let events: Vec<Event> = (1..).zip(events).map(event).collect();
-        let now = [(at(2), AddressState { clients: ["b".into()].into(), is_unhealthy: false })];
+        let now = [(
+            at(2),
+            AddressState {
+                clients: ["b".into()].into(),
+                is_unhealthy: false,
+            },
+        )];
         let all = counts(now.into(), &events, 0);
-        let numbers =
-            |all: &[InstanceCount]| all.iter().map(|one| (one.at, one.instances, one.healthy)).collect::<Vec<_>>();
+        let numbers = |all: &[InstanceCount]| {
+            all.iter()
+                .map(|one| (one.at, one.instances, one.healthy))
+                .collect::<Vec<_>>()
+        };
         assert_eq!(numbers(&all), [(0, 1, 1), (1, 2, 2), (3, 2, 1), (4, 1, 1)]);
-        assert_eq!(numbers(&thinned(&all, 10)), [(0, 1, 1), (3, 2, 1), (4, 1, 1)], "the worst and the last");
+        assert_eq!(
+            numbers(&thinned(&all, 10)),
+            [(0, 1, 1), (3, 2, 1), (4, 1, 1)],
+            "the worst and the last"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Admission control on a worker that is really saturated. Waits are counted in polls, so the speed of the machine does not matter.
+//! Admission control on a worker that is really saturated. Waits are counted in polls, so the speed
+//! of the machine does not matter.
 
 use tokio::task::JoinSet;
 
@@ -23,7 +24,11 @@ impl Job for FloodJob {
     }
 
     fn enqueue(&mut self) -> TurnRequest {
-        TurnRequest { class: TrafficClass::Bulk, party: Party::User("flood".into()), penalty: Duration::ZERO }
+        TurnRequest {
+            class: TrafficClass::Bulk,
+            party: Party::User("flood".into()),
+            penalty: Duration::ZERO,
+        }
     }
 }
 
@@ -32,7 +37,12 @@ async fn neither_the_tasks_of_the_node_nor_other_callers_wait_for_a_whole_flood(
     let (admission, polls) = (Arc::<Admission>::default(), Arc::<AtomicU64>::default());
     let mut flood = JoinSet::new();
     for _ in 0..FLOODING_JOBS {
-        let (admission, mut job) = (admission.clone(), FloodJob { polls: polls.clone() });
+        let (admission, mut job) = (
+            admission.clone(),
+            FloodJob {
+                polls: polls.clone(),
+            },
+        );
         flood.spawn(async move { admission.run(&mut job).await });
     }
     while polls.load(Relaxed) < 2 * FLOODING_JOBS {
@@ -42,9 +52,14 @@ async fn neither_the_tasks_of_the_node_nor_other_callers_wait_for_a_whole_flood(
 
     let before = polls.load(Relaxed);
     tokio::spawn(async {}).await.expect("a task of the node");
-    admission.handshake(Party::User("other".into()), async {}).await;
+    admission
+        .handshake(Party::User("other".into()), async {})
+        .await;
     let waited = polls.load(Relaxed) - before;
-    assert!(waited < FLOODING_JOBS / 10, "{waited} polls of the flood came first");
+    assert!(
+        waited < FLOODING_JOBS / 10,
+        "{waited} polls of the flood came first"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +68,10 @@ async fn the_run_queue_is_slow_only_while_the_marker_waits_in_it() {
     let sample_period = Duration::from_millis(BUSY_MILLIS);
     for _ in 0..10 {
         assert!(!admission.is_run_queue_slow());
-        assert!(admission.is_run_queue_slow(), "the marker has had no turn yet");
+        assert!(
+            admission.is_run_queue_slow(),
+            "the marker has had no turn yet"
+        );
         sleep(sample_period).await;
     }
 }

@@ -1,9 +1,9 @@
 //! Admission control: divides the CPU time of a saturated node among its callers (decision 62).
 //!
-//! While the worker threads keep up with their run queues, this module does nothing. When they do not, each connection
-//! needs a permit to be polled, and there is one permit for each worker. So requests wait in their sockets, and the
-//! tasks of the node itself find the run queue nearly empty. `scheduler.rs` decides who gets the next permit, and
-//! `queue.rs` has its fair queue.
+//! While the worker threads keep up with their run queues, this module does nothing. When they do
+//! not, each connection needs a permit to be polled, and there is one permit for each worker. So
+//! requests wait in their sockets, and the tasks of the node itself find the run queue nearly
+//! empty. `scheduler.rs` decides who gets the next permit, and `queue.rs` has its fair queue.
 
 #[cfg(test)]
 mod admission_test;
@@ -36,17 +36,20 @@ use tokio::{
 
 use crate::{Party, Runtime, metrics::names};
 
-/// The node is saturated if no worker was idle for so many milliseconds, and a task has waited as long in a run queue.
+/// The node is saturated if no worker was idle for so many milliseconds, and a task has waited as
+/// long in a run queue.
 const BUSY_MILLIS: u64 = 40;
-/// When the run queue of a worker is full, Tokio moves so many tasks to its global queue, where they wait longer. A few
-/// tasks there are normal, because other threads wake tasks through that queue.
+/// When the run queue of a worker is full, Tokio moves so many tasks to its global queue, where
+/// they wait longer. A few tasks there are normal, because other threads wake tasks through that
+/// queue.
 const OVERFLOW_TASKS: usize = 128;
 /// How often a saturated node reviews its queues.
 const REVIEW_PERIOD: Duration = Duration::from_millis(250);
 /// Saturation ends after a period in which nobody has waited this long.
 const SHORT_DELAY: Duration = Duration::from_millis(10);
 
-/// The wait of [`TrafficClass::Bulk`] counts only up to this limit in the queue delay that is reported to the engine.
+/// The wait of [`TrafficClass::Bulk`] counts only up to this limit in the queue delay that is
+/// reported to the engine.
 const BULK_DELAY_LIMIT: Duration = Duration::from_secs(1);
 /// The [`TurnRequest::penalty`] of a new handshake. It is halved before each turn.
 const INITIAL_HANDSHAKE_PENALTY: Duration = Duration::from_millis(20);
@@ -61,8 +64,8 @@ pub enum TrafficClass {
     Serial,
     /// Connections with many requests, or a long one, in their socket.
     Bulk,
-    /// Accepting connections, TLS handshakes, and the first seconds of a connection, in which a returning client
-    /// registers again.
+    /// Accepting connections, TLS handshakes, and the first seconds of a connection, in which a
+    /// returning client registers again.
     Handshake,
 }
 
@@ -98,7 +101,8 @@ pub trait Job {
 struct HandshakeJob<'a, F> {
     party: Party,
     work: Pin<&'a mut F>,
-    /// Shrinks with each turn. Otherwise all handshakes of a burst would begin before one ends, and all would time out.
+    /// Shrinks with each turn. Otherwise all handshakes of a burst would begin before one ends, and
+    /// all would time out.
     penalty: Duration,
 }
 
@@ -111,12 +115,16 @@ impl<F: Future> Job for HandshakeJob<'_, F> {
 
     fn enqueue(&mut self) -> TurnRequest {
         self.penalty /= 2;
-        TurnRequest { class: TrafficClass::Handshake, party: self.party.clone(), penalty: self.penalty }
+        TurnRequest {
+            class: TrafficClass::Handshake,
+            party: self.party.clone(),
+            penalty: self.penalty,
+        }
     }
 }
 
-/// Records that a job can make progress. It is separate from the waker of the task, which the grant of a permit also
-/// wakes.
+/// Records that a job can make progress. It is separate from the waker of the task, which the grant
+/// of a permit also wakes.
 #[derive(Default)]
 struct JobWaker(Notify);
 
@@ -135,7 +143,8 @@ pub struct Admission {
     next_sample: AtomicU64,
     /// How often the workers had gone to sleep and woken up at the last sample.
     parks: AtomicU64,
-    /// A task that does nothing, started at the last sample with busy workers. It ends when it has passed the run queue.
+    /// A task that does nothing, started at the last sample with busy workers. It ends when it has
+    /// passed the run queue.
     marker: Mutex<Option<JoinHandle<()>>>,
     scheduler: Scheduler,
 }
@@ -155,26 +164,30 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Whether the node is saturated: its workers do not keep up with their run queues, so connections need a permit to be polled.
-    /// Only reads the flag, and does not sample the workers.
+    /// Whether the node is saturated: its workers do not keep up with their run queues, so
+    /// connections need a permit to be polled. Only reads the flag, and does not sample the
+    /// workers.
     pub fn is_saturated(&self) -> bool {
         self.is_saturated.load(Relaxed)
     }
 
-    /// Reports how long callers wait for a turn, and which parties use the most CPU time. `None` unless callers have
-    /// been waiting noticeably for several seconds.
+    /// Reports how long callers wait for a turn, and which parties use the most CPU time. `None`
+    /// unless callers have been waiting noticeably for several seconds.
     pub fn overload(&self) -> Option<OverloadReport> {
         self.scheduler.overload()
     }
 
-    /// Polls a job until it is done: freely while the node has idle time, and one permit at a time while it is
-    /// saturated. If this future is dropped, the same job can be run again.
+    /// Polls a job until it is done: freely while the node has idle time, and one permit at a time
+    /// while it is saturated. If this future is dropped, the same job can be run again.
     pub async fn run<J: Job>(&self, job: &mut J) -> J::Output {
         loop {
-            let freely =
-                poll_fn(
-                    |context| if self.detect_saturation() { Poll::Ready(None) } else { job.poll(context).map(Some) },
-                );
+            let freely = poll_fn(|context| {
+                if self.detect_saturation() {
+                    Poll::Ready(None)
+                } else {
+                    job.poll(context).map(Some)
+                }
+            });
             if let Some(output) = freely.await {
                 return output;
             }
@@ -185,10 +198,15 @@ impl Admission {
         }
     }
 
-    /// Runs `work`, which accepts connections or does a TLS handshake, under admission control. Its CPU time is charged
-    /// to `party`.
+    /// Runs `work`, which accepts connections or does a TLS handshake, under admission control. Its
+    /// CPU time is charged to `party`.
     pub async fn handshake<F: Future>(&self, party: Party, work: F) -> F::Output {
-        self.run(&mut HandshakeJob { party, work: pin!(work), penalty: INITIAL_HANDSHAKE_PENALTY }).await
+        self.run(&mut HandshakeJob {
+            party,
+            work: pin!(work),
+            penalty: INITIAL_HANDSHAKE_PENALTY,
+        })
+        .await
     }
 
     /// Charges CPU time that `party` has used outside a turn, so that its next turns come later.
@@ -196,8 +214,8 @@ impl Admission {
         self.scheduler.charge(class, party, cost);
     }
 
-    /// Polls a job once for each permit, and charges the CPU time to its party. Returns `None` if the saturation ends
-    /// before the job does.
+    /// Polls a job once for each permit, and charges the CPU time to its party. Returns `None` if
+    /// the saturation ends before the job does.
     async fn run_in_turns<J: Job>(&self, job: &mut J) -> Option<J::Output> {
         let woken = Arc::new(JobWaker::default());
         let waker = Waker::from(woken.clone());
@@ -228,17 +246,24 @@ impl Admission {
         None
     }
 
-    /// Returns whether the node is saturated. If a sample is due, first checks whether all workers have been busy since
-    /// the last sample, and whether tasks have to wait for them.
+    /// Returns whether the node is saturated. If a sample is due, first checks whether all workers
+    /// have been busy since the last sample, and whether tasks have to wait for them.
     ///
-    /// Connections call this themselves, because a separate task would wait behind them in the run queue.
+    /// Connections call this themselves, because a separate task would wait behind them in the run
+    /// queue.
     fn detect_saturation(&self) -> bool {
         let now = self.start.elapsed().as_millis() as u64;
         let due = self.next_sample.load(Relaxed);
-        if now >= due && self.next_sample.compare_exchange(due, now + BUSY_MILLIS, Relaxed, Relaxed).is_ok() {
+        if now >= due
+            && self
+                .next_sample
+                .compare_exchange(due, now + BUSY_MILLIS, Relaxed, Relaxed)
+                .is_ok()
+        {
             let workers = Handle::current().metrics();
             // The count of a worker is odd while it sleeps.
-            let mut counts = (0..workers.num_workers()).map(|worker| workers.worker_park_unpark_count(worker));
+            let mut counts =
+                (0..workers.num_workers()).map(|worker| workers.worker_park_unpark_count(worker));
             let parks = counts.clone().sum();
             if self.parks.swap(parks, Relaxed) == parks
                 && counts.all(|count| count % 2 == 0)
@@ -251,15 +276,18 @@ impl Admission {
         self.is_saturated()
     }
 
-    /// Whether the marker task of an earlier sample still waits in its run queue. If not, starts a new one.
+    /// Whether the marker task of an earlier sample still waits in its run queue. If not, starts a
+    /// new one.
     ///
-    /// Workers that are always busy may still keep up, for example with callers that wait for their answers. Turns would
-    /// then help nobody, and they add a quarter to the CPU time of a small request.
+    /// Workers that are always busy may still keep up, for example with callers that wait for their
+    /// answers. Turns would then help nobody, and they add a quarter to the CPU time of a small
+    /// request.
     fn is_run_queue_slow(&self) -> bool {
         let mut marker = self.marker.lock();
         let is_waiting = marker.as_ref().is_some_and(|marker| !marker.is_finished());
         if !is_waiting {
-            // A new task may run before all others. After it has yielded, it is the last in the queue.
+            // A new task may run before all others. After it has yielded, it is the last in the
+            // queue.
             *marker = Some(tokio::spawn(yield_now()));
         }
         is_waiting
@@ -267,13 +295,18 @@ impl Admission {
 }
 
 impl Runtime {
-    /// While the node is saturated, reports to the engine and the metrics how long callers wait, and ends the
-    /// saturation when the waits are short again. Never completes.
+    /// While the node is saturated, reports to the engine and the metrics how long callers wait,
+    /// and ends the saturation when the waits are short again. Never completes.
     pub async fn monitor_saturation(self: Arc<Self>) {
         let publish = |delay: Duration| {
             metrics::gauge!(names::QUEUE_DELAY).set(delay.as_secs_f64());
             // The long wait of a flood must not keep the dead instances of others listed.
-            let heartbeat_delay = self.admission.scheduler.small_request_delay().max(BULK_DELAY_LIMIT).min(delay);
+            let heartbeat_delay = self
+                .admission
+                .scheduler
+                .small_request_delay()
+                .max(BULK_DELAY_LIMIT)
+                .min(delay);
             let reply = self.handle(Input::QueueDelay(heartbeat_delay.as_millis() as u64));
             debug_assert!(reply.is_ok(), "the node never refuses `Input::QueueDelay`");
         };

@@ -1,4 +1,5 @@
-//! Start-time fair queuing (Goyal, Vin and Cheng 1996), for work whose cost is known only afterwards.
+//! Start-time fair queuing (Goyal, Vin and Cheng 1996), for work whose cost is known only
+//! afterwards.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -6,10 +7,11 @@ use std::{
     time::Duration,
 };
 
-/// A queue for each key. The key that has used the least time goes next. An idle key saves up no credit.
+/// A queue for each key. The key that has used the least time goes next. An idle key saves up no
+/// credit.
 ///
-/// The items of one key are ordered as in weighted fair queuing: an item with a `penalty` goes behind those that come
-/// later, until the others have got that much time each.
+/// The items of one key are ordered as in weighted fair queuing: an item with a `penalty` goes
+/// behind those that come later, until the others have got that much time each.
 pub(super) struct FlowQueue<K, T> {
     flows: HashMap<K, Flow<T>>,
     /// The keys with waiting items, by their tags.
@@ -30,12 +32,18 @@ struct Flow<T> {
 
 impl<K, T> Default for FlowQueue<K, T> {
     fn default() -> Self {
-        Self { flows: HashMap::new(), order: BTreeMap::new(), virtual_time: Duration::ZERO, last_number: 0 }
+        Self {
+            flows: HashMap::new(),
+            order: BTreeMap::new(),
+            virtual_time: Duration::ZERO,
+            last_number: 0,
+        }
     }
 }
 
 impl<K: Clone + Eq + Hash, T> FlowQueue<K, T> {
-    /// Queues an item under `key`. The larger its `penalty`, the more later items of the same key may overtake it.
+    /// Queues an item under `key`. The larger its `penalty`, the more later items of the same key
+    /// may overtake it.
     pub(super) fn push(&mut self, key: K, penalty: Duration, item: T) {
         let flow = self.flows.entry(key.clone()).or_insert(Flow {
             tag: StartTag::default(),
@@ -47,10 +55,12 @@ impl<K: Clone + Eq + Hash, T> FlowQueue<K, T> {
             flow.tag = (flow.tag.0.max(self.virtual_time), self.last_number);
             self.order.insert(flow.tag, key);
         }
-        flow.waiting.insert((flow.virtual_time + penalty, self.last_number), item);
+        flow.waiting
+            .insert((flow.virtual_time + penalty, self.last_number), item);
     }
 
-    /// Takes the next item of the key that has used the least time. Returns `None` if nothing waits.
+    /// Takes the next item of the key that has used the least time. Returns `None` if nothing
+    /// waits.
     pub(super) fn pop(&mut self) -> Option<T> {
         let first = self.order.first_entry()?;
         let flow = self.flows.get_mut(first.get())?;
@@ -61,12 +71,14 @@ impl<K: Clone + Eq + Hash, T> FlowQueue<K, T> {
         flow.waiting.pop_first().map(|(_, item)| item)
     }
 
-    /// Adds the `cost` of a finished item to the time that `key` has used, which moves the key back in the order. Also
-    /// advances the virtual time at which new keys start.
+    /// Adds the `cost` of a finished item to the time that `key` has used, which moves the key back
+    /// in the order. Also advances the virtual time at which new keys start.
     pub(super) fn charge(&mut self, key: &K, cost: Duration) {
         // Without this, ever new keys would stay ahead of all that were served once.
         self.virtual_time += cost / self.flows.len().max(1) as u32;
-        let Some(flow) = self.flows.get_mut(key) else { return };
+        let Some(flow) = self.flows.get_mut(key) else {
+            return;
+        };
         let waiting = self.order.remove(&flow.tag);
         flow.tag.0 += cost;
         flow.virtual_time += cost / flow.waiting.len().max(1) as u32;
@@ -75,7 +87,8 @@ impl<K: Clone + Eq + Hash, T> FlowQueue<K, T> {
         }
     }
 
-    /// Forgets the keys without waiting items, to bound the memory. Returns all items that still wait.
+    /// Forgets the keys without waiting items, to bound the memory. Returns all items that still
+    /// wait.
     pub(super) fn prune(&mut self) -> impl Iterator<Item = &T> {
         self.flows.retain(|_, flow| !flow.waiting.is_empty());
         self.flows.values().flat_map(|flow| flow.waiting.values())

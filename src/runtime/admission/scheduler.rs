@@ -1,5 +1,5 @@
-//! Hands out the permits of a saturated node: fairly between classes, then between parties, then between their
-//! connections.
+//! Hands out the permits of a saturated node: fairly between classes, then between parties, then
+//! between their connections.
 
 use std::{cmp::Reverse, collections::HashMap, time::Duration};
 
@@ -12,7 +12,8 @@ use crate::Party;
 
 /// [`TrafficClass::Quiet`] gets so many times the share of each other class.
 const QUIET_WEIGHT: u32 = 4;
-/// After so much CPU time for callers, a worker looks at its sockets and timers, and runs all other tasks.
+/// After so much CPU time for callers, a worker looks at its sockets and timers, and runs all other
+/// tasks.
 const TIME_SLICE: Duration = Duration::from_micros(500);
 /// Overload is reported after so many more reviews with a noticeable delay than without.
 const OVERLOADED_REVIEWS: u32 = 12;
@@ -24,8 +25,8 @@ const HEAVIEST: usize = 3;
 pub struct OverloadReport {
     /// The longest recent wait for a turn.
     pub delay: Duration,
-    /// The parties that have used the most CPU time in the last seconds, each with its share from 0 to 1. The heaviest
-    /// is first.
+    /// The parties that have used the most CPU time in the last seconds, each with its share from 0
+    /// to 1. The heaviest is first.
     pub heaviest: Vec<(Party, f64)>,
 }
 
@@ -43,7 +44,8 @@ struct SchedulerState {
     longest_waits: [Duration; TrafficClass::COUNT],
     /// The longest wait that the last review found.
     delay: Duration,
-    /// The longest wait that the last review found in the classes other than [`TrafficClass::Bulk`].
+    /// The longest wait that the last review found in the classes other than
+    /// [`TrafficClass::Bulk`].
     small_request_delay: Duration,
     overloaded_reviews: u32,
     /// The recent CPU time of each party. It decays by a sixteenth with each review.
@@ -65,11 +67,23 @@ pub(super) struct WorkerPermit<'a> {
 }
 
 impl Scheduler {
-    /// Waits in the fair queue for one of the permits, of which there is one per worker thread. Cancel safe: dropping
-    /// the future loses no permit.
-    pub(super) async fn acquire(&self, TurnRequest { class, party, penalty }: TurnRequest) -> WorkerPermit<'_> {
+    /// Waits in the fair queue for one of the permits, of which there is one per worker thread.
+    /// Cancel safe: dropping the future loses no permit.
+    pub(super) async fn acquire(
+        &self,
+        TurnRequest {
+            class,
+            party,
+            penalty,
+        }: TurnRequest,
+    ) -> WorkerPermit<'_> {
         let granted = self.0.lock().enqueue(class, &party, penalty);
-        let mut permit = WorkerPermit { scheduler: self, class, party, granted };
+        let mut permit = WorkerPermit {
+            scheduler: self,
+            class,
+            party,
+            granted,
+        };
         if let Some(granted) = &mut permit.granted {
             granted.await.expect("each waiter is granted a permit");
         }
@@ -82,8 +96,8 @@ impl Scheduler {
         self.0.lock().charge(class, party, cost);
     }
 
-    /// Ends a measuring period, and updates the statistics for overload reports. Returns the longest wait for a permit
-    /// since the last call, including waits that have not ended yet.
+    /// Ends a measuring period, and updates the statistics for overload reports. Returns the
+    /// longest wait for a permit since the last call, including waits that have not ended yet.
     pub(super) fn review(&self) -> Duration {
         let state = &mut *self.0.lock();
         let mut waits = std::mem::take(&mut state.longest_waits);
@@ -114,42 +128,67 @@ impl Scheduler {
         self.0.lock().small_request_delay
     }
 
-    /// Reports the current delay and the parties that use the most CPU time. Returns `None` unless the delay has been
-    /// noticeable for several seconds.
+    /// Reports the current delay and the parties that use the most CPU time. Returns `None` unless
+    /// the delay has been noticeable for several seconds.
     pub(super) fn overload(&self) -> Option<OverloadReport> {
         let state = self.0.lock();
         (state.overloaded_reviews >= OVERLOADED_REVIEWS).then(|| {
             let mut all = Vec::from_iter(&state.usage);
             let total = state.usage.values().sum();
             all.sort_unstable_by_key(|(_, used)| Reverse(**used));
-            let shares = all.into_iter().map(|(party, used)| (party.clone(), used.div_duration_f64(total)));
-            OverloadReport { delay: state.delay, heaviest: shares.take(HEAVIEST).collect() }
+            let shares = all
+                .into_iter()
+                .map(|(party, used)| (party.clone(), used.div_duration_f64(total)));
+            OverloadReport {
+                delay: state.delay,
+                heaviest: shares.take(HEAVIEST).collect(),
+            }
         })
     }
 }
 
 impl SchedulerState {
-    /// Takes a free permit and returns `None`. If all permits are in use, queues the caller and returns a channel that
-    /// signals the grant.
-    fn enqueue(&mut self, class: TrafficClass, party: &Party, penalty: Duration) -> Option<oneshot::Receiver<()>> {
+    /// Takes a free permit and returns `None`. If all permits are in use, queues the caller and
+    /// returns a channel that signals the grant.
+    fn enqueue(
+        &mut self,
+        class: TrafficClass,
+        party: &Party,
+        penalty: Duration,
+    ) -> Option<oneshot::Receiver<()>> {
         if self.permits_in_use < Handle::current().metrics().num_workers() {
             self.permits_in_use += 1;
             return None;
         }
         let (grant, granted) = oneshot::channel();
         self.classes.push(class, Duration::ZERO, class);
-        self.parties[class as usize].push(party.clone(), penalty, Waiter { since: Instant::now(), grant });
+        self.parties[class as usize].push(
+            party.clone(),
+            penalty,
+            Waiter {
+                since: Instant::now(),
+                grant,
+            },
+        );
         Some(granted)
     }
 
     /// Adds `cost` to the CPU time of a class and a party, which moves both back in their queues.
     fn charge(&mut self, class: TrafficClass, party: &Party, cost: Duration) {
-        self.classes.charge(&class, if class == TrafficClass::Quiet { cost / QUIET_WEIGHT } else { cost });
+        self.classes.charge(
+            &class,
+            if class == TrafficClass::Quiet {
+                cost / QUIET_WEIGHT
+            } else {
+                cost
+            },
+        );
         self.parties[class as usize].charge(party, cost);
         *self.usage.entry(party.clone()).or_default() += cost;
     }
 
-    /// Passes a returned permit to the next waiter that has not given up, or frees it if nobody waits.
+    /// Passes a returned permit to the next waiter that has not given up, or frees it if nobody
+    /// waits.
     fn release(&mut self) {
         while let Some(class) = self.classes.pop()
             && let Some(waiter) = self.parties[class as usize].pop()
@@ -165,23 +204,32 @@ impl SchedulerState {
 }
 
 impl WorkerPermit<'_> {
-    /// Charges the CPU time of a turn to the permit's class and party. Returns whether the time slice is used up. The
-    /// holder must then yield before it drops the permit, so that the node's own tasks, sockets and timers get time.
+    /// Charges the CPU time of a turn to the permit's class and party. Returns whether the time
+    /// slice is used up. The holder must then yield before it drops the permit, so that the node's
+    /// own tasks, sockets and timers get time.
     pub(super) fn charge(&self, cost: Duration) -> bool {
         let mut state = self.scheduler.0.lock();
         state.charge(self.class, &self.party, cost);
         let used = state.used_of_slice + cost;
-        state.used_of_slice = if used < TIME_SLICE { used } else { Duration::ZERO };
+        state.used_of_slice = if used < TIME_SLICE {
+            used
+        } else {
+            Duration::ZERO
+        };
         used >= TIME_SLICE
     }
 }
 
 impl Drop for WorkerPermit<'_> {
     fn drop(&mut self) {
-        // Lock first. Otherwise a permit could be granted after `try_recv` but before the receiver is dropped, and be
-        // lost.
+        // Lock first. Otherwise a permit could be granted after `try_recv` but before the receiver
+        // is dropped, and be lost.
         let mut state = self.scheduler.0.lock();
-        if self.granted.take().is_none_or(|mut granted| granted.try_recv().is_ok()) {
+        if self
+            .granted
+            .take()
+            .is_none_or(|mut granted| granted.try_recv().is_ok())
+        {
             state.release();
         }
     }
@@ -201,17 +249,30 @@ mod tests {
     }
 
     fn request(class: TrafficClass, name: &str) -> TurnRequest {
-        TurnRequest { class, party: user(name), penalty: Duration::ZERO }
+        TurnRequest {
+            class,
+            party: user(name),
+            penalty: Duration::ZERO,
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn quiet_connections_and_other_users_overtake_a_flood() {
         let scheduler = Scheduler::default();
         let first = scheduler.acquire(request(Bulk, "flood")).await;
-        let all = [vec![(Bulk, "flood"); 100], vec![(Bulk, "other"), (Quiet, "flood")]].concat();
-        let mut waiting =
-            FuturesUnordered::from_iter(all.into_iter().map(|(class, name)| scheduler.acquire(request(class, name))));
-        assert!(waiting.next().now_or_never().is_none(), "the only worker is in use");
+        let all = [
+            vec![(Bulk, "flood"); 100],
+            vec![(Bulk, "other"), (Quiet, "flood")],
+        ]
+        .concat();
+        let mut waiting = FuturesUnordered::from_iter(
+            all.into_iter()
+                .map(|(class, name)| scheduler.acquire(request(class, name))),
+        );
+        assert!(
+            waiting.next().now_or_never().is_none(),
+            "the only worker is in use"
+        );
         drop(first);
         let mut order = Vec::new();
         while let Some(permit) = waiting.next().await {
@@ -221,7 +282,10 @@ mod tests {
             scheduler.review();
         }
         assert_eq!(order[1..3], [(Quiet, user("flood")), (Bulk, user("other"))]);
-        assert_eq!(scheduler.overload().expect("overloaded").heaviest[0].0, user("flood"));
+        assert_eq!(
+            scheduler.overload().expect("overloaded").heaviest[0].0,
+            user("flood")
+        );
         assert_eq!(scheduler.review(), Duration::ZERO);
         assert!(scheduler.overload().is_none());
     }
@@ -243,7 +307,9 @@ mod tests {
         let scheduler = Scheduler::default();
         let acquire = || scheduler.acquire(request(Bulk, "a")).boxed();
         let (first, mut granted_too_late) = (acquire().await, acquire());
-        assert!(acquire().now_or_never().is_none() && (&mut granted_too_late).now_or_never().is_none());
+        assert!(
+            acquire().now_or_never().is_none() && (&mut granted_too_late).now_or_never().is_none()
+        );
         drop((first, granted_too_late));
         let next = acquire().now_or_never();
         assert!(next.is_some() && acquire().now_or_never().is_none());

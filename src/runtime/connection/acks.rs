@@ -1,7 +1,8 @@
 //! Collects the acks of pushes, so that the engine gets many of them in one hold of its lock.
 //!
-//! A push to a thousand subscribers is answered by a thousand acks. If each took the node's lock, the threads that read
-//! them would mostly wait for each other. Nobody waits for the result of an ack, so it can be a moment late.
+//! A push to a thousand subscribers is answered by a thousand acks. If each took the node's lock,
+//! the threads that read them would mostly wait for each other. Nobody waits for the result of an
+//! ack, so it can be a moment late.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,9 +13,11 @@ use tokio::sync::Notify;
 
 use crate::{Runtime, metrics::Metrics};
 
-/// How long the first ack of a batch waits for more. That is short beside the 100 ms between two pushes of a service.
+/// How long the first ack of a batch waits for more. That is short beside the 100 ms between two
+/// pushes of a service.
 const LINGER: Duration = Duration::from_millis(2);
-/// A batch of so many acks is passed on at once. This bounds the queue, and the time for which it holds the lock.
+/// A batch of so many acks is passed on at once. This bounds the queue, and the time for which it
+/// holds the lock.
 const BATCH: usize = 64;
 
 /// The acks that the engine has not got yet.
@@ -29,10 +32,16 @@ pub(super) struct AckQueue {
 
 impl AckQueue {
     pub(super) fn new(runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> Self {
-        Self { runtime, metrics, waiting: Mutex::default(), begun: Notify::new() }
+        Self {
+            runtime,
+            metrics,
+            waiting: Mutex::default(),
+            begun: Notify::new(),
+        }
     }
 
-    /// Queues an ack that arrived at `now`. If that fills the batch, the calling thread passes it to the engine.
+    /// Queues an ack that arrived at `now`. If that fills the batch, the calling thread passes it
+    /// to the engine.
     pub(super) fn add(&self, now: Tick, ack: Input) {
         let mut waiting = self.waiting.lock();
         waiting.push((now, ack));
@@ -45,18 +54,25 @@ impl AckQueue {
         }
     }
 
-    /// Passes all waiting acks to the engine, and records the delays of their pushes in the metrics.
+    /// Passes all waiting acks to the engine, and records the delays of their pushes in the
+    /// metrics.
     pub(super) fn flush(&self) {
         if self.waiting.lock().is_empty() {
             return;
         }
         let delays = self.runtime.with_node(|node, now| {
-            // Taken under the node's lock. Otherwise a disconnect could overtake acks that another thread has taken.
+            // Taken under the node's lock. Otherwise a disconnect could overtake acks that another
+            // thread has taken.
             let batch = std::mem::take(&mut *self.waiting.lock());
-            let delays = batch.into_iter().filter_map(|(arrived, ack)| match node.handle(now, ack) {
-                Ok(Reply::Acked(Some(delay))) => Some(delay.saturating_sub(now.tick.since(arrived))),
-                _ => None,
-            });
+            let delays =
+                batch
+                    .into_iter()
+                    .filter_map(|(arrived, ack)| match node.handle(now, ack) {
+                        Ok(Reply::Acked(Some(delay))) => {
+                            Some(delay.saturating_sub(now.tick.since(arrived)))
+                        }
+                        _ => None,
+                    });
             delays.collect::<Vec<_>>()
         });
         for delay in delays {

@@ -1,8 +1,8 @@
 //! Limits the memory for requests and responses, per connection and for all connections together.
 //!
-//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A response releases its
-//! memory when the transport has taken all of it. Short messages reserve nothing, unless many on one connection are
-//! unfinished.
+//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A
+//! response releases its memory when the transport has taken all of it. Short messages reserve
+//! nothing, unless many on one connection are unfinished.
 
 use std::{
     pin::Pin,
@@ -26,9 +26,11 @@ use crate::{Party, Quota, Share, metrics::names};
 const SHORT_MESSAGE_BYTES: usize = 16 * 1024;
 /// So many messages and streams of a connection may be unfinished without a reservation.
 const MAX_UNFINISHED: usize = 16;
-/// All callers without a login together get this fraction of the limit of the node, in addition to it.
+/// All callers without a login together get this fraction of the limit of the node, in addition to
+/// it.
 const ANONYMOUS_FRACTION: usize = 16;
-/// A response is given to the transport in pieces of this size, and releases its memory after the last one.
+/// A response is given to the transport in pieces of this size, and releases its memory after the
+/// last one.
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// There is not enough memory or time left for a message.
@@ -36,16 +38,21 @@ const PIECE_BYTES: usize = 64 * 1024;
 pub enum BudgetError {
     /// The connection has reached its limit.
     #[error(
-        "this connection has reached its limit of {0} bytes of requests and responses in progress; try again later"
+        "this connection has reached its limit of {0} bytes of requests and responses in \
+         progress; try again later"
     )]
     Connection(usize),
     /// The caller has its whole share of the limit of the node.
     #[error(
-        "this caller has used up its share of the node's {0} bytes for requests and responses in progress; try again later"
+        "this caller has used up its share of the node's {0} bytes for requests and responses in \
+         progress; try again later"
     )]
     Node(usize),
     /// The node is saturated, and the connection sends more than its share.
-    #[error("the node is overloaded, and this connection sends more requests than its share; try again later")]
+    #[error(
+        "the node is overloaded, and this connection sends more requests than its share; try \
+         again later"
+    )]
     Backlog,
 }
 
@@ -79,18 +86,25 @@ impl Drop for ReservedBytes {
 }
 
 impl Budget {
-    /// Creates the budget from the limits in bytes for each `connection` and for the whole `node`. Callers that have
-    /// not logged in share a small separate quota, so they cannot use up the memory of the others.
+    /// Creates the budget from the limits in bytes for each `connection` and for the whole `node`.
+    /// Callers that have not logged in share a small separate quota, so they cannot use up the
+    /// memory of the others.
     pub(super) fn new(connection: usize, node: usize) -> Self {
-        Self { connection, node, trusted: Quota::new(node), anonymous: Quota::new(node / ANONYMOUS_FRACTION) }
+        Self {
+            connection,
+            node,
+            trusted: Quota::new(node),
+            anonymous: Quota::new(node / ANONYMOUS_FRACTION),
+        }
     }
 
-    /// Grows a reservation to a total of `bytes`, within the limits of the connection and of the party. `connection`
-    /// counts the reserved bytes of the connection. Messages up to [`SHORT_MESSAGE_BYTES`] reserve nothing and always
-    /// pass. After an error the reservation is empty.
+    /// Grows a reservation to a total of `bytes`, within the limits of the connection and of the
+    /// party. `connection` counts the reserved bytes of the connection. Messages up to
+    /// [`SHORT_MESSAGE_BYTES`] reserve nothing and always pass. After an error the reservation is
+    /// empty.
     ///
-    /// A message that is larger than a limit reserves the whole limit, so it passes only while no other message is in
-    /// progress.
+    /// A message that is larger than a limit reserves the whole limit, so it passes only while no
+    /// other message is in progress.
     pub(super) fn grow(
         &self,
         reservation: &mut Reservation,
@@ -107,9 +121,18 @@ impl Budget {
         };
         let mut reserved = reservation.0.take().unwrap_or_else(|| {
             let party = party();
-            let quota = if matches!(party, Party::Anonymous(_)) { &self.anonymous } else { &self.trusted };
+            let quota = if matches!(party, Party::Anonymous(_)) {
+                &self.anonymous
+            } else {
+                &self.trusted
+            };
             let share = quota.take(party, 0).expect("nothing is always available");
-            ReservedBytes { share, limit: quota.limit(0), connection: connection.clone(), bytes: 0 }
+            ReservedBytes {
+                share,
+                limit: quota.limit(0),
+                connection: connection.clone(),
+                bytes: 0,
+            }
         });
         let more = bytes.min(self.connection).saturating_sub(reserved.bytes);
         reserved.bytes += more;
@@ -129,15 +152,21 @@ impl Budget {
 pub struct ReadGuard(Arc<()>);
 
 impl ReadGuard {
-    /// Whether the connection has more unfinished messages and streams than a well-behaved client needs.
+    /// Whether the connection has more unfinished messages and streams than a well-behaved client
+    /// needs.
     pub fn is_excessive(&self) -> bool {
         Arc::strong_count(&self.0) > MAX_UNFINISHED
     }
 
-    /// The bytes to reserve for a message before any of it has arrived. That is 0 unless the connection has too many
-    /// unfinished messages, which would otherwise take memory outside of any budget.
+    /// The bytes to reserve for a message before any of it has arrived. That is 0 unless the
+    /// connection has too many unfinished messages, which would otherwise take memory outside of
+    /// any budget.
     pub fn deposit(&self) -> usize {
-        if self.is_excessive() { SHORT_MESSAGE_BYTES + 1 } else { 0 }
+        if self.is_excessive() {
+            SHORT_MESSAGE_BYTES + 1
+        } else {
+            0
+        }
     }
 }
 
@@ -147,8 +176,8 @@ impl Reservation {
         self.0.is_none()
     }
 
-    /// Moves the reservation into the body of `response`, so that its memory counts against the budget until the
-    /// transport has taken the whole body, or has dropped it.
+    /// Moves the reservation into the body of `response`, so that its memory counts against the
+    /// budget until the transport has taken the whole body, or has dropped it.
     pub fn hold<B>(self, response: Response<B>) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
@@ -157,7 +186,13 @@ impl Reservation {
         if self.is_empty() {
             return response.map(Body::new);
         }
-        response.map(|body| Body::new(ReservedBody { body: Body::new(body), rest: Bytes::new(), _reserved: self }))
+        response.map(|body| {
+            Body::new(ReservedBody {
+                body: Body::new(body),
+                rest: Bytes::new(),
+                _reserved: self,
+            })
+        })
     }
 }
 
@@ -178,7 +213,9 @@ impl HttpBody for ReservedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         if self.rest.is_empty() {
-            let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else { return Poll::Ready(None) };
+            let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
+                return Poll::Ready(None);
+            };
             match frame.into_data() {
                 Ok(data) => self.rest = data,
                 Err(other) => return Poll::Ready(Some(Ok(other))),
@@ -212,19 +249,43 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
-    fn reserve(budget: &Budget, connection: &Arc<AtomicUsize>, bytes: usize) -> Result<Reservation, BudgetError> {
+    fn reserve(
+        budget: &Budget,
+        connection: &Arc<AtomicUsize>,
+        bytes: usize,
+    ) -> Result<Reservation, BudgetError> {
         let mut reservation = Reservation::default();
-        budget.grow(&mut reservation, connection, || Party::User("ann".into()), bytes).map(|()| reservation)
+        budget
+            .grow(
+                &mut reservation,
+                connection,
+                || Party::User("ann".into()),
+                bytes,
+            )
+            .map(|()| reservation)
     }
 
     #[test]
     fn a_reservation_is_released_and_a_refused_message_reserves_nothing() {
-        let (one, other, budget) = (Arc::default(), Arc::default(), Budget::new(2 * MIB, 4 * MIB));
+        let (one, other, budget) = (
+            Arc::default(),
+            Arc::default(),
+            Budget::new(2 * MIB, 4 * MIB),
+        );
         let first = reserve(&budget, &one, 2 * MIB).expect("free");
-        assert_eq!(reserve(&budget, &one, MIB).map(drop), Err(BudgetError::Connection(2 * MIB)));
-        assert_eq!(reserve(&budget, &other, 2 * MIB).map(drop), Err(BudgetError::Node(4 * MIB)));
+        assert_eq!(
+            reserve(&budget, &one, MIB).map(drop),
+            Err(BudgetError::Connection(2 * MIB))
+        );
+        assert_eq!(
+            reserve(&budget, &other, 2 * MIB).map(drop),
+            Err(BudgetError::Node(4 * MIB))
+        );
         reserve(&budget, &other, MIB).expect("a refused message reserves nothing");
-        assert!(reserve(&budget, &one, SHORT_MESSAGE_BYTES).is_ok(), "short messages reserve nothing");
+        assert!(
+            reserve(&budget, &one, SHORT_MESSAGE_BYTES).is_ok(),
+            "short messages reserve nothing"
+        );
         drop(first);
         reserve(&budget, &one, 9 * MIB).expect("a message larger than the budget passes alone");
         assert_eq!((one.load(Relaxed), other.load(Relaxed)), (0, 0));
@@ -234,12 +295,21 @@ mod tests {
     async fn a_response_keeps_its_reservation_until_it_is_sent() {
         let connection = Arc::default();
         let reserved = reserve(&Budget::new(MIB, MIB), &connection, MIB).expect("free");
-        let mut body = reserved.hold(Response::new(Body::from(vec![7; MIB]))).into_body();
+        let mut body = reserved
+            .hold(Response::new(Body::from(vec![7; MIB])))
+            .into_body();
         assert_eq!(body.size_hint().exact(), Some(MIB as u64));
         let mut taken = 0;
         while taken < MIB {
             assert_eq!(connection.load(Relaxed), MIB, "after {taken} bytes");
-            taken += body.frame().await.expect("more").expect("bytes").into_data().expect("bytes").len();
+            taken += body
+                .frame()
+                .await
+                .expect("more")
+                .expect("bytes")
+                .into_data()
+                .expect("bytes")
+                .len();
         }
         assert!(body.is_end_stream());
         drop(body);

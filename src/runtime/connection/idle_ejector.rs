@@ -1,7 +1,8 @@
-//! Expels idle connections: sends them a client detection request, and closes those that stay silent (Nacos
-//! `NacosRuntimeConnectionEjector`).
+//! Expels idle connections: sends them a client detection request, and closes those that stay
+//! silent (Nacos `NacosRuntimeConnectionEjector`).
 //!
-//! Only a connection's own responses count. Nacos may close a connection although its client responded.
+//! Only a connection's own responses count. Nacos may close a connection although its client
+//! responded.
 
 use roster_model::{Millis, Tick};
 
@@ -29,10 +30,15 @@ pub(super) enum IdleAction {
     Close,
 }
 
-/// Decides whether to leave a connection alone, send it a detection request, wait for the answer, or close it. Its
-/// client last sent something at `last_active`, and last got a detection request at `detected`. Any message since that
-/// request counts as the answer.
-pub(super) fn idle_action(now: Tick, last_active: Tick, detected: Option<Tick>, times: &Liveness) -> IdleAction {
+/// Decides whether to leave a connection alone, send it a detection request, wait for the answer,
+/// or close it. Its client last sent something at `last_active`, and last got a detection request
+/// at `detected`. Any message since that request counts as the answer.
+pub(super) fn idle_action(
+    now: Tick,
+    last_active: Tick,
+    detected: Option<Tick>,
+    times: &Liveness,
+) -> IdleAction {
     match detected.filter(|detected| last_active < *detected) {
         Some(detected) if now >= detected + times.detection_timeout => IdleAction::Close,
         Some(detected) => IdleAction::Wait(detected + times.detection_timeout),
@@ -45,19 +51,38 @@ pub(super) fn idle_action(now: Tick, last_active: Tick, detected: Option<Tick>, 
 mod tests {
     use super::*;
 
-    const TIMES: Liveness = Liveness { scan: 3_000, idle: 20_000, detection_timeout: 5_000 };
+    const TIMES: Liveness = Liveness {
+        scan: 3_000,
+        idle: 20_000,
+        detection_timeout: 5_000,
+    };
 
     #[test]
     fn a_silent_client_is_probed_and_then_closed() {
-        assert_eq!(idle_action(Tick(19_999), Tick(0), None, &TIMES), IdleAction::Alive);
-        assert_eq!(idle_action(Tick(20_000), Tick(0), None, &TIMES), IdleAction::Detect);
-        assert_eq!(idle_action(Tick(24_999), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Wait(Tick(25_000)));
-        assert_eq!(idle_action(Tick(25_000), Tick(0), Some(Tick(20_000)), &TIMES), IdleAction::Close);
+        assert_eq!(
+            idle_action(Tick(19_999), Tick(0), None, &TIMES),
+            IdleAction::Alive
+        );
+        assert_eq!(
+            idle_action(Tick(20_000), Tick(0), None, &TIMES),
+            IdleAction::Detect
+        );
+        assert_eq!(
+            idle_action(Tick(24_999), Tick(0), Some(Tick(20_000)), &TIMES),
+            IdleAction::Wait(Tick(25_000))
+        );
+        assert_eq!(
+            idle_action(Tick(25_000), Tick(0), Some(Tick(20_000)), &TIMES),
+            IdleAction::Close
+        );
     }
 
     #[test]
     fn any_sign_of_life_after_the_probe_counts() {
-        assert_eq!(idle_action(Tick(60_000), Tick(55_000), Some(Tick(20_000)), &TIMES), IdleAction::Alive);
+        assert_eq!(
+            idle_action(Tick(60_000), Tick(55_000), Some(Tick(20_000)), &TIMES),
+            IdleAction::Alive
+        );
         assert_eq!(
             idle_action(Tick(25_000), Tick(20_000), Some(Tick(20_000)), &TIMES),
             IdleAction::Alive,

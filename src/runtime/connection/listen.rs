@@ -5,10 +5,14 @@ use std::{io, net::SocketAddr};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-/// Opens a TCP listener on `address`. Up to `backlog` connections wait until they are accepted. A restarted
-/// node can bind its port again at once.
+/// Opens a TCP listener on `address`. Up to `backlog` connections wait until they are accepted. A
+/// restarted node can bind its port again at once.
 pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM,
+        Some(Protocol::TCP),
+    )?;
     roster_platform::sockets::allow_rebinding(&socket)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;

@@ -1,5 +1,5 @@
-//! The load that one connection puts on a saturated node. It decides the class of the connection, and when its requests
-//! are refused.
+//! The load that one connection puts on a saturated node. It decides the class of the connection,
+//! and when its requests are refused.
 
 use std::time::Duration;
 
@@ -12,17 +12,19 @@ use crate::{Party, admission::TrafficClass};
 const SMALL_READ: usize = 4 * 1024;
 /// Limit for the bytes that one turn of [`TrafficClass::Bulk`] reads.
 const BULK_READ: usize = 48 * 1024;
-/// A quiet connection uses one part in so many of a core, averaged over `BUDGET_MILLIS`. That is a few dozen requests a
-/// second.
+/// A quiet connection uses one part in so many of a core, averaged over `BUDGET_MILLIS`. That is a
+/// few dozen requests a second.
 const BUDGET_RATIO: u32 = 1_000;
 const BUDGET_MILLIS: Millis = 5_000;
-/// For so long a new connection does not count as quiet. Each begins with a full budget, so the hundreds of connections
-/// that start a flood would otherwise hold up the quiet ones for seconds.
+/// For so long a new connection does not count as quiet. Each begins with a full budget, so the
+/// hundreds of connections that start a flood would otherwise hold up the quiet ones for seconds.
 const NEW_MILLIS: Millis = 10_000;
-/// Requests are refused when the backlog of their connection has lasted this long. SDKs give up after 3 s.
+/// Requests are refused when the backlog of their connection has lasted this long. SDKs give up
+/// after 3 s.
 const LATE_MILLIS: Millis = 2_000;
-/// Even then, so many are served in each turn. So a caller that waits for its answers is only slowed. A lower number
-/// would gain little, because most of the cost of a small request is in HTTP/2.
+/// Even then, so many are served in each turn. So a caller that waits for its answers is only
+/// slowed. A lower number would gain little, because most of the cost of a small request is in
+/// HTTP/2.
 const SERVED_WHEN_LATE: u32 = 32;
 /// The estimated CPU time for each byte of requests.
 const COST_PER_BYTE: Duration = Duration::from_nanos(100);
@@ -55,11 +57,14 @@ pub struct ConnectionLoad {
 impl ConnectionLoad {
     /// The load of a connection that was accepted at `now`.
     pub(super) fn new(now: Tick) -> Self {
-        Self { new_until: now + NEW_MILLIS, ..Self::default() }
+        Self {
+            new_until: now + NEW_MILLIS,
+            ..Self::default()
+        }
     }
 
-    /// Records that the connection begins to wait for a turn. Returns its traffic class, which depends on the `unread`
-    /// bytes in its socket, on its recent CPU time, and on its age.
+    /// Records that the connection begins to wait for a turn. Returns its traffic class, which
+    /// depends on the `unread` bytes in its socket, on its recent CPU time, and on its age.
     pub fn enqueue(&mut self, now: Tick, unread: usize) -> TrafficClass {
         self.backlog_since.get_or_insert(now);
         if unread > SMALL_READ {
@@ -73,23 +78,30 @@ impl ConnectionLoad {
         }
     }
 
-    /// The CPU time that the other connections of the same party may each use before this connection gets its turn. It
-    /// is the connection's recent CPU time plus the estimated cost of its `unread` bytes, so light connections go
-    /// first.
+    /// The CPU time that the other connections of the same party may each use before this
+    /// connection gets its turn. It is the connection's recent CPU time plus the estimated cost of
+    /// its `unread` bytes, so light connections go first.
     pub fn penalty(&self, now: Tick, unread: usize) -> Duration {
         let used = Duration::from_millis(self.refilled.since(now)) / BUDGET_RATIO;
         used + COST_PER_BYTE * unread.min(BULK_READ) as u32
     }
 
-    /// Starts a turn, and marks it as late if the backlog has lasted too long. Returns how many bytes the turn may
-    /// read.
+    /// Starts a turn, and marks it as late if the backlog has lasted too long. Returns how many
+    /// bytes the turn may read.
     ///
-    /// As in CoDel, the sign of overload is a queue that is never empty. Its length says little, because most of it is
-    /// in the client.
+    /// As in CoDel, the sign of overload is a queue that is never empty. Its length says little,
+    /// because most of it is in the client.
     pub fn begin_turn(&mut self, now: Tick, class: TrafficClass, unread: usize) -> usize {
         self.class = class;
-        let limit = if class == TrafficClass::Bulk { BULK_READ } else { SMALL_READ };
-        if self.backlog_since.is_some_and(|since| now.since(since) >= LATE_MILLIS) {
+        let limit = if class == TrafficClass::Bulk {
+            BULK_READ
+        } else {
+            SMALL_READ
+        };
+        if self
+            .backlog_since
+            .is_some_and(|since| now.since(since) >= LATE_MILLIS)
+        {
             self.served_when_late = Some(SERVED_WHEN_LATE);
             self.late_until = now + AFTER_STALL_MILLIS;
         }
@@ -97,8 +109,8 @@ impl ConnectionLoad {
         limit
     }
 
-    /// Ends a turn, and charges its CPU time to the connection's budget. If the turn was late, requests are no longer
-    /// shed.
+    /// Ends a turn, and charges its CPU time to the connection's budget. If the turn was late,
+    /// requests are no longer shed.
     pub fn end_turn(&mut self, now: Tick, cost: Duration) {
         self.charge(now, cost);
         self.served_when_late = None;
@@ -106,13 +118,13 @@ impl ConnectionLoad {
 
     /// Charges CPU time to the budget that decides whether the connection counts as quiet.
     pub fn charge(&mut self, now: Tick, cost: Duration) {
-        self.refilled =
-            (self.refilled.max(now) + (cost * BUDGET_RATIO).as_millis() as Millis).min(now + 2 * BUDGET_MILLIS);
+        self.refilled = (self.refilled.max(now) + (cost * BUDGET_RATIO).as_millis() as Millis)
+            .min(now + 2 * BUDGET_MILLIS);
         self.used += cost;
     }
 
-    /// Records that no input waits for a turn any more, because the node is no longer saturated. Also restarts the
-    /// count of registrations that `sheds_registration` uses.
+    /// Records that no input waits for a turn any more, because the node is no longer saturated.
+    /// Also restarts the count of registrations that `sheds_registration` uses.
     pub fn end_backlog(&mut self) {
         self.backlog_since = None;
         self.registrations = 0;
@@ -123,30 +135,34 @@ impl ConnectionLoad {
         self.backlog_since.is_some()
     }
 
-    /// Whether the current turn is late: the connection has had waiting input for at least `LATE_MILLIS`, so its client
-    /// may have given up. False outside of a turn.
+    /// Whether the current turn is late: the connection has had waiting input for at least
+    /// `LATE_MILLIS`, so its client may have given up. False outside of a turn.
     pub fn is_late(&self) -> bool {
         self.served_when_late.is_some()
     }
 
-    /// Whether this node has kept the connection waiting too long in the last seconds. A disconnect or a silence may
-    /// then be the fault of the node, not of the client.
+    /// Whether this node has kept the connection waiting too long in the last seconds. A disconnect
+    /// or a silence may then be the fault of the node, not of the client.
     pub(super) fn was_late(&self, now: Tick) -> bool {
         now < self.late_until
     }
 
-    /// Counts a query, and returns whether to refuse it to shed load. That happens only in a late turn, after its first
-    /// `SERVED_WHEN_LATE` requests.
+    /// Counts a query, and returns whether to refuse it to shed load. That happens only in a late
+    /// turn, after its first `SERVED_WHEN_LATE` requests.
     pub fn sheds_query(&mut self) -> bool {
-        self.served_when_late.as_mut().is_some_and(|left| std::mem::replace(left, left.saturating_sub(1)) == 0)
+        self.served_when_late
+            .as_mut()
+            .is_some_and(|left| std::mem::replace(left, left.saturating_sub(1)) == 0)
     }
 
-    /// Counts a registration, and returns whether to refuse it to shed load. The rule is that of [`Self::sheds_query`],
-    /// but applies only once the client has registered far more often than it has `publications`. So a client that
-    /// starts or reconnects is never refused.
+    /// Counts a registration, and returns whether to refuse it to shed load. The rule is that of
+    /// [`Self::sheds_query`], but applies only once the client has registered far more often than
+    /// it has `publications`. So a client that starts or reconnects is never refused.
     pub fn sheds_registration(&mut self, publications: impl FnOnce() -> usize) -> bool {
         self.registrations += 1;
-        self.served_when_late.is_some() && self.registrations > 2 * publications() + REPEATS && self.sheds_query()
+        self.served_when_late.is_some()
+            && self.registrations > 2 * publications() + REPEATS
+            && self.sheds_query()
     }
 }
 
@@ -165,7 +181,11 @@ mod tests {
         (0..200).for_each(|step| assert_eq!(turn(step * 500, 300, 100), TrafficClass::Quiet));
         assert_eq!(turn(100_000, 300, 900_000), TrafficClass::Quiet);
         assert_eq!(turn(101_000, 300, 0), TrafficClass::Serial);
-        assert_eq!(turn(105_000, 300, 0), TrafficClass::Quiet, "a debt is bounded");
+        assert_eq!(
+            turn(105_000, 300, 0),
+            TrafficClass::Quiet,
+            "a debt is bounded"
+        );
         assert_eq!(turn(105_000, 30_000, 0), TrafficClass::Bulk);
     }
 
@@ -173,20 +193,31 @@ mod tests {
     fn a_new_connection_is_not_quiet_yet() {
         let mut load = ConnectionLoad::new(Tick(1_000));
         assert_eq!(load.enqueue(Tick(2_000), 300), TrafficClass::Handshake);
-        assert_eq!(load.enqueue(Tick(1_000 + NEW_MILLIS), 300), TrafficClass::Quiet);
+        assert_eq!(
+            load.enqueue(Tick(1_000 + NEW_MILLIS), 300),
+            TrafficClass::Quiet
+        );
     }
 
     #[test]
     fn only_a_standing_backlog_is_shed() {
         let mut load = ConnectionLoad::default();
-        let refused =
-            [(0, 30_000), (1_200, 90_000), (2_400, 90_000), (3_600, 30_000), (4_800, 30_000)].map(|(now, unread)| {
-                let class = load.enqueue(Tick(now), unread);
-                load.begin_turn(Tick(now + 1_200), class, unread);
-                let refused = (0..SERVED_WHEN_LATE + 12).filter(|_| load.sheds_query()).count();
-                load.end_turn(Tick(now + 1_200), Duration::ZERO);
-                refused
-            });
+        let refused = [
+            (0, 30_000),
+            (1_200, 90_000),
+            (2_400, 90_000),
+            (3_600, 30_000),
+            (4_800, 30_000),
+        ]
+        .map(|(now, unread)| {
+            let class = load.enqueue(Tick(now), unread);
+            load.begin_turn(Tick(now + 1_200), class, unread);
+            let refused = (0..SERVED_WHEN_LATE + 12)
+                .filter(|_| load.sheds_query())
+                .count();
+            load.end_turn(Tick(now + 1_200), Duration::ZERO);
+            refused
+        });
         assert_eq!(refused, [0, 0, 12, 12, 0]);
     }
 
@@ -198,6 +229,9 @@ mod tests {
         assert!(!(0..500).any(|published| load.sheds_registration(|| published)));
         assert!((0..1_000).any(|_| load.sheds_registration(|| 500)));
         load.end_backlog();
-        assert!(!load.sheds_registration(|| 500), "an earlier overload is forgotten");
+        assert!(
+            !load.sheds_registration(|| 500),
+            "an earlier overload is forgotten"
+        );
     }
 }

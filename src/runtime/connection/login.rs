@@ -1,11 +1,12 @@
-//! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a change of
-//! permissions.
+//! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a
+//! change of permissions.
 
 use std::sync::Arc;
 
 use roster_engine::acl::{AccessRules, AccessTarget, OperationId, Session};
 
-/// The maximum number of refusals that are remembered of a connection. The client has to repeat all of them anyway.
+/// The maximum number of refusals that are remembered of a connection. The client has to repeat all
+/// of them anyway.
 const MAX_REFUSALS: usize = 16;
 
 /// The users of a connection, and what was refused to them.
@@ -17,22 +18,27 @@ pub struct ConnectionLogin {
     pub refused: Vec<(OperationId, AccessTarget)>,
     /// Whether the client listens to configs.
     pub listens: bool,
-    /// The rules at the first login, or at the last review. Earlier changes do not affect the connection.
+    /// The rules at the first login, or at the last review. Earlier changes do not affect the
+    /// connection.
     pub rules: Option<Arc<AccessRules>>,
 }
 
 impl ConnectionLogin {
-    /// Remembers the session of a request, so that the connection can be closed when that session is revoked. It
-    /// replaces an earlier session of the same user.
+    /// Remembers the session of a request, so that the connection can be closed when that session
+    /// is revoked. It replaces an earlier session of the same user.
     pub fn record(&mut self, session: &Session) {
-        match self.sessions.iter_mut().find(|known| known.user == session.user) {
+        match self
+            .sessions
+            .iter_mut()
+            .find(|known| known.user == session.user)
+        {
             Some(known) => known.clone_from(session),
             None => self.sessions.push(session.clone()),
         }
     }
 
-    /// Remembers a refused operation, so that the client can be made to repeat it when its user gets the permission.
-    /// Only the first 16 different ones are kept.
+    /// Remembers a refused operation, so that the client can be made to repeat it when its user
+    /// gets the permission. Only the first 16 different ones are kept.
     pub fn refuse(&mut self, operation: OperationId, target: AccessTarget) {
         let refused = (operation, target);
         if self.refused.len() < MAX_REFUSALS && !self.refused.contains(&refused) {

@@ -1,10 +1,10 @@
-//! The connections of clients: which clients are connected, which messages wait for them, and when they are
-//! disconnected.
+//! The connections of clients: which clients are connected, which messages wait for them, and when
+//! they are disconnected.
 //!
-//! - When a connection ends, the node is told exactly once, and the transport is closed. The SDKs for Go and Python
-//!   would not notice otherwise.
-//! - Memory is bounded: for pushes that wait for a slow client, and for requests and responses in progress. A client
-//!   that stays too slow is disconnected.
+//! - When a connection ends, the node is told exactly once, and the transport is closed. The SDKs
+//!   for Go and Python would not notice otherwise.
+//! - Memory is bounded: for pushes that wait for a slow client, and for requests and responses in
+//!   progress. A client that stays too slow is disconnected.
 //! - Nothing here waits for a client.
 
 mod acks;
@@ -48,12 +48,14 @@ pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;
 
-/// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may run into timeouts.
+/// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may
+/// run into timeouts.
 const RESET_MILLIS: Millis = 15_000;
 /// A client that has acknowledged nothing so long after its first push does not understand pushes.
 const FIRST_ACK_MILLIS: Millis = 10_000;
 
-/// One accepted transport (a TCP connection). It identifies the client: all calls on it come from the same client.
+/// One accepted transport (a TCP connection). It identifies the client: all calls on it come from
+/// the same client.
 #[derive(Debug)]
 pub struct Connection {
     id: ClientId,
@@ -61,10 +63,11 @@ pub struct Connection {
     local: SocketAddr,
     accepted: Tick,
     activity: ClientActivity,
-    /// Until this tick, the end of the connection is taken for the result of a `ConnectResetRequest`.
+    /// Until this tick, the end of the connection is taken for the result of a
+    /// `ConnectResetRequest`.
     reset_until: AtomicU64,
-    /// The tick by which the client must have acknowledged a push: 0 before the first push, and the maximum after the
-    /// first ack.
+    /// The tick by which the client must have acknowledged a push: 0 before the first push, and the
+    /// maximum after the first ack.
     first_ack_due: AtomicU64,
     /// Tick when the last unanswered detection request was sent; 0 for none.
     detected: AtomicU64,
@@ -75,7 +78,8 @@ pub struct Connection {
     /// The client uses xDS or a native gRPC watch, so it will not send a set-up.
     discovery: AtomicBool,
     phase: Mutex<ConnectionPhase>,
-    /// Notified when `phase` changes, and when the client answers the detection request after a pause.
+    /// Notified when `phase` changes, and when the client answers the detection request after a
+    /// pause.
     changed: Notify,
     login: Mutex<ConnectionLogin>,
     load: Mutex<ConnectionLoad>,
@@ -110,23 +114,34 @@ impl Connection {
         self.peer
     }
 
-    /// Records that the client sent something. If that ends a long silence, a disconnect in the next seconds counts as
-    /// the result of a stalled network.
+    /// Records that the client sent something. If that ends a long silence, a disconnect in the
+    /// next seconds counts as the result of a stalled network.
     pub fn touch(&self, now: Tick) {
         self.activity.record_message(now);
     }
 
-    /// Infers why the client or its network ended the connection, which decides whether its instances get a lease: it
-    /// was told to move, this node stalled, or the path through a proxy broke. Otherwise returns `seen`, which is how
-    /// the stream ended. `dialed` is the `:authority` of that stream, which can reveal a proxy.
-    pub fn close_reason(&self, now: Tick, seen: CloseReason, dialed: Option<&Authority>) -> CloseReason {
-        let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return seen };
+    /// Infers why the client or its network ended the connection, which decides whether its
+    /// instances get a lease: it was told to move, this node stalled, or the path through a proxy
+    /// broke. Otherwise returns `seen`, which is how the stream ended. `dialed` is the `:authority`
+    /// of that stream, which can reveal a proxy.
+    pub fn close_reason(
+        &self,
+        now: Tick,
+        seen: CloseReason,
+        dialed: Option<&Authority>,
+    ) -> CloseReason {
+        let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else {
+            return seen;
+        };
         self.touch(now);
         if now.0 < self.reset_until.load(Ordering::Relaxed) {
             CloseReason::Moved
-        } else if self.load().was_late(now) || (self.activity.has_stalled(now) && client.sdk() != Sdk::Other) {
+        } else if self.load().was_late(now)
+            || (self.activity.has_stalled(now) && client.sdk() != Sdk::Other)
+        {
             CloseReason::Stalled
-        } else if seen == CloseReason::TransportBroke && !route::is_direct(self.peer, self.local, dialed, &client.host)
+        } else if seen == CloseReason::TransportBroke
+            && !route::is_direct(self.peer, self.local, dialed, &client.host)
         {
             CloseReason::ProxiedTransportBroke
         } else {
@@ -134,20 +149,23 @@ impl Connection {
         }
     }
 
-    /// What the client said about itself in its set-up, such as its SDK and address. `None` before the set-up and after
-    /// the close.
+    /// What the client said about itself in its set-up, such as its SDK and address. `None` before
+    /// the set-up and after the close.
     pub fn attributes(&self) -> Option<Attributes> {
-        let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return None };
+        let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else {
+            return None;
+        };
         Some(client.clone())
     }
 
-    /// Whether the client has never acknowledged a push with success, although its first push is at least
-    /// `FIRST_ACK_MILLIS` old. `roster doctor` reports such clients.
+    /// Whether the client has never acknowledged a push with success, although its first push is at
+    /// least `FIRST_ACK_MILLIS` old. `roster doctor` reports such clients.
     pub fn ignores_pushes(&self, now: Tick) -> bool {
         (1..=now.0).contains(&self.first_ack_due.load(Ordering::Relaxed))
     }
 
-    /// Marks the connection as HTTP/1.1. It is then closed when idle, instead of for lacking a gRPC set-up.
+    /// Marks the connection as HTTP/1.1. It is then closed when idle, instead of for lacking a gRPC
+    /// set-up.
     pub fn set_plain_http(&self) {
         self.plain_http.store(true, Ordering::Relaxed);
     }
@@ -157,38 +175,44 @@ impl Connection {
         self.plain_http.load(Ordering::Relaxed)
     }
 
-    /// Marks the connection as used for xDS or for a native gRPC watch, so that it is not closed for lacking a Nacos
-    /// set-up.
+    /// Marks the connection as used for xDS or for a native gRPC watch, so that it is not closed
+    /// for lacking a Nacos set-up.
     pub fn set_discovery(&self) {
         self.discovery.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the client has opened an xDS stream or a native gRPC watch on this connection. Such a client sends no
-    /// Nacos set-up.
+    /// Whether the client has opened an xDS stream or a native gRPC watch on this connection. Such
+    /// a client sends no Nacos set-up.
     pub fn is_discovery(&self) -> bool {
         self.discovery.load(Ordering::Relaxed)
     }
 
-    /// Whether the client's `ConnectionSetupRequest` was accepted, and the connection is not closed yet.
+    /// Whether the client's `ConnectionSetupRequest` was accepted, and the connection is not closed
+    /// yet.
     pub fn is_registered(&self) -> bool {
         matches!(*self.phase.lock(), ConnectionPhase::Registered { .. })
     }
 
-    /// The size of the largest gRPC message that the client accepts, in bytes. Unless the connection is set up, this is
-    /// the limit for an unknown SDK.
+    /// The size of the largest gRPC message that the client accepts, in bytes. Unless the
+    /// connection is set up, this is the limit for an unknown SDK.
     pub fn message_limit(&self) -> usize {
         match &*self.phase.lock() {
             ConnectionPhase::Registered { client, .. } => client.message_limit(),
-            ConnectionPhase::New | ConnectionPhase::Closed(_) => Attributes::default().message_limit(),
+            ConnectionPhase::New | ConnectionPhase::Closed(_) => {
+                Attributes::default().message_limit()
+            }
         }
     }
 
-    /// The compression that the client accepts on its stream of pushes. None unless the connection is set up.
+    /// The compression that the client accepts on its stream of pushes. None unless the connection
+    /// is set up.
     pub fn push_compression(&self) -> Compression {
-        self.outbound().map_or(Compression::None, |outbound| outbound.compression)
+        self.outbound()
+            .map_or(Compression::None, |outbound| outbound.compression)
     }
 
-    /// The SDK of the client with its version, such as `Nacos-Java-Client:v2.5.1`. Empty before the set-up.
+    /// The SDK of the client with its version, such as `Nacos-Java-Client:v2.5.1`. Empty before the
+    /// set-up.
     pub fn agent(&self) -> CompactString {
         match &*self.phase.lock() {
             ConnectionPhase::Registered { client, .. } => client.agent.clone(),
@@ -196,18 +220,26 @@ impl Connection {
         }
     }
 
-    /// The address and the tag that decide which gray releases of configs the client gets. As in Nacos, the address
-    /// that the client reports is preferred to that of its socket.
+    /// The address and the tag that decide which gray releases of configs the client gets. As in
+    /// Nacos, the address that the client reports is preferred to that of its socket.
     pub fn recipient(&self) -> Recipient {
         let (address, tag) = match &*self.phase.lock() {
             ConnectionPhase::Registered { client, tag, .. } => (client.host.clone(), tag.clone()),
             ConnectionPhase::New | ConnectionPhase::Closed(_) => Default::default(),
         };
-        Recipient { address: if address.is_empty() { self.id.host_port().0.into() } else { address }, tag }
+        Recipient {
+            address: if address.is_empty() {
+                self.id.host_port().0.into()
+            } else {
+                address
+            },
+            tag,
+        }
     }
 
-    /// Counts a message or a stream as unfinished, until the returned guard is dropped. The guard tells whether the
-    /// connection has too many unfinished ones, which would take memory outside of any budget.
+    /// Counts a message or a stream as unfinished, until the returned guard is dropped. The guard
+    /// tells whether the connection has too many unfinished ones, which would take memory outside
+    /// of any budget.
     pub fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
     }
@@ -217,16 +249,17 @@ impl Connection {
         self.load.lock()
     }
 
-    /// Locks the record of the users who have sent requests on this connection, and of what they were refused.
+    /// Locks the record of the users who have sent requests on this connection, and of what they
+    /// were refused.
     pub fn login(&self) -> MutexGuard<'_, ConnectionLogin> {
         self.login.lock()
     }
 
     /// Whether the connection is set up. Waits up to `timeout` if a set-up may still arrive.
     ///
-    /// The client sends the set-up on its stream and may send a request before the set-up has arrived. Nacos answers
-    /// such a request with error 301. After that, the Rust SDK waits a third of a second, and the C# SDK stays
-    /// unhealthy forever.
+    /// The client sends the set-up on its stream and may send a request before the set-up has
+    /// arrived. Nacos answers such a request with error 301. After that, the Rust SDK waits a third
+    /// of a second, and the C# SDK stays unhealthy forever.
     pub async fn wait_registered(&self, now: Tick, timeout: Duration) -> bool {
         let expected = || {
             let young = now.since(self.accepted) < timeout.as_millis() as u64;
@@ -249,11 +282,13 @@ impl Connection {
                 changed.await;
             }
         };
-        tokio::time::timeout(timeout, settled).await.unwrap_or(false)
+        tokio::time::timeout(timeout, settled)
+            .await
+            .unwrap_or(false)
     }
 
-    /// Waits until the connection is marked as closed, by either side, and returns the reason. Returns at once if it is
-    /// already.
+    /// Waits until the connection is marked as closed, by either side, and returns the reason.
+    /// Returns at once if it is already.
     pub async fn closing(&self) -> CloseReason {
         loop {
             let changed = self.changed.notified();

@@ -1,8 +1,9 @@
 //! The messages that wait to be sent on one stream.
 //!
-//! This is not a channel. A new push of a service replaces an older one that was not sent yet. A push is encoded only
-//! when the transport is ready for it, so waiting pushes share the instance lists. A long list is shared until it is
-//! written. tonic's encoder would copy and compress it for each stream, so `roster_wire` frames the messages.
+//! This is not a channel. A new push of a service replaces an older one that was not sent yet. A
+//! push is encoded only when the transport is ready for it, so waiting pushes share the instance
+//! lists. A long list is shared until it is written. tonic's encoder would copy and compress it for
+//! each stream, so `roster_wire` frames the messages.
 
 use std::{
     collections::VecDeque,
@@ -24,11 +25,12 @@ use tonic::Status;
 
 use crate::connection::request_id;
 
-/// Messages are copied into one frame until it has so many bytes. Long lists are frames of their own.
+/// Messages are copied into one frame until it has so many bytes. Long lists are frames of their
+/// own.
 const BATCH_BYTES: usize = 16 * 1024;
 
-/// Messages other than pushes that may wait on one stream. A client gets at most one for each scan and one for each
-/// set-up it sends. More can only wait if the client does not read.
+/// Messages other than pushes that may wait on one stream. A client gets at most one for each scan
+/// and one for each set-up it sends. More can only wait if the client does not read.
 const CONTROL_MESSAGES: usize = 16;
 
 /// The sending half of one stream.
@@ -36,7 +38,8 @@ const CONTROL_MESSAGES: usize = 16;
 pub struct Outbound {
     /// Address of this server, which each push contains.
     local: CompactString,
-    /// The compression that the client accepts on this stream, according to its header `grpc-accept-encoding`.
+    /// The compression that the client accepts on this stream, according to its header
+    /// `grpc-accept-encoding`.
     pub(super) compression: Compression,
     /// Bytes of pushes that may wait.
     budget: usize,
@@ -55,14 +58,19 @@ struct OutboundSlots {
 }
 
 impl Outbound {
-    /// Creates the empty queue of one stream, in which up to `budget` bytes of pushes may wait. `local` is the address
-    /// of this node, which each message names in its metadata.
+    /// Creates the empty queue of one stream, in which up to `budget` bytes of pushes may wait.
+    /// `local` is the address of this node, which each message names in its metadata.
     pub(crate) fn new(local: IpAddr, compression: Compression, budget: usize) -> Arc<Self> {
-        Arc::new(Self { local: local.to_compact_string(), compression, budget, slots: Mutex::default() })
+        Arc::new(Self {
+            local: local.to_compact_string(),
+            compression,
+            budget,
+            slots: Mutex::default(),
+        })
     }
 
-    /// Queues a control message of the type `kind`, which goes ahead of waiting pushes. Fails if too many control
-    /// messages wait, because the client does not read.
+    /// Queues a control message of the type `kind`, which goes ahead of waiting pushes. Fails if
+    /// too many control messages wait, because the client does not read.
     pub fn send(&self, kind: &'static str, body: Body) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         if slots.control.len() >= CONTROL_MESSAGES {
@@ -73,8 +81,8 @@ impl Outbound {
         Ok(())
     }
 
-    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet. Fails if the waiting pushes
-    /// would exceed the stream's budget of bytes.
+    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet. Fails if
+    /// the waiting pushes would exceed the stream's budget of bytes.
     pub(crate) fn push(&self, push: Push) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         slots.pushes.add(push, self.budget)?;
@@ -91,8 +99,8 @@ impl Outbound {
         slots.wake();
     }
 
-    /// Takes and encodes the next message; control messages go before pushes. Returns its type and its JSON. If nothing
-    /// waits, returns `None` and wakes the task later.
+    /// Takes and encodes the next message; control messages go before pushes. Returns its type and
+    /// its JSON. If nothing waits, returns `None` and wakes the task later.
     fn next(&self, context: &Context<'_>) -> Option<(&'static str, BodyParts)> {
         let mut slots = self.slots.lock();
         let whole = |(kind, body): (_, Body)| Some((kind, body.into()));
@@ -106,18 +114,37 @@ impl Outbound {
         drop(slots);
         let id = request_id::of_push(push.number);
         whole(match &push.content {
-            PushContent::List { service, clusters, list } => {
-                let info = wire::ServiceInfo { service, clusters, list };
-                return Some(("NotifySubscriberRequest", wire::notify_subscriber(id, &info)));
+            PushContent::List {
+                service,
+                clusters,
+                list,
+            } => {
+                let info = wire::ServiceInfo {
+                    service,
+                    clusters,
+                    list,
+                };
+                return Some((
+                    "NotifySubscriberRequest",
+                    wire::notify_subscriber(id, &info),
+                ));
             }
-            PushContent::Config { key, namespace } => {
-                ("ConfigChangeNotifyRequest", wire::notify_listener(id, key, namespace))
+            PushContent::Config { key, namespace } => (
+                "ConfigChangeNotifyRequest",
+                wire::notify_listener(id, key, namespace),
+            ),
+            PushContent::Names(FuzzyUpdate::Exist {
+                pattern,
+                names,
+                initial,
+                batch,
+            }) => wire::notify_names(id, pattern, names, *initial, *batch),
+            PushContent::Names(FuzzyUpdate::Complete(pattern)) => {
+                wire::notify_names(id, pattern, &[], true, (1, 1))
             }
-            PushContent::Names(FuzzyUpdate::Exist { pattern, names, initial, batch }) => {
-                wire::notify_names(id, pattern, names, *initial, *batch)
+            PushContent::Names(FuzzyUpdate::Changed { name, exists }) => {
+                wire::notify_name_changed(id, name, *exists)
             }
-            PushContent::Names(FuzzyUpdate::Complete(pattern)) => wire::notify_names(id, pattern, &[], true, (1, 1)),
-            PushContent::Names(FuzzyUpdate::Changed { name, exists }) => wire::notify_name_changed(id, name, *exists),
         })
     }
 }
@@ -141,13 +168,18 @@ pub struct OutboundBody {
 }
 
 impl OutboundBody {
-    /// Creates the body of a gRPC response, which streams the messages that are queued in `outbound`.
+    /// Creates the body of a gRPC response, which streams the messages that are queued in
+    /// `outbound`.
     pub fn new(outbound: Arc<Outbound>) -> Self {
-        Self { outbound, list: None, tail: Bytes::new() }
+        Self {
+            outbound,
+            list: None,
+            tail: Bytes::new(),
+        }
     }
 
-    /// The next chunk of the stream: either several short messages copied together, or one long list without a copy.
-    /// Empty if nothing waits.
+    /// The next chunk of the stream: either several short messages copied together, or one long
+    /// list without a copy. Empty if nothing waits.
     fn data(&mut self, context: &Context<'_>) -> Bytes {
         if let Some(list) = self.list.take() {
             return list;
@@ -156,8 +188,11 @@ impl OutboundBody {
         while batch.len() < BATCH_BYTES
             && let Some((kind, body)) = self.outbound.next(context)
         {
-            let Outbound { local, compression, .. } = &*self.outbound;
-            if let Some([list, tail]) = write_message(&mut batch, kind, local, &body, *compression) {
+            let Outbound {
+                local, compression, ..
+            } = &*self.outbound;
+            if let Some([list, tail]) = write_message(&mut batch, kind, local, &body, *compression)
+            {
                 self.list = Some(list);
                 self.tail = tail;
                 break;
@@ -183,10 +218,15 @@ impl hyper::body::Body for OutboundBody {
         if slots.ended {
             return Poll::Ready(None);
         }
-        let Some(status) = slots.end.take() else { return Poll::Pending };
+        let Some(status) = slots.end.take() else {
+            return Poll::Pending;
+        };
         slots.ended = true;
         let mut trailers = HeaderMap::new();
-        status.unwrap_or_else(|| Status::ok("")).add_header(&mut trailers).expect("messages are percent-encoded");
+        status
+            .unwrap_or_else(|| Status::ok(""))
+            .add_header(&mut trailers)
+            .expect("messages are percent-encoded");
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
     }
 }
@@ -225,13 +265,20 @@ mod tests {
         Outbound::new([127, 0, 0, 1].into(), Compression::None, budget)
     }
 
-    /// The bodies of all messages that wait, as prost reads them, and the status if the stream ends.
+    /// The bodies of all messages that wait, as prost reads them, and the status if the stream
+    /// ends.
     fn sent(outbound: &Arc<Outbound>) -> (Vec<String>, Option<tonic::Code>) {
-        let (mut body, mut context) = (OutboundBody::new(outbound.clone()), Context::from_waker(Waker::noop()));
+        let (mut body, mut context) = (
+            OutboundBody::new(outbound.clone()),
+            Context::from_waker(Waker::noop()),
+        );
         let (mut data, mut code, mut bodies) = (Vec::new(), None, Vec::new());
         while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) {
             data.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-            code = frame.trailers_ref().and_then(Status::from_header_map).map(|status| status.code());
+            code = frame
+                .trailers_ref()
+                .and_then(Status::from_header_map)
+                .map(|status| status.code());
         }
         let mut rest = data.as_slice();
         while let Some(([0, length @ ..], all)) = rest.split_first_chunk::<5>() {
@@ -247,9 +294,18 @@ mod tests {
 
     #[test]
     fn short_and_long_lists_are_framed_as_prost_would() {
-        let (outbound, sizes) = (outbound(usize::MAX), [0, 100, BATCH_BYTES, BATCH_BYTES + 1, 1, 3 << 20, 1 << 20]);
-        (0..).zip(sizes).for_each(|(number, size)| outbound.push(push(number, None, size)).expect("fits"));
-        let lists: Vec<usize> = sent(&outbound).0.iter().map(|body| body.matches(' ').count()).collect();
+        let (outbound, sizes) = (
+            outbound(usize::MAX),
+            [0, 100, BATCH_BYTES, BATCH_BYTES + 1, 1, 3 << 20, 1 << 20],
+        );
+        (0..)
+            .zip(sizes)
+            .for_each(|(number, size)| outbound.push(push(number, None, size)).expect("fits"));
+        let lists: Vec<usize> = sent(&outbound)
+            .0
+            .iter()
+            .map(|body| body.matches(' ').count())
+            .collect();
         assert_eq!(lists, sizes);
     }
 
@@ -257,9 +313,14 @@ mod tests {
     fn a_push_that_was_not_written_gives_way_to_its_successor() {
         let outbound = outbound(100);
         outbound.push(push(1, None, 60)).expect("fits");
-        outbound.push(push(2, Some(1), 60)).expect("takes the place of the first");
+        outbound
+            .push(push(2, Some(1), 60))
+            .expect("takes the place of the first");
         let (bodies, _) = sent(&outbound);
-        assert!(matches!(&bodies[..], [body] if body.contains(r#""requestId":"4""#)), "{bodies:?}");
+        assert!(
+            matches!(&bodies[..], [body] if body.contains(r#""requestId":"4""#)),
+            "{bodies:?}"
+        );
     }
 
     #[test]
@@ -276,9 +337,14 @@ mod tests {
         let outbound = outbound(100);
         outbound.push(push(1, None, 1)).expect("fits");
         for _ in 0..CONTROL_MESSAGES {
-            outbound.send("SetupAckRequest", Bytes::from_static(b"ack")).expect("fits");
+            outbound
+                .send("SetupAckRequest", Bytes::from_static(b"ack"))
+                .expect("fits");
         }
-        assert_eq!(outbound.send("SetupAckRequest", Bytes::new()), Err(BacklogFull));
+        assert_eq!(
+            outbound.send("SetupAckRequest", Bytes::new()),
+            Err(BacklogFull)
+        );
         assert_eq!(sent(&outbound).0[0], "ack");
     }
 
@@ -288,7 +354,10 @@ mod tests {
         outbound.push(push(1, None, 1)).expect("fits");
         outbound.end(Some(Status::unavailable("gone")));
         outbound.end(None);
-        assert_eq!(sent(&outbound), (Vec::new(), Some(tonic::Code::Unavailable)));
+        assert_eq!(
+            sent(&outbound),
+            (Vec::new(), Some(tonic::Code::Unavailable))
+        );
         assert_eq!(sent(&outbound), (Vec::new(), None));
     }
 }

@@ -4,20 +4,30 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::http::uri::Authority;
 
-/// Guesses whether the connection from `peer` to `local` has no proxy. If a direct connection breaks, its client is
-/// taken for dead; behind a proxy, the proxy may have failed instead. `dialed` is the `:authority` of the client's
-/// stream, and `own_ip` the address that the client names as its own. A wrong `false` only delays the removal of a
-/// killed client by a quarter of a second.
-pub(super) fn is_direct(peer: SocketAddr, local: SocketAddr, dialed: Option<&Authority>, own_ip: &str) -> bool {
+/// Guesses whether the connection from `peer` to `local` has no proxy. If a direct connection
+/// breaks, its client is taken for dead; behind a proxy, the proxy may have failed instead.
+/// `dialed` is the `:authority` of the client's stream, and `own_ip` the address that the client
+/// names as its own. A wrong `false` only delays the removal of a killed client by a quarter of a
+/// second.
+pub(super) fn is_direct(
+    peer: SocketAddr,
+    local: SocketAddr,
+    dialed: Option<&Authority>,
+    own_ip: &str,
+) -> bool {
     let peer_ip = peer.ip().to_canonical();
     let local_ip = local.ip().to_canonical();
     let is_ip = |text: &str, ip: IpAddr| text.trim_matches(['[', ']']).parse() == Ok(ip);
-    let is_this_host = |host: &str| is_ip(host, local_ip) || (host == "localhost" && local_ip.is_loopback());
-    if dialed.is_some_and(|dialed| is_this_host(dialed.host()) && dialed.port_u16() == Some(local.port())) {
+    let is_this_host =
+        |host: &str| is_ip(host, local_ip) || (host == "localhost" && local_ip.is_loopback());
+    if dialed.is_some_and(|dialed| {
+        is_this_host(dialed.host()) && dialed.port_u16() == Some(local.port())
+    }) {
         // The sidecar of a service mesh connects from a loopback address.
         return local_ip.is_loopback() || !peer_ip.is_loopback();
     }
-    // A name or a virtual address says nothing. On the node's own machine, a proxy has the same address as its clients.
+    // A name or a virtual address says nothing. On the node's own machine, a proxy has the same
+    // address as its clients.
     is_ip(own_ip, peer_ip) && peer_ip != local_ip && !peer_ip.is_loopback()
 }
 
@@ -28,15 +38,63 @@ mod tests {
     #[test]
     fn a_proxy_changes_the_destination_and_the_source() {
         for (peer, local, dialed, own_ip, expected) in [
-            ("10.0.0.7:1", "10.0.0.1:9848", "10.0.0.1:9848", "172.17.0.2", true),
-            ("10.0.0.7:1", "10.0.0.1:9848", "roster:9848", "10.0.0.7", true),
-            ("[::ffff:10.0.0.7]:1", "[::ffff:10.0.0.1]:9848", "10.96.0.5:9848", "10.0.0.7", true),
-            ("127.0.0.1:1", "127.0.0.1:9848", "localhost:9848", "10.0.0.7", true),
+            (
+                "10.0.0.7:1",
+                "10.0.0.1:9848",
+                "10.0.0.1:9848",
+                "172.17.0.2",
+                true,
+            ),
+            (
+                "10.0.0.7:1",
+                "10.0.0.1:9848",
+                "roster:9848",
+                "10.0.0.7",
+                true,
+            ),
+            (
+                "[::ffff:10.0.0.7]:1",
+                "[::ffff:10.0.0.1]:9848",
+                "10.96.0.5:9848",
+                "10.0.0.7",
+                true,
+            ),
+            (
+                "127.0.0.1:1",
+                "127.0.0.1:9848",
+                "localhost:9848",
+                "10.0.0.7",
+                true,
+            ),
             ("[::1]:1", "[::1]:9848", "[::1]:9848", "", true),
-            ("10.0.0.9:1", "10.0.0.1:9848", "roster:9848", "10.0.0.7", false),
-            ("127.0.0.1:1", "127.0.0.1:9848", "127.0.0.1:9000", "127.0.0.1", false),
-            ("10.0.0.1:1", "10.0.0.1:9848", "10.0.0.1:9000", "10.0.0.1", false),
-            ("127.0.0.6:1", "10.0.0.1:9848", "10.0.0.1:9848", "10.0.0.7", false),
+            (
+                "10.0.0.9:1",
+                "10.0.0.1:9848",
+                "roster:9848",
+                "10.0.0.7",
+                false,
+            ),
+            (
+                "127.0.0.1:1",
+                "127.0.0.1:9848",
+                "127.0.0.1:9000",
+                "127.0.0.1",
+                false,
+            ),
+            (
+                "10.0.0.1:1",
+                "10.0.0.1:9848",
+                "10.0.0.1:9000",
+                "10.0.0.1",
+                false,
+            ),
+            (
+                "127.0.0.6:1",
+                "10.0.0.1:9848",
+                "10.0.0.1:9848",
+                "10.0.0.7",
+                false,
+            ),
         ] {
             let [from, to] = [peer, local].map(|address| address.parse().expect("an address"));
             assert_eq!(

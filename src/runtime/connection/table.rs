@@ -26,8 +26,8 @@ use tonic::Status;
 use crate::{
     Party, Runtime,
     connection::{
-        BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches,
-        Liveness, Outbound, RESET_MILLIS, Reservation,
+        BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders,
+        FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound, RESET_MILLIS, Reservation,
         acks::AckQueue,
         activity::ClientActivity,
         budget::Budget,
@@ -37,8 +37,8 @@ use crate::{
     metrics::{Metrics, names},
 };
 
-/// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of its list instead of an
-/// unknown one.
+/// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of
+/// its list instead of an unknown one.
 const NEXT_SERVER: (&str, &str) = ("next.invalid", "8848");
 
 /// Limits for the number of connections. `None` for no limit.
@@ -119,9 +119,11 @@ pub struct TransportGuard {
 
 impl Drop for TransportGuard {
     fn drop(&mut self) {
-        // The reader of its stream notices the end of a connection that is set up, and knows why it ended.
+        // The reader of its stream notices the end of a connection that is set up, and knows why it
+        // ended.
         if !self.connection.is_registered() {
-            self.connections.close(&self.connection, CloseReason::TransportEnded);
+            self.connections
+                .close(&self.connection, CloseReason::TransportEnded);
         }
     }
 }
@@ -135,7 +137,11 @@ impl TransportGuard {
 
 impl Connections {
     /// Creates an empty table of connections. The caller must also run `detect` and `pass_acks`.
-    pub fn new(runtime: Arc<Runtime>, metrics: Arc<Metrics>, settings: ConnectionSettings) -> Arc<Self> {
+    pub fn new(
+        runtime: Arc<Runtime>,
+        metrics: Arc<Metrics>,
+        settings: ConnectionSettings,
+    ) -> Arc<Self> {
         let budget = Budget::new(settings.connection_budget, settings.node_budget);
         Arc::new(Self {
             acks: AckQueue::new(runtime.clone(), metrics),
@@ -194,8 +200,8 @@ impl Connections {
         self.len() == 0
     }
 
-    /// Creates the state for a newly accepted TCP connection, with a new client id. It enters the table, and counts
-    /// against the limits, only with [`Self::register`].
+    /// Creates the state for a newly accepted TCP connection, with a new client id. It enters the
+    /// table, and counts against the limits, only with [`Self::register`].
     pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> TransportGuard {
         let now = self.runtime.clock().now();
         let serial = self.accepted.fetch_add(1, Ordering::Relaxed);
@@ -218,12 +224,15 @@ impl Connections {
             reserved: Arc::default(),
             reading: Default::default(),
         };
-        TransportGuard { connections: self.clone(), connection: Arc::new(connection) }
+        TransportGuard {
+            connections: self.clone(),
+            connection: Arc::new(connection),
+        }
     }
 
-    /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and empties the
-    /// reservation, if the connection or the `party` would exceed its budget. Short messages reserve nothing and always
-    /// pass.
+    /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and
+    /// empties the reservation, if the connection or the `party` would exceed its budget. Short
+    /// messages reserve nothing and always pass.
     pub fn reserve(
         &self,
         reservation: &mut Reservation,
@@ -231,12 +240,14 @@ impl Connections {
         party: impl FnOnce() -> Party,
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        self.budget.grow(reservation, &connection.reserved, party, bytes)
+        self.budget
+            .grow(reservation, &connection.reserved, party, bytes)
     }
 
-    /// Handles a client's set-up: adds the connection to the table, tells the engine, and sends pushes to `outbound`
-    /// from now on. `tag` selects gray releases of configs. Fails if the connection is closed, or a limit for
-    /// connections is reached. A second set-up changes nothing: pushes stay on the first stream.
+    /// Handles a client's set-up: adds the connection to the table, tells the engine, and sends
+    /// pushes to `outbound` from now on. `tag` selects gray releases of configs. Fails if the
+    /// connection is closed, or a limit for connections is reached. A second set-up changes
+    /// nothing: pushes stay on the first stream.
     pub fn register(
         &self,
         connection: &Arc<Connection>,
@@ -250,26 +261,43 @@ impl Connections {
             ConnectionPhase::Registered { .. } => return Ok(()),
             ConnectionPhase::Closed(_) => return Err(SetupError::Closed),
         }
-        self.table.write().accept(connection, &self.settings.limits)?;
-        let connected = self.runtime.handle(Input::Connect(connection.id.clone(), client.clone()));
+        self.table
+            .write()
+            .accept(connection, &self.settings.limits)?;
+        let connected = self
+            .runtime
+            .handle(Input::Connect(connection.id.clone(), client.clone()));
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
         tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
-        *phase = ConnectionPhase::Registered { outbound: outbound.clone(), client, tag: tag.into() };
+        *phase = ConnectionPhase::Registered {
+            outbound: outbound.clone(),
+            client,
+            tag: tag.into(),
+        };
         drop(phase);
         connection.changed.notify_waiters();
         Ok(())
     }
 
-    /// Creates the message queue for a stream that the client has just opened, and records that a set-up is to be
-    /// expected. `compression` is what the client has announced for that stream.
-    pub fn outbound(&self, connection: &Connection, compression: wire::Compression) -> Arc<Outbound> {
+    /// Creates the message queue for a stream that the client has just opened, and records that a
+    /// set-up is to be expected. `compression` is what the client has announced for that stream.
+    pub fn outbound(
+        &self,
+        connection: &Connection,
+        compression: wire::Compression,
+    ) -> Arc<Outbound> {
         connection.stream_seen.store(true, Ordering::Relaxed);
-        Outbound::new(connection.local.ip(), compression, self.settings.push_budget)
+        Outbound::new(
+            connection.local.ip(),
+            compression,
+            self.settings.push_budget,
+        )
     }
 
-    /// Closes a connection: ends its stream, makes its transport close, and tells the engine. `reason` decides whether
-    /// the client's instances are removed at once or get a lease. Further calls do nothing.
+    /// Closes a connection: ends its stream, makes its transport close, and tells the engine.
+    /// `reason` decides whether the client's instances are removed at once or get a lease. Further
+    /// calls do nothing.
     pub fn close(&self, connection: &Connection, reason: CloseReason) {
         let before = {
             let mut phase = connection.phase.lock();
@@ -278,18 +306,25 @@ impl Connections {
             }
             std::mem::replace(&mut *phase, ConnectionPhase::Closed(reason))
         };
-        if matches!(before, ConnectionPhase::Registered { .. }) || reason != CloseReason::TransportEnded {
+        if matches!(before, ConnectionPhase::Registered { .. })
+            || reason != CloseReason::TransportEnded
+        {
             // Plain HTTP connections are not counted.
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
         }
-        if let ConnectionPhase::Registered { outbound, client, .. } = before {
+        if let ConnectionPhase::Registered {
+            outbound, client, ..
+        } = before
+        {
             self.table.write().remove(connection);
             // Otherwise the flight recorder would say that the client left without its last ack.
             self.acks.flush();
-            let gone = self.runtime.handle(Input::Disconnect(connection.id.clone(), reason));
+            let gone = self
+                .runtime
+                .handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
-            // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends without an error, and
-            // the C# SDK fails after an error.
+            // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends
+            // without an error, and the C# SDK fails after an error.
             let orderly = client.sdk() == Sdk::CSharp;
             outbound.end((!orderly).then(|| Status::unavailable("connection closed by server")));
             tracing::debug!(connection = %connection.id, reason = reason.name(), "disconnected");
@@ -297,8 +332,8 @@ impl Connections {
         connection.changed.notify_waiters();
     }
 
-    /// Queues a push for its connection, or drops it if the connection is gone. Disconnects the client as too slow if
-    /// its waiting pushes exceed their budget.
+    /// Queues a push for its connection, or drops it if the connection is gone. Disconnects the
+    /// client as too slow if its waiting pushes exceed their budget.
     pub fn deliver(&self, push: Push) {
         let connection = self.table.read().connections.get(&push.client).cloned();
         let Some(connection) = connection else { return };
@@ -306,7 +341,10 @@ impl Connections {
             return;
         };
         if connection.first_ack_due.load(Ordering::Relaxed) == 0 {
-            connection.first_ack_due.fetch_max((self.runtime.clock().tick() + FIRST_ACK_MILLIS).0, Ordering::Relaxed);
+            connection.first_ack_due.fetch_max(
+                (self.runtime.clock().tick() + FIRST_ACK_MILLIS).0,
+                Ordering::Relaxed,
+            );
         }
         if outbound.push(push).is_err() {
             tracing::warn!(connection = %connection.id, budget = self.settings.push_budget,
@@ -315,9 +353,9 @@ impl Connections {
         }
     }
 
-    /// Handles a response on the client's stream: records that the client is alive, and tells the engine if it answers
-    /// a push or [`Self::detect_all`]. A response without a `request_id` is taken for the ack of a push. `success` is
-    /// false if the client reports an error.
+    /// Handles a response on the client's stream: records that the client is alive, and tells the
+    /// engine if it answers a push or [`Self::detect_all`]. A response without a `request_id` is
+    /// taken for the ack of a push. `success` is false if the client reports an error.
     pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) {
         let now = self.runtime.clock().tick();
         if request_id.is_some_and(|id| request_id::push_of(id).is_none()) {
@@ -330,10 +368,19 @@ impl Connections {
             Some(id) => match request_id::push_of(id) {
                 Some(number) => Some(number),
                 None => {
-                    let detection = self.detection_of_all.lock().filter(|(detection, _)| *detection == id);
+                    let detection = self
+                        .detection_of_all
+                        .lock()
+                        .filter(|(detection, _)| *detection == id);
                     let Some((_, sent)) = detection else { return };
-                    let reply = self.runtime.handle(Input::DetectionAnswered { client: connection.id.clone(), sent });
-                    debug_assert!(reply.is_ok(), "the node never refuses the answer to a detection request");
+                    let reply = self.runtime.handle(Input::DetectionAnswered {
+                        client: connection.id.clone(),
+                        sent,
+                    });
+                    debug_assert!(
+                        reply.is_ok(),
+                        "the node never refuses the answer to a detection request"
+                    );
                     connection.changed.notify_waiters();
                     return;
                 }
@@ -342,7 +389,14 @@ impl Connections {
         if success {
             connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
         }
-        self.acks.add(now, Input::Acked { client: connection.id.clone(), push, success });
+        self.acks.add(
+            now,
+            Input::Acked {
+                client: connection.id.clone(),
+                push,
+                success,
+            },
+        );
     }
 
     /// Passes the acks of pushes to the engine, in batches. Never completes.
@@ -352,9 +406,14 @@ impl Connections {
 
     /// Passes a registration or deregistration of this connection to the engine.
     ///
-    /// After a pause of the node, the client may have moved elsewhere and its request may be stale. So the write then
-    /// waits until the client has answered a detection request. A client that does not answer is disconnected.
-    pub async fn write(&self, connection: &Connection, mut input: Input) -> Result<Reply, NodeError> {
+    /// After a pause of the node, the client may have moved elsewhere and its request may be stale.
+    /// So the write then waits until the client has answered a detection request. A client that
+    /// does not answer is disconnected.
+    pub async fn write(
+        &self,
+        connection: &Connection,
+        mut input: Input,
+    ) -> Result<Reply, NodeError> {
         loop {
             let changed = connection.changed.notified();
             match self.runtime.handle(input)? {
@@ -362,32 +421,42 @@ impl Connections {
                 reply => return Ok(reply),
             }
             let timeout = Duration::from_millis(self.settings.liveness.detection_timeout);
-            if Box::pin(tokio::time::timeout(timeout, changed)).await.is_err() {
+            if Box::pin(tokio::time::timeout(timeout, changed))
+                .await
+                .is_err()
+            {
                 self.close(connection, CloseReason::Silent);
             }
         }
     }
 
-    /// Sends a `ConnectResetRequest`, which asks a client to reconnect to `target` (host and main port), or to a node
-    /// of its own choice. The connection stays open until the client obeys. False if there is no such connection.
+    /// Sends a `ConnectResetRequest`, which asks a client to reconnect to `target` (host and main
+    /// port), or to a node of its own choice. The connection stays open until the client obeys.
+    /// False if there is no such connection.
     pub fn reset(&self, id: &ClientId, target: Option<(&str, &str)>) -> bool {
         let connection = self.table.read().connections.get(id).cloned();
-        let Some((connection, outbound)) = connection.and_then(|it| it.outbound().map(|outbound| (it, outbound)))
+        let Some((connection, outbound)) =
+            connection.and_then(|it| it.outbound().map(|outbound| (it, outbound)))
         else {
             return false;
         };
-        connection.reset_until.store((self.runtime.clock().tick() + RESET_MILLIS).0, Ordering::Relaxed);
+        connection.reset_until.store(
+            (self.runtime.clock().tick() + RESET_MILLIS).0,
+            Ordering::Relaxed,
+        );
         let target = target.or((Sdk::of(&connection.agent()) == Sdk::Go).then_some(NEXT_SERVER));
         let body = wire::connect_reset(self.next_request_id(), target, connection.id.as_str());
         self.send(&connection, &outbound, "ConnectResetRequest", body);
         true
     }
 
-    /// Asks as many clients to reconnect elsewhere as this node has above `count`, without waiting for them. They get
-    /// the `targets` in turn, each a host and its main port, or choose by themselves if there are none.
+    /// Asks as many clients to reconnect elsewhere as this node has above `count`, without waiting
+    /// for them. They get the `targets` in turn, each a host and its main port, or choose by
+    /// themselves if there are none.
     ///
-    /// SDKs that ignore such requests are skipped, unless `count` is 0. Clients that were asked before come last.
-    /// Otherwise the choice is random, because those that cannot move are often all of the same age.
+    /// SDKs that ignore such requests are skipped, unless `count` is 0. Clients that were asked
+    /// before come last. Otherwise the choice is random, because those that cannot move are often
+    /// all of the same age.
     pub fn reset_surplus(&self, count: usize, targets: &[(&str, &str)]) {
         let mut all = self.all();
         let mut targets = targets.iter().copied().cycle();
@@ -396,7 +465,10 @@ impl Connections {
         let random = RandomState::new();
         // Clients that did not obey the last time come after all others.
         all.sort_by_cached_key(|connection| {
-            (connection.reset_until.load(Ordering::Relaxed), random.hash_one(&connection.id))
+            (
+                connection.reset_until.load(Ordering::Relaxed),
+                random.hash_one(&connection.id),
+            )
         });
         for connection in all.iter().take(surplus) {
             self.reset(&connection.id, targets.next());
@@ -406,7 +478,10 @@ impl Connections {
     /// The id of each connection that is set up, with the SDK and version of its client, such as
     /// `Nacos-Java-Client:v2.5.1`.
     pub fn list(&self) -> Vec<(ClientId, String)> {
-        self.all().iter().map(|connection| (connection.id.clone(), connection.agent().into())).collect()
+        self.all()
+            .iter()
+            .map(|connection| (connection.id.clone(), connection.agent().into()))
+            .collect()
     }
 
     /// All connections that are set up.
@@ -418,20 +493,23 @@ impl Connections {
     pub async fn detect(self: Arc<Self>) {
         loop {
             let now = self.runtime.clock().tick();
-            let next = self.scan(now).unwrap_or(Tick(u64::MAX)).min(now + self.settings.liveness.scan);
+            let next = self
+                .scan(now)
+                .unwrap_or(Tick(u64::MAX))
+                .min(now + self.settings.liveness.scan);
             self.runtime.clock().sleep_until(Some(next)).await;
         }
     }
 
-    /// Sends detection requests to idle clients, and disconnects clients that did not answer theirs, unless this node
-    /// is behind with reading from them. Returns the earliest tick at which a pending request times out, if there is
-    /// one.
+    /// Sends detection requests to idle clients, and disconnects clients that did not answer
+    /// theirs, unless this node is behind with reading from them. Returns the earliest tick at
+    /// which a pending request times out, if there is one.
     fn scan(&self, now: Tick) -> Option<Tick> {
         let mut next: Option<Tick> = None;
         for connection in self.all() {
             let last_active = connection.activity.last_message();
-            let detected =
-                Some(Tick(connection.detected.load(Ordering::Relaxed))).filter(|detected| *detected > Tick(0));
+            let detected = Some(Tick(connection.detected.load(Ordering::Relaxed)))
+                .filter(|detected| *detected > Tick(0));
             match idle_action(now, last_active, detected, &self.settings.liveness) {
                 IdleAction::Alive => {}
                 IdleAction::Wait(until) => next = Some(next.map_or(until, |next| next.min(until))),
@@ -442,7 +520,8 @@ impl Connections {
                     self.send_detection(&connection, self.next_request_id());
                 }
                 // The answer may be waiting in the socket.
-                IdleAction::Close if connection.load().has_backlog() || connection.load().was_late(now) => {}
+                IdleAction::Close
+                    if connection.load().has_backlog() || connection.load().was_late(now) => {}
                 IdleAction::Close => {
                     tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
                     self.close(&connection, CloseReason::Silent);
@@ -452,8 +531,8 @@ impl Connections {
         next
     }
 
-    /// Sends a detection request to all clients, to find out which are still there after a pause of the node. Each
-    /// answer is passed to the engine.
+    /// Sends a detection request to all clients, to find out which are still there after a pause of
+    /// the node. Each answer is passed to the engine.
     pub fn detect_all(&self) {
         let id = self.next_request_id();
         *self.detection_of_all.lock() = Some((id, self.runtime.clock().tick()));
@@ -462,16 +541,22 @@ impl Connections {
         }
     }
 
-    /// Sends a `ClientDetectionRequest`, which a live client must answer. Does nothing unless the connection is set up.
+    /// Sends a `ClientDetectionRequest`, which a live client must answer. Does nothing unless the
+    /// connection is set up.
     fn send_detection(&self, connection: &Connection, request_id: u64) {
         if let Some(outbound) = connection.outbound() {
-            self.send(connection, &outbound, "ClientDetectionRequest", wire::client_detection(request_id));
+            self.send(
+                connection,
+                &outbound,
+                "ClientDetectionRequest",
+                wire::client_detection(request_id),
+            );
         }
     }
 
-    /// Closes all connections that are set up, because the node shuts down. Closes them in `slices` groups, with a
-    /// `pause` after each group, so that the clients do not all reconnect to other nodes at the same moment. Unlike
-    /// `reset`, this sends no `ConnectResetRequest`.
+    /// Closes all connections that are set up, because the node shuts down. Closes them in `slices`
+    /// groups, with a `pause` after each group, so that the clients do not all reconnect to other
+    /// nodes at the same moment. Unlike `reset`, this sends no `ConnectResetRequest`.
     pub async fn reset_gradually(&self, slices: usize, pause: Duration) {
         let all = self.all();
         for slice in all.chunks(all.len().div_ceil(slices.max(1)).max(1)) {
@@ -482,8 +567,15 @@ impl Connections {
         }
     }
 
-    /// Queues a control message. If the queue is full, disconnects the client, because it does not read.
-    fn send(&self, connection: &Connection, outbound: &Outbound, kind: &'static str, body: wire::Body) {
+    /// Queues a control message. If the queue is full, disconnects the client, because it does not
+    /// read.
+    fn send(
+        &self,
+        connection: &Connection,
+        outbound: &Outbound,
+        kind: &'static str,
+        body: wire::Body,
+    ) {
         if outbound.send(kind, body).is_err() {
             self.close(connection, CloseReason::TooSlow);
         }
@@ -501,9 +593,13 @@ impl Connections {
 }
 
 impl ConnectionTable {
-    /// Adds a connection to the table, unless the node or the client's IP address has reached its limit.
+    /// Adds a connection to the table, unless the node or the client's IP address has reached its
+    /// limit.
     fn accept(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
-        if let Some(total) = limits.total.filter(|total| self.connections.len() >= *total) {
+        if let Some(total) = limits
+            .total
+            .filter(|total| self.connections.len() >= *total)
+        {
             return Err(SetupError::Total(total));
         }
         let from_here = self.per_ip.entry(connection.peer.ip()).or_default();
@@ -511,7 +607,8 @@ impl ConnectionTable {
             return Err(SetupError::PerIp(per_ip));
         }
         *from_here += 1;
-        self.connections.insert(connection.id.clone(), connection.clone());
+        self.connections
+            .insert(connection.id.clone(), connection.clone());
         Ok(())
     }
 

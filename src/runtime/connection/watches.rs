@@ -1,7 +1,7 @@
 //! Notifies tasks of changes: long polls of changed configs, and streams of changed services.
 //!
-//! A watch has a set of what changed since it was last read, and no queue. So a slow reader needs no more memory than
-//! its names.
+//! A watch has a set of what changed since it was last read, and no queue. So a slow reader needs
+//! no more memory than its names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,13 +42,20 @@ pub struct KeyWatch<K: Ord + Clone> {
 
 impl<K> Default for KeyWatches<K> {
     fn default() -> Self {
-        Self(Mutex::new(KeyWatchIndex { by_name: BTreeMap::new(), everything: BTreeMap::new(), last_number: 0 }))
+        Self(Mutex::new(KeyWatchIndex {
+            by_name: BTreeMap::new(),
+            everything: BTreeMap::new(),
+            last_number: 0,
+        }))
     }
 }
 
 impl<K> Default for ChangedKeys<K> {
     fn default() -> Self {
-        Self { changed: Mutex::default(), wake: Notify::new() }
+        Self {
+            changed: Mutex::default(),
+            wake: Notify::new(),
+        }
     }
 }
 
@@ -57,22 +64,30 @@ impl<K: Ord + Clone> KeyWatches<K> {
     pub fn begin(self: &Arc<Self>) -> KeyWatch<K> {
         let mut index = self.0.lock();
         index.last_number += 1;
-        KeyWatch { all: self.clone(), number: index.last_number, names: BTreeSet::new(), pending: Arc::default() }
+        KeyWatch {
+            all: self.clone(),
+            number: index.last_number,
+            names: BTreeSet::new(),
+            pending: Arc::default(),
+        }
     }
 
-    /// Notifies the watches of `name`, and the watches of everything, that `name` has changed. Watches of other names
-    /// are not visited.
+    /// Notifies the watches of `name`, and the watches of everything, that `name` has changed.
+    /// Watches of other names are not visited.
     pub fn changed(&self, name: &K) {
         let index = self.0.lock();
-        let of_name = index.by_name.range((name.clone(), 0)..=(name.clone(), u64::MAX)).map(|(_, pending)| pending);
+        let of_name = index
+            .by_name
+            .range((name.clone(), 0)..=(name.clone(), u64::MAX))
+            .map(|(_, pending)| pending);
         for pending in of_name.chain(index.everything.values()) {
             pending.changed.lock().insert(name.clone());
             pending.wake.notify_one();
         }
     }
 
-    /// Marks each name that is watched individually as changed, so that its watchers read it again, as they must after
-    /// a change of permissions. Watches of everything are not notified.
+    /// Marks each name that is watched individually as changed, so that its watchers read it again,
+    /// as they must after a change of permissions. Watches of everything are not notified.
     pub fn all_changed(&self) {
         for ((name, _), pending) in &self.0.lock().by_name {
             pending.changed.lock().insert(name.clone());
@@ -91,7 +106,11 @@ impl<K: Ord + Clone> KeyWatch<K> {
     /// Starts to watch `name`. Only later changes are reported.
     pub fn add(&mut self, name: K) {
         if self.names.insert(name.clone()) {
-            self.all.0.lock().by_name.insert((name, self.number), self.pending.clone());
+            self.all
+                .0
+                .lock()
+                .by_name
+                .insert((name, self.number), self.pending.clone());
         }
     }
 
@@ -104,11 +123,15 @@ impl<K: Ord + Clone> KeyWatch<K> {
 
     /// Starts to watch all names, including those that do not exist yet.
     pub fn add_everything(&mut self) {
-        self.all.0.lock().everything.insert(self.number, self.pending.clone());
+        self.all
+            .0
+            .lock()
+            .everything
+            .insert(self.number, self.pending.clone());
     }
 
-    /// Waits until a watched name has changed, and returns all names that have changed since the last call. Returns at
-    /// once if there are such names already.
+    /// Waits until a watched name has changed, and returns all names that have changed since the
+    /// last call. Returns at once if there are such names already.
     pub async fn changed(&self) -> BTreeSet<K> {
         loop {
             let changed = std::mem::take(&mut *self.pending.changed.lock());

@@ -1,4 +1,5 @@
-//! What the clients of xDS streams have acknowledged: for each service the revision of its last endpoints.
+//! What the clients of xDS streams have acknowledged: for each service the revision of its last
+//! endpoints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,8 @@ pub struct DiscoveryReaders(Mutex<XdsReaderIndex>);
 #[derive(Debug, Default)]
 struct XdsReaderIndex {
     last_number: u64,
-    /// For each service and stream number: the name of the client, and the revision that it has acknowledged.
+    /// For each service and stream number: the name of the client, and the revision that it has
+    /// acknowledged.
     acknowledged: BTreeMap<(Arc<ServiceKey>, u64), (Arc<str>, HybridTime)>,
 }
 
@@ -31,20 +33,29 @@ pub struct DiscoveryReader {
 }
 
 impl DiscoveryReaders {
-    /// Registers a new xDS stream, which follows no service yet. `client` names the stream in reports.
+    /// Registers a new xDS stream, which follows no service yet. `client` names the stream in
+    /// reports.
     pub fn begin(self: &Arc<Self>, client: &str) -> DiscoveryReader {
         let mut index = self.0.lock();
         index.last_number += 1;
         let number = index.last_number;
         let client = client.into();
-        DiscoveryReader { all: self.clone(), number, client, sent: BTreeMap::new(), follows: Default::default() }
+        DiscoveryReader {
+            all: self.clone(),
+            number,
+            client,
+            sent: BTreeMap::new(),
+            follows: Default::default(),
+        }
     }
 
-    /// The clients that follow a service but have acknowledged no revision newer than `before`, and so may still use
-    /// old endpoints.
+    /// The clients that follow a service but have acknowledged no revision newer than `before`, and
+    /// so may still use old endpoints.
     pub fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
         let index = self.0.lock();
-        let of_service = index.acknowledged.range((service.clone(), 0)..=(service.clone(), u64::MAX));
+        let of_service = index
+            .acknowledged
+            .range((service.clone(), 0)..=(service.clone(), u64::MAX));
         of_service
             .filter(|(_, (_, acknowledged))| *acknowledged <= before)
             .map(|(_, (client, _))| client.clone())
@@ -53,12 +64,17 @@ impl DiscoveryReaders {
 }
 
 impl DiscoveryReader {
-    /// Records that the client has subscribed to the endpoints of a service. Until the client acknowledges a revision,
-    /// `unacked` reports it, so a drain waits for it. Does nothing if the client follows the service already.
+    /// Records that the client has subscribed to the endpoints of a service. Until the client
+    /// acknowledges a revision, `unacked` reports it, so a drain waits for it. Does nothing if the
+    /// client follows the service already.
     pub fn follow(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.insert(service.clone()) {
             let nothing = (self.client.clone(), HybridTime::default());
-            self.all.0.lock().acknowledged.insert((service.clone(), self.number), nothing);
+            self.all
+                .0
+                .lock()
+                .acknowledged
+                .insert((service.clone(), self.number), nothing);
         }
     }
 
@@ -66,19 +82,24 @@ impl DiscoveryReader {
     pub fn ignore(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.remove(service) {
             self.sent.remove(service);
-            self.all.0.lock().acknowledged.remove(&(service.clone(), self.number));
+            self.all
+                .0
+                .lock()
+                .acknowledged
+                .remove(&(service.clone(), self.number));
         }
     }
 
-    /// Records that the response with the number `response` carries this revision of a service, and waits for an ack.
+    /// Records that the response with the number `response` carries this revision of a service, and
+    /// waits for an ack.
     pub fn sent(&mut self, service: &Arc<ServiceKey>, response: u64, revision: HybridTime) {
         if self.follows.contains(service) {
             self.sent.insert(service.clone(), (response, revision));
         }
     }
 
-    /// Records a new revision that needs no response, because its endpoints equal the last ones sent. The ack of that
-    /// earlier response also counts for this revision.
+    /// Records a new revision that needs no response, because its endpoints equal the last ones
+    /// sent. The ack of that earlier response also counts for this revision.
     pub fn unchanged(&mut self, service: &Arc<ServiceKey>, revision: HybridTime) {
         match self.sent.get_mut(service) {
             Some((_, sent)) => *sent = revision,
@@ -86,9 +107,13 @@ impl DiscoveryReader {
         }
     }
 
-    /// Records that the client has accepted all responses up to the number `response`, and so has their revisions.
+    /// Records that the client has accepted all responses up to the number `response`, and so has
+    /// their revisions.
     pub fn acked(&mut self, response: u64) {
-        let acked: Vec<_> = self.sent.extract_if(.., |_, (number, _)| *number <= response).collect();
+        let acked: Vec<_> = self
+            .sent
+            .extract_if(.., |_, (number, _)| *number <= response)
+            .collect();
         for (service, (_, revision)) in acked {
             self.set_acknowledged(&service, revision);
         }
@@ -96,7 +121,13 @@ impl DiscoveryReader {
 
     /// Stores `revision` as the one that the client has acknowledged for a service that it follows.
     fn set_acknowledged(&self, service: &Arc<ServiceKey>, revision: HybridTime) {
-        if let Some((_, acknowledged)) = self.all.0.lock().acknowledged.get_mut(&(service.clone(), self.number)) {
+        if let Some((_, acknowledged)) = self
+            .all
+            .0
+            .lock()
+            .acknowledged
+            .get_mut(&(service.clone(), self.number))
+        {
             *acknowledged = revision;
         }
     }

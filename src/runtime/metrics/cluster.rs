@@ -1,4 +1,5 @@
-//! Metrics about the cluster and the replication. A single node has them too, so that alert rules need no special case.
+//! Metrics about the cluster and the replication. A single node has them too, so that alert rules
+//! need no special case.
 
 use metrics::{counter, gauge};
 use roster_engine::{membership::Cluster, node::Stats};
@@ -9,17 +10,32 @@ use crate::metrics::names;
 /// Copies the engine's numbers about members and Distro into the metrics recorder, before a scrape.
 pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     gauge!(names::START_TIME).set(cluster.this.since as f64 / 1_000.0);
-    let phases = [("loading", Phase::Loading), ("serving", Phase::Serving), ("leaving", Phase::Leaving)];
+    let phases = [
+        ("loading", Phase::Loading),
+        ("serving", Phase::Serving),
+        ("leaving", Phase::Leaving),
+    ];
     for (name, phase) in phases {
         gauge!(names::PHASE, "phase" => name).set(f64::from(u8::from(cluster.phase == phase)));
     }
-    for (name, state) in [("up", MemberState::Up), ("suspect", MemberState::Suspect), ("down", MemberState::Down)] {
-        let count = cluster.peers.iter().filter(|peer| peer.state == state).count();
+    for (name, state) in [
+        ("up", MemberState::Up),
+        ("suspect", MemberState::Suspect),
+        ("down", MemberState::Down),
+    ] {
+        let count = cluster
+            .peers
+            .iter()
+            .filter(|peer| peer.state == state)
+            .count();
         gauge!(names::MEMBERS, "state" => name).set(count as f64);
     }
     let distro = stats.distro;
     let gauges = [
-        (names::MEMBERS_SKEWED, cluster.peers.iter().filter(|peer| peer.skewed).count()),
+        (
+            names::MEMBERS_SKEWED,
+            cluster.peers.iter().filter(|peer| peer.skewed).count(),
+        ),
         (names::DISTRO_RECORDS, distro.records),
         (names::DISTRO_ORPHANS, distro.orphans),
         (names::DISTRO_TOMBSTONES, distro.tombstones),
@@ -28,7 +44,11 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     for (name, value) in gauges {
         gauge!(name).set(value as f64);
     }
-    for (result, value) in [("sent", distro.sent), ("taken", distro.taken), ("stale", distro.stale)] {
+    for (result, value) in [
+        ("sent", distro.sent),
+        ("taken", distro.taken),
+        ("stale", distro.stale),
+    ] {
         counter!(names::DISTRO_STATES, "result" => result).absolute(value);
     }
     let counters = [
@@ -55,11 +75,28 @@ mod tests {
 
     #[test]
     fn all_cluster_metrics_are_rendered_with_a_description() {
-        let peer = |state, skewed| Peer { state, phase: Phase::Serving, skewed, ..Peer::unheard("n:1".into()) };
-        let peers = vec![peer(MemberState::Up, true), peer(MemberState::Up, false), peer(MemberState::Suspect, true)];
-        let this = Incarnation { node: NodeId(1), since: 1_500 };
-        let cluster =
-            Cluster { this, address: "own:1".into(), phase: Phase::Loading, suffrage: Suffrage::Voter, peers };
+        let peer = |state, skewed| Peer {
+            state,
+            phase: Phase::Serving,
+            skewed,
+            ..Peer::unheard("n:1".into())
+        };
+        let peers = vec![
+            peer(MemberState::Up, true),
+            peer(MemberState::Up, false),
+            peer(MemberState::Suspect, true),
+        ];
+        let this = Incarnation {
+            node: NodeId(1),
+            since: 1_500,
+        };
+        let cluster = Cluster {
+            this,
+            address: "own:1".into(),
+            phase: Phase::Loading,
+            suffrage: Suffrage::Voter,
+            peers,
+        };
         let distro = DistroCounts {
             records: 101,
             orphans: 102,
@@ -75,8 +112,14 @@ mod tests {
             leases_over: 112,
             claimed: 113,
         };
-        let stats = Stats { distro, held_back: 114, ..Stats::default() };
-        let shown = Metrics::install().expect("a recorder").render(&stats, &cluster, 0);
+        let stats = Stats {
+            distro,
+            held_back: 114,
+            ..Stats::default()
+        };
+        let shown = Metrics::install()
+            .expect("a recorder")
+            .render(&stats, &cluster, 0);
         let lines = [
             "roster_start_time_seconds 1.5",
             "roster_phase{phase=\"loading\"} 1",
@@ -102,9 +145,15 @@ mod tests {
             "roster_removals_held_back_total 114",
         ];
         for line in lines {
-            assert!(shown.lines().any(|found| found == line), "{line} in {shown}");
+            assert!(
+                shown.lines().any(|found| found == line),
+                "{line} in {shown}"
+            );
             let name = line.split(['{', ' ']).next().expect("a name");
-            assert!(shown.contains(&format!("# HELP {name} ")), "{name} has a help text");
+            assert!(
+                shown.contains(&format!("# HELP {name} ")),
+                "{name} has a help text"
+            );
         }
     }
 }

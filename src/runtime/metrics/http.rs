@@ -1,4 +1,5 @@
-//! Counts and times HTTP requests, by operation, API version and class of status, and also by path, method and status.
+//! Counts and times HTTP requests, by operation, API version and class of status, and also by path,
+//! method and status.
 //!
 //! A label combination appears after its first request. Clients cannot create new label values.
 
@@ -45,8 +46,8 @@ struct Series {
     exchanges: Exchanges,
 }
 
-/// A request in progress. It is counted once when it is dropped: with its status, or without one if there was no
-/// response.
+/// A request in progress. It is counted once when it is dropped: with its status, or without one if
+/// there was no response.
 pub struct RequestGuard<'a> {
     series: &'a Series,
     method: &'static str,
@@ -55,22 +56,36 @@ pub struct RequestGuard<'a> {
 }
 
 impl HttpCounter {
-    /// Creates the counter for one route. `generation` is its API version. `exchanges` is the table of durations that
-    /// all routes share.
+    /// Creates the counter for one route. `generation` is its API version. `exchanges` is the table
+    /// of durations that all routes share.
     pub(super) fn new(
         operation: &'static str,
         generation: &'static str,
         path: &'static str,
         exchanges: Exchanges,
     ) -> Self {
-        Self(Arc::new(Series { operation, generation, path, classes: Default::default(), exchanges }))
+        Self(Arc::new(Series {
+            operation,
+            generation,
+            path,
+            classes: Default::default(),
+            exchanges,
+        }))
     }
 
-    /// Starts to measure a request with this HTTP method. The request is counted when the returned guard is dropped:
-    /// without a status, unless `answered` was called.
+    /// Starts to measure a request with this HTTP method. The request is counted when the returned
+    /// guard is dropped: without a status, unless `answered` was called.
     pub fn begin(&self, method: &str) -> RequestGuard<'_> {
-        let method = METHODS.into_iter().find(|known| *known == method).unwrap_or(UNKNOWN);
-        RequestGuard { series: &self.0, method, since: Instant::now(), status: 0 }
+        let method = METHODS
+            .into_iter()
+            .find(|known| *known == method)
+            .unwrap_or(UNKNOWN);
+        RequestGuard {
+            series: &self.0,
+            method,
+            since: Instant::now(),
+            status: 0,
+        }
     }
 }
 
@@ -83,17 +98,33 @@ impl RequestGuard<'_> {
 
 impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        let Series { operation, generation, path, classes, exchanges } = self.series;
-        let class = usize::from(self.status / 100).checked_sub(2).unwrap_or(NONE).min(NONE);
+        let Series {
+            operation,
+            generation,
+            path,
+            classes,
+            exchanges,
+        } = self.series;
+        let class = usize::from(self.status / 100)
+            .checked_sub(2)
+            .unwrap_or(NONE)
+            .min(NONE);
         let counter = classes[class].get_or_init(|| {
             let status = CLASSES[class];
             counter!(names::HTTP_REQUESTS, "operation" => *operation, "generation" => *generation, "status" => status)
         });
         counter.increment(1);
         let now = Instant::now();
-        let exchange = Exchange { path, method: self.method, status: self.status };
+        let exchange = Exchange {
+            path,
+            method: self.method,
+            status: self.status,
+        };
         let mut exchanges = exchanges.lock();
-        exchanges.entry(exchange).or_insert_with(|| Timer::new(now)).record(now, now.duration_since(self.since));
+        exchanges
+            .entry(exchange)
+            .or_insert_with(|| Timer::new(now))
+            .record(now, now.duration_since(self.since));
     }
 }
 
@@ -104,14 +135,29 @@ mod tests {
     fn class(end: impl FnOnce(RequestGuard<'_>)) -> Vec<usize> {
         let counter = HttpCounter::new("test", "v1", "/test", Exchanges::default());
         end(counter.begin("GET"));
-        (0..CLASSES.len()).filter(|class| counter.0.classes[*class].get().is_some()).collect()
+        (0..CLASSES.len())
+            .filter(|class| counter.0.classes[*class].get().is_some())
+            .collect()
     }
 
     #[test]
     fn a_request_is_counted_once_by_its_status() {
-        for (status, expected) in [(200, "2xx"), (301, "3xx"), (404, "4xx"), (501, "5xx"), (700, "none")] {
+        for (status, expected) in [
+            (200, "2xx"),
+            (301, "3xx"),
+            (404, "4xx"),
+            (501, "5xx"),
+            (700, "none"),
+        ] {
             let found = class(|request| request.answered(status));
-            assert_eq!(found.iter().map(|class| CLASSES[*class]).collect::<Vec<_>>(), [expected], "{status}");
+            assert_eq!(
+                found
+                    .iter()
+                    .map(|class| CLASSES[*class])
+                    .collect::<Vec<_>>(),
+                [expected],
+                "{status}"
+            );
         }
         assert_eq!(class(|request| drop::<RequestGuard<'_>>(request)), [NONE]);
     }
@@ -123,7 +169,11 @@ mod tests {
         for method in ["GET", "BREW", "get", "WHEN"] {
             counter.begin(method).answered(200);
         }
-        let seen: Vec<_> = exchanges.lock().iter().map(|(key, timer)| (key.method, timer.all().count)).collect();
+        let seen: Vec<_> = exchanges
+            .lock()
+            .iter()
+            .map(|(key, timer)| (key.method, timer.all().count))
+            .collect();
         assert_eq!(seen, [("GET", 1), (UNKNOWN, 3)]);
     }
 }

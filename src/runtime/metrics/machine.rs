@@ -24,17 +24,20 @@ impl Machine {
         Self(Mutex::new(processors().unwrap_or_default()))
     }
 
-    /// Reads the machine's CPU use since the last call, its load average and its memory use from `/proc`. A value that
-    /// cannot be read is 0.
+    /// Reads the machine's CPU use since the last call, its load average and its memory use from
+    /// `/proc`. A value that cannot be read is 0.
     pub(super) fn usage(&self) -> MachineUsage {
         MachineUsage {
             cpu: self.cpu().unwrap_or_default(),
-            load: numbers("loadavg", "").and_then(|load| load.first().copied()).unwrap_or_default(),
+            load: numbers("loadavg", "")
+                .and_then(|load| load.first().copied())
+                .unwrap_or_default(),
             memory: memory().unwrap_or_default(),
         }
     }
 
-    /// The fraction of the machine's CPU time that was used since the last call. `None` if it is unknown.
+    /// The fraction of the machine's CPU time that was used since the last call. `None` if it is
+    /// unknown.
     fn cpu(&self) -> Option<f64> {
         let [busy, all] = processors()?;
         let [busy_before, all_before] = std::mem::replace(&mut *self.0.lock(), [busy, all]);
@@ -45,7 +48,8 @@ impl Machine {
 /// Busy and total time of all processors since the machine started.
 fn processors() -> Option<[f64; 2]> {
     let times = numbers("stat", "cpu ")?;
-    // Columns 4 and 5 are idle time. Guest time, from column 9 on, is already part of other columns.
+    // Columns 4 and 5 are idle time. Guest time, from column 9 on, is already part of other
+    // columns.
     let idle = times.get(3)? + times.get(4)?;
     let all: f64 = times.iter().take(8).sum();
     Some([all - idle, all])
@@ -68,12 +72,16 @@ fn share(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| (part / whole).clamp(0.0, 1.0))
 }
 
-/// Finds the first line of `/proc/{file}` that begins with `name`, and returns the numbers that follow. `None` if there
-/// is no such line or file, as on systems other than Linux.
+/// Finds the first line of `/proc/{file}` that begins with `name`, and returns the numbers that
+/// follow. `None` if there is no such line or file, as on systems other than Linux.
 fn numbers(file: &str, name: &str) -> Option<Vec<f64>> {
     let text = fs::read_to_string(format!("/proc/{file}")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    Some(line.split_whitespace().map_while(|word| word.parse().ok()).collect())
+    Some(
+        line.split_whitespace()
+            .map_while(|word| word.parse().ok())
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -84,7 +92,10 @@ mod tests {
     fn shares_are_between_zero_and_one() {
         let machine = Machine::new();
         for usage in [machine.usage(), machine.usage()] {
-            assert!((0.0..=1.0).contains(&usage.cpu) && (0.0..=1.0).contains(&usage.memory), "{usage:?}");
+            assert!(
+                (0.0..=1.0).contains(&usage.cpu) && (0.0..=1.0).contains(&usage.memory),
+                "{usage:?}"
+            );
             assert!(usage.memory > 0.0 && usage.load >= 0.0, "{usage:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! Metrics in the format of Prometheus.
 //!
-//! This module owns the recorder. The core only counts in plain numbers, which are read when the metrics are requested.
-//! Clients cannot create new label values.
+//! This module owns the recorder. The core only counts in plain numbers, which are read when the
+//! metrics are requested. Clients cannot create new label values.
 
 mod cluster;
 mod http;
@@ -25,14 +25,20 @@ use tokio::time::Instant;
 
 use crate::metrics::{http::Exchanges, machine::Machine, timer::Timer};
 
-/// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one takes seconds.
-const PUSH_DELAY_BUCKETS: [f64; 14] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0];
+/// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one
+/// takes seconds.
+const PUSH_DELAY_BUCKETS: [f64; 14] = [
+    0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0,
+];
 
-/// Buckets for the delay of health checks, in seconds. A node that has time begins them within milliseconds.
+/// Buckets for the delay of health checks, in seconds. A node that has time begins them within
+/// milliseconds.
 const PROBE_DELAY_BUCKETS: [f64; 7] = [0.002, 0.01, 0.05, 0.1, 0.5, 1.0, 2.5];
 
 /// Buckets for the duration of proposals, in seconds. SDKs give up after 3 s.
-const PROPOSAL_BUCKETS: [f64; 11] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.5];
+const PROPOSAL_BUCKETS: [f64; 11] = [
+    0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.5,
+];
 
 /// The result of a unary request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +65,8 @@ pub struct Metrics {
     pushes: Mutex<Timer>,
 }
 
-/// Request types with their own metrics. All others are counted as `other`, because clients choose their names.
+/// Request types with their own metrics. All others are counted as `other`, because clients choose
+/// their names.
 const TYPES: [RequestType; 12] = [
     RequestType::ServerCheck,
     RequestType::HealthCheck,
@@ -76,8 +83,8 @@ const TYPES: [RequestType; 12] = [
 ];
 
 impl Metrics {
-    /// Installs the global Prometheus recorder of this process, and creates the `Metrics` of one node. Later calls
-    /// reuse the recorder, so that tests can start several nodes in one process.
+    /// Installs the global Prometheus recorder of this process, and creates the `Metrics` of one
+    /// node. Later calls reuse the recorder, so that tests can start several nodes in one process.
     pub fn install() -> Result<Arc<Self>, BuildError> {
         static INSTALLED: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
         let mut installed = INSTALLED.lock();
@@ -85,86 +92,134 @@ impl Metrics {
             Some(handle) => handle.clone(),
             None => {
                 let handle = PrometheusBuilder::new()
-                    .set_buckets_for_metric(Matcher::Full(names::PUSH_DELAY.into()), &PUSH_DELAY_BUCKETS)?
-                    .set_buckets_for_metric(Matcher::Full(names::PROBE_DELAY.into()), &PROBE_DELAY_BUCKETS)?
-                    .set_buckets_for_metric(Matcher::Full(names::PROPOSAL_DELAY.into()), &PROPOSAL_BUCKETS)?
+                    .set_buckets_for_metric(
+                        Matcher::Full(names::PUSH_DELAY.into()),
+                        &PUSH_DELAY_BUCKETS,
+                    )?
+                    .set_buckets_for_metric(
+                        Matcher::Full(names::PROBE_DELAY.into()),
+                        &PROBE_DELAY_BUCKETS,
+                    )?
+                    .set_buckets_for_metric(
+                        Matcher::Full(names::PROPOSAL_DELAY.into()),
+                        &PROPOSAL_BUCKETS,
+                    )?
                     .install_recorder()?;
                 describe();
                 installed.insert(handle).clone()
             }
         };
         let series = |kind: &'static str| {
-            ["ok", "refused", "error"].map(|result| counter!(names::REQUESTS, "type" => kind, "result" => result))
+            ["ok", "refused", "error"]
+                .map(|result| counter!(names::REQUESTS, "type" => kind, "result" => result))
         };
-        let requests = TYPES.iter().map(|kind| series(kind.name())).chain([series("other")]).collect();
+        let requests = TYPES
+            .iter()
+            .map(|kind| series(kind.name()))
+            .chain([series("other")])
+            .collect();
         Ok(Arc::new(Self {
             prometheus,
             push_delay: histogram!(names::PUSH_DELAY),
             requests,
             machine: Machine::new(),
             exchanges: Exchanges::default(),
-            // These start at zero, because a dashboard that adds them to HTTP requests would show nothing without them.
-            calls: Mutex::new(TYPES.map(|kind| ((kind.name(), 0), Timer::new(Instant::now()))).into()),
+            // These start at zero, because a dashboard that adds them to HTTP requests would show
+            // nothing without them.
+            calls: Mutex::new(
+                TYPES
+                    .map(|kind| ((kind.name(), 0), Timer::new(Instant::now())))
+                    .into(),
+            ),
             pushes: Mutex::new(Timer::new(Instant::now())),
         }))
     }
 
-    /// Counts a unary gRPC request by its type and outcome, and records its duration from `since` until now. `kind` is
-    /// `None` for an unknown type. `code` is the error code of the response, or 0.
-    pub fn request(&self, kind: Option<RequestType>, outcome: RequestResult, code: i32, since: Instant) {
-        let row = TYPES.iter().position(|known| Some(*known) == kind).unwrap_or(TYPES.len());
+    /// Counts a unary gRPC request by its type and outcome, and records its duration from `since`
+    /// until now. `kind` is `None` for an unknown type. `code` is the error code of the response,
+    /// or 0.
+    pub fn request(
+        &self,
+        kind: Option<RequestType>,
+        outcome: RequestResult,
+        code: i32,
+        since: Instant,
+    ) {
+        let row = TYPES
+            .iter()
+            .position(|known| Some(*known) == kind)
+            .unwrap_or(TYPES.len());
         self.requests[row][outcome as usize].increment(1);
         let class = kind.map_or(UNKNOWN, RequestType::name);
         let now = Instant::now();
         let mut calls = self.calls.lock();
-        calls.entry((class, code)).or_insert_with(|| Timer::new(now)).record(now, now.duration_since(since));
+        calls
+            .entry((class, code))
+            .or_insert_with(|| Timer::new(now))
+            .record(now, now.duration_since(since));
     }
 
-    /// The counter for requests to an operation in one API version (`generation`). `path` is the path of the route
-    /// without the context path, with the names of its parameters in braces.
-    pub fn http(&self, operation: &'static str, generation: &'static str, path: &'static str) -> HttpCounter {
+    /// The counter for requests to an operation in one API version (`generation`). `path` is the
+    /// path of the route without the context path, with the names of its parameters in braces.
+    pub fn http(
+        &self,
+        operation: &'static str,
+        generation: &'static str,
+        path: &'static str,
+    ) -> HttpCounter {
         HttpCounter::new(operation, generation, path, self.exchanges.clone())
     }
 
     /// Records the time from a change to the ack of a subscriber.
     pub fn push_delay(&self, millis: u64) {
         self.push_delay.record(millis as f64 / 1_000.0);
-        self.pushes.lock().record(Instant::now(), Duration::from_millis(millis));
+        self.pushes
+            .lock()
+            .record(Instant::now(), Duration::from_millis(millis));
     }
 
-    /// The count, sum and maximum of the push delays since the last call. Resets these, but not the Prometheus metrics.
+    /// The count, sum and maximum of the push delays since the last call. Resets these, but not the
+    /// Prometheus metrics.
     pub fn take_push_delays(&self) -> timer::Sum {
         self.pushes.lock().take()
     }
 
-    /// Reads the machine's CPU use, load and memory use from `/proc`. The CPU use is the average since the last call by
-    /// any caller.
+    /// Reads the machine's CPU use, load and memory use from `/proc`. The CPU use is the average
+    /// since the last call by any caller.
     pub fn usage(&self) -> MachineUsage {
         self.machine.usage()
     }
 
-    /// Copies the given numbers of the node into the recorder, and returns all metrics in the text format of
-    /// Prometheus.
+    /// Copies the given numbers of the node into the recorder, and returns all metrics in the text
+    /// format of Prometheus.
     pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
         cluster::publish(stats, cluster);
         self.prometheus.render()
     }
 
-    /// When the TLS certificates of this node expire, as times since 1970, for `roster doctor`. Each comes with the
-    /// name of those who check it: `clients` or `nodes`. Renders all metrics to read these values. Empty without TLS.
+    /// When the TLS certificates of this node expire, as times since 1970, for `roster doctor`.
+    /// Each comes with the name of those who check it: `clients` or `nodes`. Renders all metrics to
+    /// read these values. Empty without TLS.
     pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
         let page = self.prometheus.render();
         let expiry = |users: &'static str| {
             let start = format!("{}{{users=\"{users}\"}} ", names::CERTIFICATE_EXPIRY);
-            let value = page.lines().find_map(|line| line.strip_prefix(&start))?.parse().ok()?;
+            let value = page
+                .lines()
+                .find_map(|line| line.strip_prefix(&start))?
+                .parse()
+                .ok()?;
             Some((users, Duration::try_from_secs_f64(value).ok()?))
         };
-        ["clients", "nodes"].into_iter().filter_map(expiry).collect()
+        ["clients", "nodes"]
+            .into_iter()
+            .filter_map(expiry)
+            .collect()
     }
 
-    /// Folds the recorded samples into their histograms. Call this every few seconds, or the samples use more and more
-    /// memory.
+    /// Folds the recorded samples into their histograms. Call this every few seconds, or the
+    /// samples use more and more memory.
     pub fn upkeep(&self) {
         self.prometheus.run_upkeep();
     }
@@ -172,7 +227,10 @@ impl Metrics {
 
 /// Registers the help text of each metric with the recorder.
 fn describe() {
-    for &names::MetricDescription { name, kind, help, .. } in names::ALL {
+    for &names::MetricDescription {
+        name, kind, help, ..
+    } in names::ALL
+    {
         match kind {
             names::MetricKind::Counter => metrics::describe_counter!(name, help),
             names::MetricKind::Gauge => metrics::describe_gauge!(name, help),
@@ -181,7 +239,8 @@ fn describe() {
     }
 }
 
-/// Copies the engine's numbers about the registry, pushes and health into the metrics recorder, before a scrape.
+/// Copies the engine's numbers about the registry, pushes and health into the metrics recorder,
+/// before a scrape.
 fn publish(stats: &Stats, connections: usize) {
     let size = stats.size;
     let gauges = [
@@ -227,10 +286,16 @@ fn publish(stats: &Stats, connections: usize) {
     for (result, value) in results {
         counter!(names::PROBES, "result" => result).absolute(value);
     }
-    for (to, value) in [("unhealthy", probes.unhealthy), ("healthy", probes.recovered)] {
+    for (to, value) in [
+        ("unhealthy", probes.unhealthy),
+        ("healthy", probes.recovered),
+    ] {
         counter!(names::PROBE_CHANGES, "to" => to).absolute(value);
     }
-    for (to, value) in [("unhealthy", stats.health.unhealthy), ("removed", stats.health.removed)] {
+    for (to, value) in [
+        ("unhealthy", stats.health.unhealthy),
+        ("removed", stats.health.removed),
+    ] {
         counter!(names::EXPIRED, "to" => to).absolute(value);
     }
     for (kind, value) in Change::VARIANTS.iter().copied().zip(stats.changes) {

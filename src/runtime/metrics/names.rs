@@ -24,17 +24,21 @@ pub struct MetricDescription {
     pub help: &'static str,
 }
 
-/// Defines a constant for the name of each metric, and [`ALL`]. The comment of an entry is its help text.
+/// Defines a constant for the name of each metric, and [`ALL`]. The comment of an entry is its help
+/// text.
 macro_rules! metrics {
-    ($(#[doc = $help:literal] $visibility:vis $constant:ident: $kind:ident $name:literal $labels:expr;)*) => {
-        $(#[doc = $help] $visibility const $constant: &str = $name;)*
+    ($(
+        $(#[doc = $help:literal])+
+        $visibility:vis $constant:ident: $kind:ident $name:literal $labels:expr;
+    )*) => {
+        $($(#[doc = $help])+ $visibility const $constant: &str = $name;)*
 
         /// All metrics of a node.
         pub const ALL: &[MetricDescription] = &[$(MetricDescription {
             name: $constant,
             kind: MetricKind::$kind,
             labels: &$labels,
-            help: $help.trim_ascii_start(),
+            help: concat!($($help),+).trim_ascii_start(),
         }),*];
     };
 }
@@ -128,7 +132,8 @@ metrics! {
     pub MEMBERS: Gauge "roster_members" ["state"];
     /// Other nodes whose clock differs by more than clock_skew_max.
     pub(crate) MEMBERS_SKEWED: Gauge "roster_members_clock_skewed" [];
-    /// Publications (one client's instances of one service), including removed ones that are remembered.
+    /// Publications (one client's instances of one service), including removed ones that are
+    /// remembered.
     pub(crate) DISTRO_RECORDS: Gauge "roster_distro_records" [];
     /// Publications whose owner is down; they stay until their lease expires.
     pub(crate) DISTRO_ORPHANS: Gauge "roster_distro_orphans" [];
@@ -168,11 +173,13 @@ metrics! {
     pub RAFT_MEMBERS: Gauge "roster_raft_members" ["votes"];
     /// The cluster version that this node has applied.
     pub CLUSTER_VERSION: Gauge "roster_cluster_version" [];
-    /// Seconds since `roster cluster backup --keep` last stored a good backup of the cluster. Absent before the first.
+    /// Seconds since `roster cluster backup --keep` last stored a good backup of the cluster.
+    /// Absent before the first.
     pub BACKUP_AGE: Gauge "roster_backup_age_seconds" [];
     /// Keys in the applied Raft state.
     pub RAFT_PAIRS: Gauge "roster_raft_pairs" [];
-    /// Upper half of the hash of the applied Raft state; equal on nodes that applied the same entries.
+    /// Upper half of the hash of the applied Raft state; equal on nodes that applied the same
+    /// entries.
     pub RAFT_HASH: Gauge "roster_raft_state_hash" [];
     /// Changes of persistent data proposed through this node, by result.
     pub PROPOSALS: Counter "roster_proposals_total" ["result"];
@@ -180,8 +187,10 @@ metrics! {
     pub PROPOSAL_DELAY: Histogram "roster_proposal_seconds" [];
     /// Longest time that the node's lock was held since the start, in seconds.
     pub(crate) LOCK_HOLD: Gauge "roster_lock_hold_seconds_max" [];
-    /// Total time that the node's lock was held since the start, in seconds. It can grow by one second each second at most.
+    /// Total time that the node's lock was held since the start, in seconds. It can grow by one
+    /// second each second at most.
     pub(crate) LOCK_HELD: Gauge "roster_lock_held_seconds" [];
-    /// Longest recent wait of a connection for its turn, in seconds; 0 unless the node is saturated.
+    /// Longest recent wait of a connection for its turn, in seconds; 0 unless the node is
+    /// saturated.
     pub(crate) QUEUE_DELAY: Gauge "roster_queue_delay_seconds" [];
 }

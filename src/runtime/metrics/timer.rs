@@ -35,13 +35,22 @@ impl Sum {
 
 impl Timer {
     pub(super) fn new(now: Instant) -> Self {
-        Self { all: Sum::default(), windows: Default::default(), since: now, untaken: Sum::default() }
+        Self {
+            all: Sum::default(),
+            windows: Default::default(),
+            since: now,
+            untaken: Sum::default(),
+        }
     }
 
     /// Adds one duration to the totals and to the current window.
     pub(super) fn record(&mut self, now: Instant, took: Duration) {
         self.rotate_windows(now);
-        let one = Sum { count: 1, total: took, longest: took };
+        let one = Sum {
+            count: 1,
+            total: took,
+            longest: took,
+        };
         self.all.add(one);
         self.untaken.add(one);
         self.windows[0].add(one);
@@ -52,14 +61,14 @@ impl Timer {
         self.all
     }
 
-    /// Returns the count, sum and maximum of the durations since the last call, and resets them. The results of `all`
-    /// and `lately` are not affected.
+    /// Returns the count, sum and maximum of the durations since the last call, and resets them.
+    /// The results of `all` and `lately` are not affected.
     pub(super) fn take(&mut self) -> Sum {
         std::mem::take(&mut self.untaken)
     }
 
-    /// The count, sum and maximum of the durations of the last one to two minutes: the current window and the window
-    /// before it.
+    /// The count, sum and maximum of the durations of the last one to two minutes: the current
+    /// window and the window before it.
     pub(super) fn lately(&mut self, now: Instant) -> Sum {
         self.rotate_windows(now);
         let [mut sum, before] = self.windows;
@@ -71,7 +80,11 @@ impl Timer {
     fn rotate_windows(&mut self, now: Instant) {
         let over = now.duration_since(self.since).as_secs() / WINDOW.as_secs();
         if over > 0 {
-            let before = if over == 1 { self.windows[0] } else { Sum::default() };
+            let before = if over == 1 {
+                self.windows[0]
+            } else {
+                Sum::default()
+            };
             self.windows = [Sum::default(), before];
             self.since += Duration::from_secs(over * WINDOW.as_secs());
         }

@@ -1,7 +1,7 @@
 //! Opens connections for probes.
 //!
-//! All of them are closed with a reset. Otherwise each would occupy a local port for a minute after its end, and
-//! thousands of probes a second would use up all ports.
+//! All of them are closed with a reset. Otherwise each would occupy a local port for a minute after
+//! its end, and thousands of probes a second would use up all ports.
 
 use std::{
     io,
@@ -17,14 +17,15 @@ use tokio::{
 
 use crate::probe::error::ProbeError;
 
-/// Parses the host of an instance as an IP address, with or without brackets. `None` if the host is a name.
+/// Parses the host of an instance as an IP address, with or without brackets. `None` if the host is
+/// a name.
 pub(super) fn ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Resolves the host of an instance; an IP address needs no lookup. `lookups` limits how many lookups run at once.
-/// Returns `None` if the lookup has begun but not finished by `deadline`. If it could not even begin, the error blames
-/// this node.
+/// Resolves the host of an instance; an IP address needs no lookup. `lookups` limits how many
+/// lookups run at once. Returns `None` if the lookup has begun but not finished by `deadline`. If
+/// it could not even begin, the error blames this node.
 pub(super) async fn addresses(
     host: &str,
     port: u16,
@@ -35,7 +36,9 @@ pub(super) async fn addresses(
         return Ok(Some(vec![SocketAddr::new(ip, port)]));
     }
     let Ok(Ok(permit)) = timeout_at(deadline, lookups.acquire_owned()).await else {
-        return Err(ProbeError::Node("too many host names are looked up".to_owned()));
+        return Err(ProbeError::Node(
+            "too many host names are looked up".to_owned(),
+        ));
     };
     let name = host.to_owned();
     // The permit is held until the thread ends, which may be long after the deadline.
@@ -51,8 +54,9 @@ pub(super) async fn addresses(
     }
 }
 
-/// Classifies a failed lookup: an unknown name is the fault of the instance, an unavailable resolver that of this node.
-/// The standard library shows the difference only in the text of the error.
+/// Classifies a failed lookup: an unknown name is the fault of the instance, an unavailable
+/// resolver that of this node. The standard library shows the difference only in the text of the
+/// error.
 fn lookup_error(error: &io::Error) -> ProbeError {
     let text = error.to_string();
     if text.contains("Temporary failure") || text.contains("Try again") {
@@ -62,9 +66,9 @@ fn lookup_error(error: &io::Error) -> ProbeError {
     }
 }
 
-/// Tries the addresses one after the other, and returns the first connection that succeeds, or else the error of the
-/// last address. `bare` means that nothing will be sent, as in a TCP probe; Linux then hides the connection from the
-/// instance's application.
+/// Tries the addresses one after the other, and returns the first connection that succeeds, or else
+/// the error of the last address. `bare` means that nothing will be sent, as in a TCP probe; Linux
+/// then hides the connection from the instance's application.
 pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStream, ProbeError> {
     let mut last = ProbeError::soft("lookup: the host name has no address");
     for address in addresses {
@@ -76,14 +80,18 @@ pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStr
     Err(last)
 }
 
-/// Opens a TCP connection that is closed with a reset. With `bare`, Linux hides the connection from the instance's
-/// application.
+/// Opens a TCP connection that is closed with a reset. With `bare`, Linux hides the connection from
+/// the instance's application.
 async fn open(address: SocketAddr, bare: bool) -> io::Result<TcpStream> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
     socket.set_zero_linger()?;
     if bare {
-        // The last packet of the handshake waits, and the reset replaces it. So the program of the instance never sees
-        // the connection, and neither logs it nor counts it as a failed one.
+        // The last packet of the handshake waits, and the reset replaces it. So the program of the
+        // instance never sees the connection, and neither logs it nor counts it as a failed one.
         roster_platform::sockets::delay_handshake_ack(&socket)?;
     }
     socket.connect(address).await

@@ -27,16 +27,22 @@ pub(super) enum ProbeError {
 impl ProbeError {
     /// A failure of the instance that may be transient, such as a timeout.
     pub(super) fn soft(reason: impl AsRef<str>) -> Self {
-        Self::Instance { certain: false, reason: shortened(reason.as_ref()) }
+        Self::Instance {
+            certain: false,
+            reason: shortened(reason.as_ref()),
+        }
     }
 
     /// A failure of the instance that a retry will hardly fix, such as a refused connection.
     pub(super) fn certain(reason: impl AsRef<str>) -> Self {
-        Self::Instance { certain: true, reason: shortened(reason.as_ref()) }
+        Self::Instance {
+            certain: true,
+            reason: shortened(reason.as_ref()),
+        }
     }
 
-    /// Classifies an I/O error as the fault of the instance or of this node. `what` names the failed step, such as
-    /// `connect`.
+    /// Classifies an I/O error as the fault of the instance or of this node. `what` names the
+    /// failed step, such as `connect`.
     pub(super) fn of(what: &str, error: &io::Error) -> Self {
         match error.kind() {
             ErrorKind::ConnectionRefused => Self::certain(format_compact!("{what}: refused")),
@@ -45,8 +51,8 @@ impl ProbeError {
             }
             ErrorKind::HostUnreachable => Self::soft(format_compact!("{what}: host unreachable")),
             ErrorKind::TimedOut => Self::soft(format_compact!("{what}: timeout")),
-            // No free file descriptor, port or memory; no route to the network; forbidden by a firewall of this
-            // machine.
+            // No free file descriptor, port or memory; no route to the network; forbidden by a
+            // firewall of this machine.
             _ if error.raw_os_error().is_some() => Self::Node(format!("{what}: {error}")),
             _ => Self::soft(format_compact!("{what}: {error}")),
         }

@@ -15,13 +15,27 @@ use tokio::net::TcpStream;
 
 use crate::probe::error::ProbeError;
 
-/// What must be encoded in a path with a query. A `%` stays, because the path may be encoded already.
-const ILLEGAL: &AsciiSet =
-    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`').add(b'{').add(b'}').add(b'|');
+/// What must be encoded in a path with a query. A `%` stays, because the path may be encoded
+/// already.
+const ILLEGAL: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'<')
+    .add(b'>')
+    .add(b'`')
+    .add(b'{')
+    .add(b'}')
+    .add(b'|');
 
-/// Builds the GET request of a probe. `headers` are `name:value`, joined by `|`. They replace default headers such as
-/// `Host`, and malformed ones are skipped. An illegal path does not count against the instance.
-pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Request<Empty<Bytes>>, ProbeError> {
+/// Builds the GET request of a probe. `headers` are `name:value`, joined by `|`. They replace
+/// default headers such as `Host`, and malformed ones are skipped. An illegal path does not count
+/// against the instance.
+pub(super) fn request(
+    probe: &Probe,
+    path: &str,
+    headers: &str,
+) -> Result<Request<Empty<Bytes>>, ProbeError> {
     let illegal = |_| ProbeError::Node(format!("{path} is no path of a URL"));
     let encoded = utf8_percent_encode(path, ILLEGAL).to_string();
     let host = if probe.ip.contains(':') {
@@ -45,11 +59,15 @@ pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Reques
 /// Reads a header `name:value`. None if it has another form.
 pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':')?;
-    Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, HeaderValue::from_str(value.trim()).ok()?))
+    Some((
+        HeaderName::from_bytes(name.trim().as_bytes()).ok()?,
+        HeaderValue::from_str(value.trim()).ok()?,
+    ))
 }
 
-/// Sends the request, and passes if the status is `expected`. Neither reads the body nor follows redirects. A closed
-/// connection, 302 and 503 are transient failures; other answers are certain ones.
+/// Sends the request, and passes if the status is `expected`. Neither reads the body nor follows
+/// redirects. A closed connection, 302 and 503 are transient failures; other answers are certain
+/// ones.
 pub(super) async fn exchange(
     stream: TcpStream,
     request: Request<Empty<Bytes>>,
@@ -63,7 +81,9 @@ pub(super) async fn exchange(
             ProbeError::soft(format_compact!("{what}: connection closed"))
         }
     };
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(&failed)?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(&failed)?;
     let answer = sender.send_request(request);
     tokio::pin!(answer, connection);
     let mut is_open = true;
@@ -79,6 +99,8 @@ pub(super) async fn exchange(
         status if status == expected => Ok(()),
         // As in Nacos, an instance that is busy or redirects may work the next time.
         status @ (302 | 503) => Err(ProbeError::soft(format_compact!("{what}: status {status}"))),
-        status => Err(ProbeError::certain(format_compact!("{what}: status {status}"))),
+        status => Err(ProbeError::certain(format_compact!(
+            "{what}: status {status}"
+        ))),
     }
 }

@@ -1,8 +1,8 @@
 //! Runs the probes that the engine schedules, and reports their results.
 //!
-//! `engine/health/` decides which instance is probed when, and what a result means. Here are the sockets. Their number
-//! is bounded, and each is closed as soon as its probe ends. What fails on this node itself, such as a missing file
-//! descriptor, is no result.
+//! `engine/health/` decides which instance is probed when, and what a result means. Here are the
+//! sockets. Their number is bounded, and each is closed as soon as its probe ends. What fails on
+//! this node itself, such as a missing file descriptor, is no result.
 
 mod connect;
 mod error;
@@ -32,7 +32,8 @@ use tokio::{
 
 use crate::{Runtime, metrics::names, probe::error::ProbeError};
 
-/// The maximum number of probes at one time. Each has a socket, and clients need file descriptors, too.
+/// The maximum number of probes at one time. Each has a socket, and clients need file descriptors,
+/// too.
 const MAX_CONCURRENT_PROBES: usize = 16_384;
 /// The maximum number of host names that are looked up at one time. Each lookup blocks a thread.
 const MAX_CONCURRENT_LOOKUPS: usize = 16;
@@ -47,16 +48,22 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Creates an idle prober. It connects only to addresses that `targets` allows; other probes end with an unknown
-    /// result.
+    /// Creates an idle prober. It connects only to addresses that `targets` allows; other probes
+    /// end with an unknown result.
     pub fn new(runtime: Arc<Runtime>, targets: ProbeTargets) -> Self {
         let running = Mutex::default();
         let lookups = Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS));
-        Self { runtime, running, lookups, delay: histogram!(names::PROBE_DELAY), targets }
+        Self {
+            runtime,
+            running,
+            lookups,
+            delay: histogram!(names::PROBE_DELAY),
+            targets,
+        }
     }
 
-    /// Starts a probe in its own task, which reports the result to the engine. If too many probes run, the result is
-    /// unknown. Dropping the prober aborts all probes.
+    /// Starts a probe in its own task, which reports the result to the engine. If too many probes
+    /// run, the result is unknown. Dropping the prober aborts all probes.
     pub fn begin(&self, ScheduledProbe { id, probe, late }: ScheduledProbe) {
         self.delay.record(late as f64 / 1_000.0);
         let mut running = self.running.lock();
@@ -78,8 +85,8 @@ fn report(runtime: &Runtime, probe: ProbeId, result: ProbeResult) {
     debug_assert!(reply.is_ok(), "the node never refuses `Input::Probed`");
 }
 
-/// Probes an instance once. A failure of this node itself gives an unknown result, so that it does not count against
-/// the instance.
+/// Probes an instance once. A failure of this node itself gives an unknown result, so that it does
+/// not count against the instance.
 async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> ProbeResult {
     match attempt(probe, targets, lookups).await {
         Ok(()) => ProbeResult::Passed,
@@ -91,14 +98,23 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
     }
 }
 
-/// Resolves the address of the instance, connects, and runs its TCP, HTTP or MySQL check, all within the timeout of the
-/// probe.
-async fn attempt(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> Result<(), ProbeError> {
+/// Resolves the address of the instance, connects, and runs its TCP, HTTP or MySQL check, all
+/// within the timeout of the probe.
+async fn attempt(
+    probe: &Probe,
+    targets: ProbeTargets,
+    lookups: Arc<Semaphore>,
+) -> Result<(), ProbeError> {
     let timeout = Duration::from_millis(probe.timeout);
     let deadline = Instant::now() + timeout;
-    let late =
-        |what: &str| ProbeError::soft(format_compact!("{what}: timeout after {}", humantime::format_duration(timeout)));
-    let refused = || ProbeError::Node("the setting probe_targets does not allow this address".to_owned());
+    let late = |what: &str| {
+        ProbeError::soft(format_compact!(
+            "{what}: timeout after {}",
+            humantime::format_duration(timeout)
+        ))
+    };
+    let refused =
+        || ProbeError::Node("the setting probe_targets does not allow this address".to_owned());
     if targets == ProbeTargets::Loopback && connect::ip(&probe.ip).is_none() {
         return Err(refused());
     }
@@ -107,7 +123,8 @@ async fn attempt(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) 
     addresses.retain(|address| targets.allows(address.ip()));
     if addresses.is_empty() && targets == ProbeTargets::Remote {
         static WARNING: std::sync::Once = std::sync::Once::new();
-        let what = "instances at local addresses are not checked, and keep their health; see the setting probe_targets";
+        let what = "instances at local addresses are not checked, and keep their health; see the \
+                    setting probe_targets";
         WARNING.call_once(|| tracing::warn!(instance = %probe.ip, "{what}"));
     }
     if addresses.is_empty() {
@@ -118,21 +135,34 @@ async fn attempt(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) 
     let stream = connected.map_err(|_| late("connect"))??;
     match &probe.checker {
         HealthChecker::Tcp | HealthChecker::None => Ok(()),
-        HealthChecker::Http { path, headers, expected_response_code } => {
+        HealthChecker::Http {
+            path,
+            headers,
+            expected_response_code,
+        } => {
             let request = http::request(probe, path, headers)?;
             let what = format_compact!("GET {}", request.uri());
-            timeout_at(deadline, http::exchange(stream, request, *expected_response_code))
-                .await
-                .unwrap_or_else(|_| Err(late(&what)))
+            timeout_at(
+                deadline,
+                http::exchange(stream, request, *expected_response_code),
+            )
+            .await
+            .unwrap_or_else(|_| Err(late(&what)))
         }
-        HealthChecker::Mysql { user, password, command } => {
+        HealthChecker::Mysql {
+            user,
+            password,
+            command,
+        } => {
             let user = user.as_deref().filter(|user| !user.is_empty());
             let login = user.map(|user| mysql::MysqlLogin {
                 user,
                 password: password.as_deref().unwrap_or_default(),
                 command: command.as_deref().unwrap_or_default(),
             });
-            timeout_at(deadline, mysql::greet(stream, login)).await.unwrap_or_else(|_| Err(late("MySQL")))
+            timeout_at(deadline, mysql::greet(stream, login))
+                .await
+                .unwrap_or_else(|_| Err(late("MySQL")))
         }
     }
 }

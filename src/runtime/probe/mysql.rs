@@ -1,9 +1,11 @@
 //! MySQL probes: a login, and a query if there is one.
 //!
-//! A server counts connections that end without a login, and after a hundred of them it refuses the whole machine. So a
-//! probe without a user also tries to log in. That the server refuses this login shows that it works.
+//! A server counts connections that end without a login, and after a hundred of them it refuses the
+//! whole machine. So a probe without a user also tries to log in. That the server refuses this
+//! login shows that it works.
 //!
-//! `mysql_common` knows the packets and the passwords. Here is only what a probe needs of the conversation.
+//! `mysql_common` knows the packets and the passwords. Here is only what a probe needs of the
+//! conversation.
 
 use compact_str::format_compact;
 use mysql_common::{
@@ -25,7 +27,8 @@ use crate::probe::error::ProbeError;
 const PACKET_BYTES: usize = 64 * 1024;
 /// The maximum number of packets of a result that are read.
 const PACKETS: usize = 1_000;
-/// The longest challenge in a login. It may be an RSA key, whose size decides the work. This is enough for 4096 bits.
+/// The longest challenge in a login. It may be an RSA key, whose size decides the work. This is
+/// enough for 4096 bits.
 const CHALLENGE_BYTES: usize = 1_024;
 /// The maximum number of steps of a login.
 const LOGIN_STEPS: usize = 8;
@@ -63,27 +66,40 @@ fn unreadable<E>(_: E) -> ProbeError {
     ProbeError::certain("MySQL: the server does not speak the MySQL protocol")
 }
 
-/// Converts an error packet of the server into a failure of the probe. `greeted` says whether the greeting came before,
-/// because that changes the format of the packet.
+/// Converts an error packet of the server into a failure of the probe. `greeted` says whether the
+/// greeting came before, because that changes the format of the packet.
 fn refused(packet: &[u8], greeted: bool) -> ProbeError {
-    let form = if greeted { CapabilityFlags::CLIENT_PROTOCOL_41 } else { CapabilityFlags::empty() };
-    let Ok(error) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else { return unreadable(()) };
+    let form = if greeted {
+        CapabilityFlags::CLIENT_PROTOCOL_41
+    } else {
+        CapabilityFlags::empty()
+    };
+    let Ok(error) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else {
+        return unreadable(());
+    };
     match &error {
         ErrPacket::Error(error) => {
             let text = format_compact!("MySQL: {} ({})", error.message_str(), error.error_code());
             // A server with too many connections may accept the next one.
-            if greeted { ProbeError::certain(text) } else { ProbeError::soft(text) }
+            if greeted {
+                ProbeError::certain(text)
+            } else {
+                ProbeError::soft(text)
+            }
         }
         ErrPacket::Progress(_) => unreadable(()),
     }
 }
 
 impl Conversation {
-    /// Reads one packet and returns its payload, which is never empty. An empty packet, or a packet above
-    /// `PACKET_BYTES`, fails the probe as a violation of the protocol.
+    /// Reads one packet and returns its payload, which is never empty. An empty packet, or a packet
+    /// above `PACKET_BYTES`, fails the probe as a violation of the protocol.
     async fn read(&mut self) -> Result<Vec<u8>, ProbeError> {
         let mut head = [0; 4];
-        self.stream.read_exact(&mut head).await.map_err(|error| failed(&error))?;
+        self.stream
+            .read_exact(&mut head)
+            .await
+            .map_err(|error| failed(&error))?;
         let [a, b, c, number] = head;
         let length = u32::from_le_bytes([a, b, c, 0]) as usize;
         if length == 0 || length > PACKET_BYTES {
@@ -91,7 +107,10 @@ impl Conversation {
         }
         self.next = number.wrapping_add(1);
         let mut packet = vec![0; length];
-        self.stream.read_exact(&mut packet).await.map_err(|error| failed(&error))?;
+        self.stream
+            .read_exact(&mut packet)
+            .await
+            .map_err(|error| failed(&error))?;
         Ok(packet)
     }
 
@@ -100,7 +119,10 @@ impl Conversation {
         let mut packet = (content.len() as u32).to_le_bytes().to_vec();
         packet[3] = self.next;
         packet.extend_from_slice(content);
-        self.stream.write_all(&packet).await.map_err(|error| failed(&error))
+        self.stream
+            .write_all(&packet)
+            .await
+            .map_err(|error| failed(&error))
     }
 
     /// Sends a command such as `QUERY`, which starts a new sequence of packets.
@@ -110,18 +132,26 @@ impl Conversation {
     }
 }
 
-/// Runs a MySQL probe: reads the greeting, logs in, and runs the login's query if it has one. Without a `login` it
-/// tries a dummy user and passes even if that is denied, because MySQL blocks hosts that keep connecting without
-/// logging in.
-pub(super) async fn greet(stream: TcpStream, login: Option<MysqlLogin<'_>>) -> Result<(), ProbeError> {
+/// Runs a MySQL probe: reads the greeting, logs in, and runs the login's query if it has one.
+/// Without a `login` it tries a dummy user and passes even if that is denied, because MySQL blocks
+/// hosts that keep connecting without logging in.
+pub(super) async fn greet(
+    stream: TcpStream,
+    login: Option<MysqlLogin<'_>>,
+) -> Result<(), ProbeError> {
     let mut server = Conversation { stream, next: 0 };
     let greeting = server.read().await?;
     if greeting[0] == ERROR {
         return Err(refused(&greeting, false));
     }
-    let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
+    let greeting =
+        HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
     let Some(login) = login else {
-        let nobody = MysqlLogin { user: NOBODY, password: "", command: "" };
+        let nobody = MysqlLogin {
+            user: NOBODY,
+            password: "",
+            command: "",
+        };
         return match log_in(&mut server, &greeting, &nobody).await {
             // The login method is missing here.
             Ok(()) | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Node(_))) => Ok(()),
@@ -165,18 +195,22 @@ impl Context for MysqlAuthData<'_> {
     }
 }
 
-/// Starts the authentication plugin that the server asks for. Refuses the plugin that sends the password in clear text,
-/// because the connection is not encrypted.
+/// Starts the authentication plugin that the server asks for. Refuses the plugin that sends the
+/// password in clear text, because the connection is not encrypted.
 fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
-    let known = AuthProc::init(plugin).ok().filter(|_| *plugin != AuthPlugin::MysqlClearPassword);
+    let known = AuthProc::init(plugin)
+        .ok()
+        .filter(|_| *plugin != AuthPlugin::MysqlClearPassword);
     known.ok_or_else(|| unsupported(plugin))
 }
 
-/// The error for an authentication plugin that probes cannot use. The server may be healthy, so this does not count
-/// against it.
+/// The error for an authentication plugin that probes cannot use. The server may be healthy, so
+/// this does not count against it.
 fn unsupported(plugin: &AuthPlugin<'_>) -> ProbeError {
     let name = String::from_utf8_lossy(plugin.as_bytes());
-    ProbeError::Node(format!("MySQL: health checks do not have the login method {name} of this user"))
+    ProbeError::Node(format!(
+        "MySQL: health checks do not have the login method {name} of this user"
+    ))
 }
 
 /// Why a login failed.
@@ -198,19 +232,32 @@ impl From<LoginError> for ProbeError {
     }
 }
 
-/// Answers the greeting and the further challenges of the server, until the server accepts or denies the user.
+/// Answers the greeting and the further challenges of the server, until the server accepts or
+/// denies the user.
 async fn log_in(
     server: &mut Conversation,
     greeting: &HandshakePacket<'_>,
     login: &MysqlLogin<'_>,
 ) -> Result<(), LoginError> {
-    let mut plugin = greeting.auth_plugin().unwrap_or(AuthPlugin::MysqlNativePassword).into_owned();
+    let mut plugin = greeting
+        .auth_plugin()
+        .unwrap_or(AuthPlugin::MysqlNativePassword)
+        .into_owned();
     let mut scramble = greeting.nonce();
     let mut method = method(&plugin)?;
-    let answer = |method: &mut AuthProc, plugin: &AuthPlugin<'_>, scramble: &[u8], challenge: &[u8]| {
-        let answered = method.run(MysqlAuthData { password: login.password, scramble }, challenge);
-        answered.map(|answer| answer.data().map(<[u8]>::to_vec)).map_err(|_| unsupported(plugin))
-    };
+    let answer =
+        |method: &mut AuthProc, plugin: &AuthPlugin<'_>, scramble: &[u8], challenge: &[u8]| {
+            let answered = method.run(
+                MysqlAuthData {
+                    password: login.password,
+                    scramble,
+                },
+                challenge,
+            );
+            answered
+                .map(|answer| answer.data().map(<[u8]>::to_vec))
+                .map_err(|_| unsupported(plugin))
+        };
     let proof = answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default();
     let flags = greeting.capabilities()
         & (CapabilityFlags::CLIENT_PROTOCOL_41
@@ -219,8 +266,16 @@ async fn log_in(
     let version = greeting.server_version_parsed().unwrap_or((8, 0, 0));
     let user = Some(login.user.as_bytes());
     let database = None::<&[u8]>;
-    let response =
-        HandshakeResponse::new(Some(proof), version, user, database, Some(plugin.borrow()), flags, None, 1 << 24);
+    let response = HandshakeResponse::new(
+        Some(proof),
+        version,
+        user,
+        database,
+        Some(plugin.borrow()),
+        flags,
+        None,
+        1 << 24,
+    );
     let mut bytes = Vec::new();
     response.serialize(&mut bytes);
     server.write(&bytes).await?;
@@ -229,10 +284,13 @@ async fn log_in(
         let next = match &packet[..] {
             [OK, ..] => return Ok(()),
             // The class 28 of SQL states is for logins.
-            [ERROR, _, _, b'#', b'2', b'8', ..] => return Err(LoginError::Denied(refused(&packet, true))),
+            [ERROR, _, _, b'#', b'2', b'8', ..] => {
+                return Err(LoginError::Denied(refused(&packet, true)));
+            }
             [ERROR, ..] => return Err(refused(&packet, true).into()),
             [END, ..] => {
-                let other = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet)).map_err(unreadable)?;
+                let other = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
+                    .map_err(unreadable)?;
                 plugin = other.auth_plugin().into_owned();
                 scramble = other.plugin_data().to_vec();
                 method = self::method(&plugin)?;
@@ -251,8 +309,9 @@ async fn log_in(
     Err(unreadable(()).into())
 }
 
-/// Sends `command` as a query, and fails if the server answers with an error. Reads at most `PACKETS` packets of the
-/// rows. As in Nacos, a query that contains `read_only` also fails if a row ends with the value `ON` or `1`.
+/// Sends `command` as a query, and fails if the server answers with an error. Reads at most
+/// `PACKETS` packets of the rows. As in Nacos, a query that contains `read_only` also fails if a
+/// row ends with the value `ON` or `1`.
 async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeError> {
     server.command(QUERY, command).await?;
     let first = server.read().await?;
@@ -269,7 +328,10 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
             ERROR => return Err(refused(&packet, true)),
             // One behind the names of the columns, and one behind the rows.
             END if packet.len() < 9 => ends += 1,
-            _ if ends == 1 && asks_read_only && (packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011")) => {
+            _ if ends == 1
+                && asks_read_only
+                && (packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011")) =>
+            {
                 return Err(ProbeError::certain("MySQL: the server is read-only"));
             }
             _ => {}

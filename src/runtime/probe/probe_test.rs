@@ -14,7 +14,12 @@ use tokio::{
 use super::*;
 
 fn probe(ip: &str, port: u16, checker: HealthChecker) -> Probe {
-    Probe { ip: ip.into(), port, checker, timeout: 10_000 }
+    Probe {
+        ip: ip.into(),
+        port,
+        checker,
+        timeout: 10_000,
+    }
 }
 
 async fn listen() -> (TcpListener, u16) {
@@ -34,14 +39,22 @@ async fn check(port: u16, checker: HealthChecker) -> ProbeResult {
 /// Checks a port where nobody answers.
 async fn check_silent(checker: HealthChecker) -> ProbeResult {
     let (_silent, port) = listen().await;
-    outcome(Probe { timeout: 100, ..probe("127.0.0.1", port, checker) }).await
+    outcome(Probe {
+        timeout: 100,
+        ..probe("127.0.0.1", port, checker)
+    })
+    .await
 }
 
 fn failed(certain: bool, reason: &str) -> ProbeResult {
-    ProbeResult::Failed { certain, reason: reason.into() }
+    ProbeResult::Failed {
+        certain,
+        reason: reason.into(),
+    }
 }
 
-/// A server that answers each connection with these bytes, after it read something. Returns what it read.
+/// A server that answers each connection with these bytes, after it read something. Returns what it
+/// read.
 async fn server(answer: &'static [u8]) -> (u16, JoinHandle<String>) {
     let (listener, port) = listen().await;
     let served = tokio::spawn(async move {
@@ -62,22 +75,40 @@ async fn a_tcp_check_needs_somebody_who_listens() {
     for _ in 0..20 {
         assert_eq!(check(port, HealthChecker::Tcp).await, ProbeResult::Passed);
     }
-    assert_eq!(outcome(probe("localhost", port, HealthChecker::Tcp)).await, ProbeResult::Passed);
+    assert_eq!(
+        outcome(probe("localhost", port, HealthChecker::Tcp)).await,
+        ProbeResult::Passed
+    );
     #[cfg(target_os = "linux")]
     {
         let listener = listener.into_std().expect("a socket");
         let seen = listener.accept().map(drop).map_err(|error| error.kind());
-        assert_eq!(seen, Err(std::io::ErrorKind::WouldBlock), "the program does not see the checks");
+        assert_eq!(
+            seen,
+            Err(std::io::ErrorKind::WouldBlock),
+            "the program does not see the checks"
+        );
         drop(listener);
     }
     #[cfg(not(target_os = "linux"))]
     drop(listener);
-    assert_eq!(check(port, HealthChecker::Tcp).await, failed(true, "connect: refused"));
+    assert_eq!(
+        check(port, HealthChecker::Tcp).await,
+        failed(true, "connect: refused")
+    );
     // No DNS query can contain an empty label, so the lookup fails on this machine.
-    let unknown = Probe { timeout: 500, ..probe("no-such-host..invalid", 80, HealthChecker::Tcp) };
+    let unknown = Probe {
+        timeout: 500,
+        ..probe("no-such-host..invalid", 80, HealthChecker::Tcp)
+    };
     assert_ne!(outcome(unknown).await, ProbeResult::Passed);
     assert_eq!(
-        run(&probe("a", 80, HealthChecker::Tcp), ProbeTargets::All, Arc::new(Semaphore::new(0))).await,
+        run(
+            &probe("a", 80, HealthChecker::Tcp),
+            ProbeTargets::All,
+            Arc::new(Semaphore::new(0))
+        )
+        .await,
         ProbeResult::Unknown
     );
 }
@@ -90,27 +121,54 @@ async fn an_http_check_reads_the_status_only() {
         expected_response_code: 200,
     };
     let (port, served) = server(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n").await;
-    assert_eq!(check(port, http("X-A: 1|Host:db.example|broken|: 2")).await, ProbeResult::Passed);
+    assert_eq!(
+        check(port, http("X-A: 1|Host:db.example|broken|: 2")).await,
+        ProbeResult::Passed
+    );
     let request = served.await.expect("served").to_lowercase();
-    assert!(request.starts_with("get /up%20now?x=%31 http/1.1\r\n"), "{request}");
-    assert!(request.contains("x-a: 1\r\n") && request.contains("host: db.example\r\n"), "{request}");
+    assert!(
+        request.starts_with("get /up%20now?x=%31 http/1.1\r\n"),
+        "{request}"
+    );
+    assert!(
+        request.contains("x-a: 1\r\n") && request.contains("host: db.example\r\n"),
+        "{request}"
+    );
     for (answer, expected) in [
-        (&b"HTTP/1.1 503 Busy\r\n\r\n"[..], failed(false, "GET /up%20now?x=%31: status 503")),
-        (b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n", failed(false, "GET /up%20now?x=%31: status 302")),
-        (b"HTTP/1.1 404 No\r\n\r\n", failed(true, "GET /up%20now?x=%31: status 404")),
-        (b"220 mail.example ESMTP\r\n", failed(true, "GET /up%20now?x=%31: no HTTP response")),
+        (
+            &b"HTTP/1.1 503 Busy\r\n\r\n"[..],
+            failed(false, "GET /up%20now?x=%31: status 503"),
+        ),
+        (
+            b"HTTP/1.1 302 Found\r\nLocation: /\r\n\r\n",
+            failed(false, "GET /up%20now?x=%31: status 302"),
+        ),
+        (
+            b"HTTP/1.1 404 No\r\n\r\n",
+            failed(true, "GET /up%20now?x=%31: status 404"),
+        ),
+        (
+            b"220 mail.example ESMTP\r\n",
+            failed(true, "GET /up%20now?x=%31: no HTTP response"),
+        ),
         (b"", failed(false, "GET /up%20now?x=%31: connection closed")),
     ] {
         let (port, _served) = server(answer).await;
         assert_eq!(check(port, http("")).await, expected);
     }
-    assert_eq!(check_silent(http("")).await, failed(false, "GET /up%20now?x=%31: timeout after 100ms"));
+    assert_eq!(
+        check_silent(http("")).await,
+        failed(false, "GET /up%20now?x=%31: timeout after 100ms")
+    );
 }
 
 async fn send(socket: &mut TcpStream, number: u8, packet: &[u8]) {
     let mut head = (packet.len() as u32).to_le_bytes();
     head[3] = number;
-    socket.write_all(&[&head, packet].concat()).await.expect("written");
+    socket
+        .write_all(&[&head, packet].concat())
+        .await
+        .expect("written");
 }
 
 /// The next packet. Empty if the check closed the connection.
@@ -132,26 +190,63 @@ async fn mysql_server(password_is_right: bool, read_only: &'static [u8]) -> u16 
         let flags = CapabilityFlags::CLIENT_PROTOCOL_41
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
             | CapabilityFlags::CLIENT_PLUGIN_AUTH;
-        let (rest, method) = (Some(&b"123456789012\0"[..]), Some(&b"caching_sha2_password\0"[..]));
+        let (rest, method) = (
+            Some(&b"123456789012\0"[..]),
+            Some(&b"caching_sha2_password\0"[..]),
+        );
         let mut greeting = Vec::new();
-        HandshakePacket::new(10, &b"8.0.40"[..], 1, [7; 8], rest, flags, 45, StatusFlags::empty(), method)
-            .serialize(&mut greeting);
+        HandshakePacket::new(
+            10,
+            &b"8.0.40"[..],
+            1,
+            [7; 8],
+            rest,
+            flags,
+            45,
+            StatusFlags::empty(),
+            method,
+        )
+        .serialize(&mut greeting);
         send(&mut socket, 0, &greeting).await;
         let login = receive(&mut socket).await;
         if login.windows(13).any(|part| part == b"roster-check\0") {
-            return send(&mut socket, 2, b"\xff\x15\x04#28000Access denied for user 'roster-check'").await;
+            return send(
+                &mut socket,
+                2,
+                b"\xff\x15\x04#28000Access denied for user 'roster-check'",
+            )
+            .await;
         }
-        assert!(login.windows(8).any(|part| part == b"checker\0"), "{login:?}");
+        assert!(
+            login.windows(8).any(|part| part == b"checker\0"),
+            "{login:?}"
+        );
         // Asks for another login method.
-        send(&mut socket, 2, b"\xfemysql_native_password\x0012345678901234567890\0").await;
+        send(
+            &mut socket,
+            2,
+            b"\xfemysql_native_password\x0012345678901234567890\0",
+        )
+        .await;
         assert_eq!(receive(&mut socket).await.len(), 20);
         if !password_is_right {
-            return send(&mut socket, 4, b"\xff\x15\x04#28000Access denied for user 'checker'").await;
+            return send(
+                &mut socket,
+                4,
+                b"\xff\x15\x04#28000Access denied for user 'checker'",
+            )
+            .await;
         }
         send(&mut socket, 4, &[0, 0, 0, 2, 0, 0, 0]).await;
         assert_eq!(receive(&mut socket).await, b"\x03SELECT @@read_only");
         let name = b"\x03def\x00\x00\x00\x0b@@read_only\x00\x0c\x3f\x00\x01\x00\x00\x00\x08\x80\x00\x00\x00\x00";
-        for (number, packet) in (1..).zip([&b"\x01"[..], name, b"\xfe\0\0\x02\0", read_only, b"\xfe\0\0\x02\0"]) {
+        for (number, packet) in (1..).zip([
+            &b"\x01"[..],
+            name,
+            b"\xfe\0\0\x02\0",
+            read_only,
+            b"\xfe\0\0\x02\0",
+        ]) {
             send(&mut socket, number, packet).await;
         }
         assert_eq!(receive(&mut socket).await, b"\x01", "it says goodbye");
@@ -166,25 +261,58 @@ async fn a_mysql_check_logs_in_and_asks() {
         password: Some("secret".into()),
         command: Some("SELECT @@read_only".into()),
     };
-    assert_eq!(check(mysql_server(true, b"\x010").await, checker()).await, ProbeResult::Passed);
+    assert_eq!(
+        check(mysql_server(true, b"\x010").await, checker()).await,
+        ProbeResult::Passed
+    );
     let replica = check(mysql_server(true, b"\x011").await, checker()).await;
     assert_eq!(replica, failed(true, "MySQL: the server is read-only"));
     let refused = check(mysql_server(false, b"").await, checker()).await;
-    assert_eq!(refused, failed(true, "MySQL: Access denied for user 'checker' (1045)"));
-    let greeting = HealthChecker::Mysql { user: None, password: None, command: None };
-    assert_eq!(check(mysql_server(true, b"").await, greeting.clone()).await, ProbeResult::Passed);
-    assert_eq!(check_silent(greeting).await, failed(false, "MySQL: timeout after 100ms"));
+    assert_eq!(
+        refused,
+        failed(true, "MySQL: Access denied for user 'checker' (1045)")
+    );
+    let greeting = HealthChecker::Mysql {
+        user: None,
+        password: None,
+        command: None,
+    };
+    assert_eq!(
+        check(mysql_server(true, b"").await, greeting.clone()).await,
+        ProbeResult::Passed
+    );
+    assert_eq!(
+        check_silent(greeting).await,
+        failed(false, "MySQL: timeout after 100ms")
+    );
 }
 
 #[tokio::test]
 async fn a_node_for_other_machines_does_not_check_its_own() {
     let (_listener, port) = listen().await;
     let targets = ProbeTargets::default_for([0, 0, 0, 0].into());
-    for host in ["127.0.0.1", "localhost", "2130706433", "127.1", "0.0.0.0", "::", "[::1]", "::ffff:127.0.0.1"] {
-        let result = run(&probe(host, port, HealthChecker::Tcp), targets, Arc::new(Semaphore::new(1))).await;
+    for host in [
+        "127.0.0.1",
+        "localhost",
+        "2130706433",
+        "127.1",
+        "0.0.0.0",
+        "::",
+        "[::1]",
+        "::ffff:127.0.0.1",
+    ] {
+        let result = run(
+            &probe(host, port, HealthChecker::Tcp),
+            targets,
+            Arc::new(Semaphore::new(1)),
+        )
+        .await;
         assert_eq!(result, ProbeResult::Unknown, "{host}");
     }
     let allows = |ip: &str| targets.allows(ip.parse().expect("an IP"));
-    assert_eq!(["169.254.169.254", "::ffff:169.254.0.1", "fe80::1"].map(allows), [false; 3]);
+    assert_eq!(
+        ["169.254.169.254", "::ffff:169.254.0.1", "fe80::1"].map(allows),
+        [false; 3]
+    );
     assert_eq!(["10.0.0.1", "2001:db8::1"].map(allows), [true; 2]);
 }

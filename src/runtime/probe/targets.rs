@@ -1,4 +1,5 @@
-//! Which addresses a node may probe. Whoever registers an instance chooses where the node connects to.
+//! Which addresses a node may probe. Whoever registers an instance chooses where the node connects
+//! to.
 
 use std::{net::IpAddr, str::FromStr};
 
@@ -9,7 +10,8 @@ use thiserror::Error;
 pub enum ProbeTargets {
     /// Only loopback addresses, and no host names.
     Loopback,
-    /// All but loopback, link-local and unspecified addresses. What listens there trusts the machine of the node.
+    /// All but loopback, link-local and unspecified addresses. What listens there trusts the
+    /// machine of the node.
     Remote,
     /// All.
     All,
@@ -34,10 +36,14 @@ impl FromStr for ProbeTargets {
 }
 
 impl ProbeTargets {
-    /// The default for a node that listens on `host`. If other machines can register instances, they must not be able
-    /// to direct probes at the node's own machine.
+    /// The default for a node that listens on `host`. If other machines can register instances,
+    /// they must not be able to direct probes at the node's own machine.
     pub fn default_for(host: IpAddr) -> Self {
-        if host.is_loopback() { Self::All } else { Self::Remote }
+        if host.is_loopback() {
+            Self::All
+        } else {
+            Self::Remote
+        }
     }
 
     /// Whether a probe may connect to this address.

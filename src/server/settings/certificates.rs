@@ -1,4 +1,5 @@
-//! Settings for certificates: a directory with the files of this node, and the files for connections between nodes.
+//! Settings for certificates: a directory with the files of this node, and the files for
+//! connections between nodes.
 
 use std::{
     fs,
@@ -17,42 +18,72 @@ pub(super) struct NodeFiles {
 }
 
 impl NodeFiles {
-    /// Finds the only `NAME.key` in `dir` other than `ca.key`, and derives the paths `NAME.pem` and `ca.pem`, which
-    /// need not exist. Fails with a message for the operator if there is no such key, or several.
+    /// Finds the only `NAME.key` in `dir` other than `ca.key`, and derives the paths `NAME.pem` and
+    /// `ca.pem`, which need not exist. Fails with a message for the operator if there is no such
+    /// key, or several.
     pub(super) fn find(dir: &Path) -> Result<Self, String> {
         let unreadable = |cause| format!("cannot read {}: {cause}", dir.display());
         let mut keys = Vec::new();
         for entry in fs::read_dir(dir).map_err(unreadable)? {
             let path = entry.map_err(unreadable)?.path();
-            if path.extension().is_some_and(|extension| extension == "key") && path != dir.join("ca.key") {
+            if path.extension().is_some_and(|extension| extension == "key")
+                && path != dir.join("ca.key")
+            {
                 keys.push(path);
             }
         }
         match <[PathBuf; 1]>::try_from(keys) {
-            Ok([key]) => Ok(Self { certificate: key.with_extension("pem"), key, ca: dir.join("ca.pem") }),
+            Ok([key]) => Ok(Self {
+                certificate: key.with_extension("pem"),
+                key,
+                ca: dir.join("ca.pem"),
+            }),
             Err(none) if none.is_empty() => Err(format!(
-                "{} has no key of a node; `roster cert` creates NAME.key, NAME.pem and ca.pem, which belong there",
+                "{} has no key of a node; `roster cert` creates NAME.key, NAME.pem and ca.pem, \
+                 which belong there",
                 dir.display()
             )),
             Err(_) => Err(format!(
-                "{} has the keys of several nodes; leave only the files of this node and ca.pem there",
+                "{} has the keys of several nodes; leave only the files of this node and ca.pem \
+                 there",
                 dir.display()
             )),
         }
     }
 }
 
-/// Combines `peer_certificate`, `peer_key` and `peer_ca`. `None` if none is set. If only some are, the error has the
-/// name of one that is set, and says which is missing.
+/// Combines `peer_certificate`, `peer_key` and `peer_ca`. `None` if none is set. If only some are,
+/// the error has the name of one that is set, and says which is missing.
 pub(super) fn peer_files(given: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
-    let needs = |setting, missing: &str| Err((setting, format!("needs {missing}; `roster cert` creates all files")));
+    let needs = |setting, missing: &str| {
+        Err((
+            setting,
+            format!("needs {missing}; `roster cert` creates all files"),
+        ))
+    };
     match (given.certificate, given.key, given.client_ca) {
         (None, None, None) => Ok(None),
-        (Some(certificate), Some(key), Some(ca)) => Ok(Some(TlsFiles { certificate, key, client_ca: Some(ca) })),
-        (Some(_), None, _) => needs("peer_certificate", "peer_key, the file with its private key"),
-        (Some(_), _, None) => needs("peer_certificate", "peer_ca, the file with the CA of all nodes"),
-        (None, Some(_), _) => needs("peer_key", "peer_certificate, the file with the certificate"),
-        (None, None, Some(_)) => needs("peer_ca", "peer_certificate and peer_key, the certificate of this node"),
+        (Some(certificate), Some(key), Some(ca)) => Ok(Some(TlsFiles {
+            certificate,
+            key,
+            client_ca: Some(ca),
+        })),
+        (Some(_), None, _) => needs(
+            "peer_certificate",
+            "peer_key, the file with its private key",
+        ),
+        (Some(_), _, None) => needs(
+            "peer_certificate",
+            "peer_ca, the file with the CA of all nodes",
+        ),
+        (None, Some(_), _) => needs(
+            "peer_key",
+            "peer_certificate, the file with the certificate",
+        ),
+        (None, None, Some(_)) => needs(
+            "peer_ca",
+            "peer_certificate and peer_key, the certificate of this node",
+        ),
     }
 }
 
@@ -65,7 +96,11 @@ mod tests {
     fn a_directory_has_the_files_of_one_node() {
         let dir = tempfile::tempdir().expect("a directory");
         let create = |name: &str| fs::write(dir.path().join(name), "").expect("written");
-        let problem = || NodeFiles::find(dir.path()).map(|_| ()).expect_err("unusable");
+        let problem = || {
+            NodeFiles::find(dir.path())
+                .map(|_| ())
+                .expect_err("unusable")
+        };
         ["ca.pem", "ca.key", "n1.pem"].into_iter().for_each(create);
         assert!(problem().contains("has no key of a node"), "{}", problem());
         create("n1.key");
@@ -73,21 +108,47 @@ mod tests {
         let expected = ["n1.pem", "n1.key", "ca.pem"].map(|name| dir.path().join(name));
         assert_eq!([files.certificate, files.key, files.ca], expected);
         create("n2.key");
-        assert!(problem().contains("the keys of several nodes"), "{}", problem());
-        let missing = NodeFiles::find(&dir.path().join("missing")).map(|_| ()).expect_err("unusable");
+        assert!(
+            problem().contains("the keys of several nodes"),
+            "{}",
+            problem()
+        );
+        let missing = NodeFiles::find(&dir.path().join("missing"))
+            .map(|_| ())
+            .expect_err("unusable");
         assert!(missing.contains("cannot read"), "{missing}");
     }
 
     #[test]
     fn nodes_on_different_machines_need_a_secret_or_certificates() {
-        let load = |host: &str, peers: &str, join: &str, secret: &str| -> Result<ServerSettings, SettingsError> {
+        let load = |host: &str,
+                    peers: &str,
+                    join: &str,
+                    secret: &str|
+         -> Result<ServerSettings, SettingsError> {
             let (host, peers, join) = (host.parse().ok(), peers.parse().ok(), join.parse().ok());
-            RawSettings { host, peers, join, peer_secret: secret.parse().ok(), ..RawSettings::default() }.load(None)
+            RawSettings {
+                host,
+                peers,
+                join,
+                peer_secret: secret.parse().ok(),
+                ..RawSettings::default()
+            }
+            .load(None)
         };
         for (peers, join) in [("n1:1,n2:1", ""), ("", "n1:1")] {
-            let error = load("0.0.0.0", peers, join, "").expect_err("open").to_string();
-            assert!(error.contains("setting `host` from the flag --host") && error.contains("roster cert"), "{error}");
-            assert!(load("0.0.0.0", peers, join, "hush").is_ok() && load("127.0.0.1", peers, join, "").is_ok());
+            let error = load("0.0.0.0", peers, join, "")
+                .expect_err("open")
+                .to_string();
+            assert!(
+                error.contains("setting `host` from the flag --host")
+                    && error.contains("roster cert"),
+                "{error}"
+            );
+            assert!(
+                load("0.0.0.0", peers, join, "hush").is_ok()
+                    && load("127.0.0.1", peers, join, "").is_ok()
+            );
         }
         assert!(load("0.0.0.0", "", "", "").is_ok(), "a single node");
     }
@@ -106,11 +167,19 @@ mod tests {
         let settings = given.clone().load(None).expect("protected");
         let (certificate, key) = (dir.path().join("n1.pem"), dir.path().join("n1.key"));
         let ca = dir.path().join("ca.pem");
-        let files = |client_ca| TlsFiles { certificate: certificate.clone(), key: key.clone(), client_ca };
+        let files = |client_ca| TlsFiles {
+            certificate: certificate.clone(),
+            key: key.clone(),
+            client_ca,
+        };
         assert_eq!(settings.tls.expect("for clients").files, files(None));
         assert_eq!(settings.cluster.tls, Some(files(Some(ca))));
 
-        let other = RawSettings { tls_certificate: path(Path::new("a")), tls_key: path(Path::new("b")), ..given };
+        let other = RawSettings {
+            tls_certificate: path(Path::new("a")),
+            tls_key: path(Path::new("b")),
+            ..given
+        };
         let settings = other.load(None).expect("protected");
         assert_eq!(settings.tls.expect("for clients").files.key, Path::new("b"));
         assert_eq!(settings.cluster.tls.expect("for nodes").key, key);
@@ -119,14 +188,31 @@ mod tests {
     #[test]
     fn nodes_need_all_three_files_or_none() {
         let wrong = |given: &str| {
-            let file = |name: &str| given.split(' ').any(|given| given == name).then(|| PathBuf::from(name));
-            let files = RawTlsFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
-            peer_files(files).map(|files| files.is_some()).map_err(|(setting, _)| setting)
+            let file = |name: &str| {
+                given
+                    .split(' ')
+                    .any(|given| given == name)
+                    .then(|| PathBuf::from(name))
+            };
+            let files = RawTlsFiles {
+                certificate: file("certificate"),
+                key: file("key"),
+                client_ca: file("ca"),
+            };
+            peer_files(files)
+                .map(|files| files.is_some())
+                .map_err(|(setting, _)| setting)
         };
-        assert_eq!((wrong(""), wrong("certificate key ca")), (Ok(false), Ok(true)));
+        assert_eq!(
+            (wrong(""), wrong("certificate key ca")),
+            (Ok(false), Ok(true))
+        );
         for given in ["certificate", "certificate key", "certificate ca"] {
             assert_eq!(wrong(given), Err("peer_certificate"));
         }
-        assert_eq!((wrong("key"), wrong("key ca"), wrong("ca")), (Err("peer_key"), Err("peer_key"), Err("peer_ca")));
+        assert_eq!(
+            (wrong("key"), wrong("key ca"), wrong("ca")),
+            (Err("peer_key"), Err("peer_key"), Err("peer_ca"))
+        );
     }
 }

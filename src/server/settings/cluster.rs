@@ -13,7 +13,8 @@ use toml::Value;
 pub struct ClusterSettings {
     /// Main addresses of all nodes of a new cluster, including this one. Empty for a single node.
     pub peers: Vec<HostPort>,
-    /// Main addresses of members of the running cluster that this node joins. Empty if it joins none.
+    /// Main addresses of members of the running cluster that this node joins. Empty if it joins
+    /// none.
     pub join: Vec<HostPort>,
     /// Whether this node joins as a voter.
     pub suffrage: Suffrage,
@@ -23,7 +24,8 @@ pub struct ClusterSettings {
     pub name: String,
     /// The shared secret. Nodes that do not know it are refused.
     pub secret: Option<SecretSetting>,
-    /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the nodes use TLS.
+    /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the
+    /// nodes use TLS.
     pub tls: Option<TlsFiles>,
     /// While the secret changes: the one that some nodes still have.
     pub previous_secret: Option<SecretSetting>,
@@ -34,36 +36,44 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Whether a secret or a certificate is set, with which other nodes must prove that they belong to the cluster.
+    /// Whether a secret or a certificate is set, with which other nodes must prove that they belong
+    /// to the cluster.
     pub(crate) fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
     }
 
-    /// Checks the settings for a rolling change of credentials: `peer_previous_secret` needs a new secret or
-    /// certificates, and `peer_tls_optional` needs both certificates and a secret. An error names the setting, and says
-    /// what to do.
+    /// Checks the settings for a rolling change of credentials: `peer_previous_secret` needs a new
+    /// secret or certificates, and `peer_tls_optional` needs both certificates and a secret. An
+    /// error names the setting, and says what to do.
     pub(super) fn check_transition(&self) -> Result<(), (&'static str, String)> {
         if self.previous_secret.is_some() && !self.is_protected() {
-            Err(("peer_previous_secret", "also set the new peer_secret, or certificates".into()))
+            Err((
+                "peer_previous_secret",
+                "also set the new peer_secret, or certificates".into(),
+            ))
         } else if self.is_tls_optional
             && (self.tls.is_none() || (self.secret.is_none() && self.previous_secret.is_none()))
         {
-            Err(("peer_tls_optional", "it needs certificates, and the secret of the nodes that have none".into()))
+            Err((
+                "peer_tls_optional",
+                "it needs certificates, and the secret of the nodes that have none".into(),
+            ))
         } else {
             Ok(())
         }
     }
 
-    /// Fails, with advice, if strangers could join: other nodes are configured, the listening address `host` is not
-    /// loopback, and there is neither a secret nor a certificate.
+    /// Fails, with advice, if strangers could join: other nodes are configured, the listening
+    /// address `host` is not loopback, and there is neither a secret nor a certificate.
     pub(super) fn check_protection(&self, host: IpAddr) -> Result<(), String> {
         let has_others = self.peers.len() > 1 || !self.join.is_empty();
         if !has_others || host.is_loopback() || self.is_protected() {
             return Ok(());
         }
         Err(format!(
-            "{host} lets other machines connect, so the nodes must recognize each other: give each node a certificate \
-             (`roster cert` creates them, and --certificates names their directory), or set the same peer_secret on all nodes"
+            "{host} lets other machines connect, so the nodes must recognize each other: give \
+             each node a certificate (`roster cert` creates them, and --certificates names their \
+             directory), or set the same peer_secret on all nodes"
         ))
     }
 }
@@ -88,7 +98,11 @@ impl FromStr for SecretSetting {
     type Err = SecretError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text.is_empty() { Err(SecretError) } else { Ok(Self(text.to_owned())) }
+        if text.is_empty() {
+            Err(SecretError)
+        } else {
+            Ok(Self(text.to_owned()))
+        }
     }
 }
 
@@ -107,8 +121,8 @@ pub enum RoutedMember {
     Address(HostPort),
 }
 
-/// `ID=host:port` or `host:port=host:port`: a member, and the address where its cluster port is reached. Tests use this to
-/// put a proxy between two nodes.
+/// `ID=host:port` or `host:port=host:port`: a member, and the address where its cluster port is
+/// reached. Tests use this to put a proxy between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRoute {
     /// The member.
@@ -132,7 +146,10 @@ impl FromStr for MemberRoute {
                 Ok(id) => RoutedMember::Node(id),
                 Err(_) => RoutedMember::Address(member.parse().ok()?),
             };
-            Some(Self { member, at: at.parse().ok()? })
+            Some(Self {
+                member,
+                at: at.parse().ok()?,
+            })
         });
         parsed.ok_or_else(|| RouteError(text.to_owned()))
     }
@@ -165,7 +182,10 @@ impl<T: FromStr> FromStr for ListSetting<T> {
     type Err = T::Err;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let parts = text
+            .split(',')
+            .map(str::trim)
+            .filter(|part| !part.is_empty());
         parts.map(str::parse).collect::<Result<_, _>>().map(Self)
     }
 }
@@ -183,7 +203,9 @@ impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for OptionalSetting<T>
         // The value may be a secret, so the error must not show it.
         match Value::deserialize(from)? {
             Value::String(text) => text.parse().map_err(de::Error::custom),
-            _ => Err(de::Error::custom("is not a string; put the value in double quotes")),
+            _ => Err(de::Error::custom(
+                "is not a string; put the value in double quotes",
+            )),
         }
     }
 }
@@ -216,13 +238,14 @@ impl<'de, T: FromStr<Err: fmt::Display>> de::Visitor<'de> for ListReader<T> {
     }
 }
 
-/// Fails, with a message for the operator, if a main address is listed twice, or its port leaves no room for the gRPC
-/// and cluster ports above it.
+/// Fails, with a message for the operator, if a main address is listed twice, or its port leaves no
+/// room for the gRPC and cluster ports above it.
 pub(super) fn check_addresses(addresses: &[HostPort]) -> Result<(), String> {
     for (position, address) in addresses.iter().enumerate() {
         if address.port > u16::MAX - PEER_OFFSET {
             return Err(format!(
-                "{address}: the port must be at most 64534, because the node also uses port + 1000 and port + 1001"
+                "{address}: the port must be at most 64534, because the node also uses port + \
+                 1000 and port + 1001"
             ));
         }
         if addresses[..position].contains(address) {
@@ -240,7 +263,12 @@ mod tests {
     fn a_route_names_a_member_by_id_or_address() {
         let id = "000000000000000000000000000000ff";
         for text in [&format!("{id}=127.0.0.1:9000"), "a:1=b:2"] {
-            assert_eq!(text.parse::<MemberRoute>().map(|route| route.to_string()).as_deref(), Ok(text));
+            assert_eq!(
+                text.parse::<MemberRoute>()
+                    .map(|route| route.to_string())
+                    .as_deref(),
+                Ok(text)
+            );
         }
         for text in ["", "a:1", "a:1=", "a=b:1", "=b:1"] {
             assert!(text.parse::<MemberRoute>().is_err(), "{text}");

@@ -16,19 +16,31 @@ pub(super) struct RawDnsSettings {
 }
 
 impl RawDnsSettings {
-    /// Validates the DNS settings, even if DNS is off. Returns `None` if it is off (port 0). An error names the setting
-    /// and says what is wrong.
+    /// Validates the DNS settings, even if DNS is off. Returns `None` if it is off (port 0). An
+    /// error names the setting and says what is wrong.
     pub(super) fn check(self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         if self.namespaces.is_empty() {
-            return Err(("dns_namespaces", "must not be empty; set dns to 0 to turn DNS off".to_owned()));
+            return Err((
+                "dns_namespaces",
+                "must not be empty; set dns to 0 to turn DNS off".to_owned(),
+            ));
         }
         for namespace in &self.namespaces {
-            check_param(ParamName::Namespace, namespace).map_err(|problem| ("dns_namespaces", problem.to_string()))?;
+            check_param(ParamName::Namespace, namespace)
+                .map_err(|problem| ("dns_namespaces", problem.to_string()))?;
         }
         let ttl = self.ttl.0;
-        // Longer times are not useful for addresses that change, and some resolvers do not accept them.
-        let ttl = u32::try_from(ttl.as_secs()).ok().filter(|secs| *secs <= 86_400 && ttl.subsec_nanos() == 0);
-        let ttl = ttl.ok_or_else(|| ("dns_ttl", "must be whole seconds, and at most one day".to_owned()))?;
+        // Longer times are not useful for addresses that change, and some resolvers do not accept
+        // them.
+        let ttl = u32::try_from(ttl.as_secs())
+            .ok()
+            .filter(|secs| *secs <= 86_400 && ttl.subsec_nanos() == 0);
+        let ttl = ttl.ok_or_else(|| {
+            (
+                "dns_ttl",
+                "must be whole seconds, and at most one day".to_owned(),
+            )
+        })?;
         let settings = DnsSettings {
             port: self.port,
             namespaces: self.namespaces,
@@ -47,23 +59,52 @@ mod tests {
     use super::*;
 
     fn given() -> RawDnsSettings {
-        let (namespaces, ttl) = (vec!["public".into()], DurationSetting(Duration::from_secs(1)));
-        RawDnsSettings { port: 8_853, namespaces, zone: ZoneName::default(), ttl, queries_per_ip: 0 }
+        let (namespaces, ttl) = (
+            vec!["public".into()],
+            DurationSetting(Duration::from_secs(1)),
+        );
+        RawDnsSettings {
+            port: 8_853,
+            namespaces,
+            zone: ZoneName::default(),
+            ttl,
+            queries_per_ip: 0,
+        }
     }
 
     #[test]
     fn port_0_turns_dns_off() {
-        assert!(RawDnsSettings { port: 0, ..given() }.check().expect("legal").is_none());
+        assert!(
+            RawDnsSettings { port: 0, ..given() }
+                .check()
+                .expect("legal")
+                .is_none()
+        );
         let settings = given().check().expect("legal").expect("on");
         assert_eq!((settings.ttl, settings.queries_per_ip), (1, None));
     }
 
     #[test]
     fn wrong_settings_are_refused_by_name() {
-        let ttl = |millis| RawDnsSettings { ttl: DurationSetting(Duration::from_millis(millis)), ..given() };
+        let ttl = |millis| RawDnsSettings {
+            ttl: DurationSetting(Duration::from_millis(millis)),
+            ..given()
+        };
         for (wrong, setting) in [
-            (RawDnsSettings { namespaces: Vec::new(), ..given() }, "dns_namespaces"),
-            (RawDnsSettings { namespaces: vec!["a b".into()], ..given() }, "dns_namespaces"),
+            (
+                RawDnsSettings {
+                    namespaces: Vec::new(),
+                    ..given()
+                },
+                "dns_namespaces",
+            ),
+            (
+                RawDnsSettings {
+                    namespaces: vec!["a b".into()],
+                    ..given()
+                },
+                "dns_namespaces",
+            ),
             (ttl(1_500), "dns_ttl"),
             (ttl(86_401_000), "dns_ttl"),
         ] {

@@ -38,7 +38,11 @@ impl FromStr for DurationSetting {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let duration = humantime::parse_duration(text)?;
-        if duration > YEAR { Err(DurationError::TooLong) } else { Ok(Self(duration)) }
+        if duration > YEAR {
+            Err(DurationError::TooLong)
+        } else {
+            Ok(Self(duration))
+        }
     }
 }
 
@@ -51,7 +55,10 @@ impl fmt::Display for DurationSetting {
 impl<'de> Deserialize<'de> for DurationSetting {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
-        text.parse()
-            .map_err(|fault| de::Error::custom(format!("`{text}` is not a duration such as 100ms or 5s: {fault}")))
+        text.parse().map_err(|fault| {
+            de::Error::custom(format!(
+                "`{text}` is not a duration such as 100ms or 5s: {fault}"
+            ))
+        })
     }
 }

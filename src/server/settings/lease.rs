@@ -23,8 +23,15 @@ impl FromStr for SdkLeaseSetting {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parsed = text.split_once('=').and_then(|(sdk, time)| {
-            let lease = humantime::parse_duration(time.trim()).ok()?.as_millis().try_into().ok()?;
-            Some(Self { sdk: sdk.trim().parse().ok()?, lease })
+            let lease = humantime::parse_duration(time.trim())
+                .ok()?
+                .as_millis()
+                .try_into()
+                .ok()?;
+            Some(Self {
+                sdk: sdk.trim().parse().ok()?,
+                lease,
+            })
         });
         parsed
             .filter(|setting| setting.lease <= LeaseSettings::MAX_MILLIS)
@@ -32,8 +39,10 @@ impl FromStr for SdkLeaseSetting {
     }
 }
 
-/// Returns `defaults`, with the lease of each SDK that `given` names replaced. If an SDK is named twice, the last entry
-/// wins.
+/// Returns `defaults`, with the lease of each SDK that `given` names replaced. If an SDK is named
+/// twice, the last entry wins.
 pub(super) fn override_leases(defaults: SdkLeases, given: &[SdkLeaseSetting]) -> SdkLeases {
-    given.iter().fold(defaults, |leases, given| leases.with(given.sdk, given.lease))
+    given.iter().fold(defaults, |leases, given| {
+        leases.with(given.sdk, given.lease)
+    })
 }

@@ -1,7 +1,9 @@
-//! The settings of a node. `raw.rs` has the list of all settings, from which flags, environment variables and the file are read.
+//! The settings of a node. `raw.rs` has the list of all settings, from which flags, environment
+//! variables and the file are read.
 //!
-//! Flags have priority over `ROSTER_…` environment variables, these over the TOML file, and the file over the defaults. An
-//! unknown or wrong setting stops the start before the node opens a file or a port. The error names the setting and its origin.
+//! Flags have priority over `ROSTER_…` environment variables, these over the TOML file, and the
+//! file over the defaults. An unknown or wrong setting stops the start before the node opens a file
+//! or a port. The error names the setting and its origin.
 
 mod certificates;
 mod cluster;
@@ -16,7 +18,9 @@ mod tls;
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-pub use cluster::{ClusterSettings, MemberRoute, RouteError, RoutedMember, SecretError, SecretSetting};
+pub use cluster::{
+    ClusterSettings, MemberRoute, RouteError, RoutedMember, SecretError, SecretSetting,
+};
 pub(crate) use cluster::{ListSetting, OptionalSetting};
 pub use raw::{LogFormat, RawSettings};
 use roster_api::{dns::DnsSettings, http};
@@ -36,7 +40,8 @@ pub use tls::TlsSettings;
 pub struct ServerSettings {
     /// Address to listen on.
     pub host: IpAddr,
-    /// Main port, for HTTP. 0 chooses free ports. gRPC clients use this port + [`roster_model::GRPC_OFFSET`].
+    /// Main port, for HTTP. 0 chooses free ports. gRPC clients use this port +
+    /// [`roster_model::GRPC_OFFSET`].
     pub port: u16,
     /// Data directory of this node.
     pub data: PathBuf,

@@ -1,6 +1,10 @@
-//! Reads the settings from flags, environment and file, checks them, and converts them to [`ServerSettings`].
+//! Reads the settings from flags, environment and file, checks them, and converts them to
+//! [`ServerSettings`].
 
-#![allow(rustdoc::bare_urls, reason = "the comments of settings are their help texts")]
+#![allow(
+    rustdoc::bare_urls,
+    reason = "the comments of settings are their help texts"
+)]
 
 use std::{
     net::IpAddr,
@@ -22,10 +26,12 @@ use roster_auth::{
 };
 use roster_bridge::KubernetesScope;
 use roster_cluster::{encryption::KeyRing, raft};
-use roster_engine::{configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry};
+use roster_engine::{
+    configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry,
+};
 use roster_model::{
-    ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable,
-    Suffrage, limits,
+    ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET,
+    QuotaTable, Suffrage, limits,
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
@@ -36,8 +42,8 @@ use serde::Deserialize;
 
 use super::lease::{SdkLeaseSetting, override_leases};
 use crate::server::settings::{
-    ClusterSettings, ListSetting, MemberRoute, OptionalSetting, SecretSetting, ServerSettings, SettingsError, TlsMode,
-    TlsSettings,
+    ClusterSettings, ListSetting, MemberRoute, OptionalSetting, SecretSetting, ServerSettings,
+    SettingsError, TlsMode, TlsSettings,
     certificates::{NodeFiles, peer_files},
     cluster::check_addresses,
     dns::RawDnsSettings,
@@ -59,15 +65,26 @@ pub enum LogFormat {
 /// For limits of memory. With 0 everything would be refused.
 const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
 
-/// The placeholder in `--help`, such as `TIME` or `PATH`, for a setting whose Rust type is spelled `kind`.
+/// The placeholder in `--help`, such as `TIME` or `PATH`, for a setting whose Rust type is spelled
+/// `kind`.
 fn value_name(kind: &str) -> &'static str {
-    let names = [("List", "LIST"), ("Duration", "TIME"), ("PathBuf", "PATH"), ("bool", "BOOL"), ("Mode", "MODE")];
+    let names = [
+        ("List", "LIST"),
+        ("Duration", "TIME"),
+        ("PathBuf", "PATH"),
+        ("bool", "BOOL"),
+        ("Mode", "MODE"),
+    ];
     let other = if kind.starts_with('u') { "N" } else { "TEXT" };
-    names.into_iter().find(|(part, _)| kind.contains(part)).map_or(other, |(_, name)| name)
+    names
+        .into_iter()
+        .find(|(part, _)| kind.contains(part))
+        .map_or(other, |(_, name)| name)
 }
 
-/// Each setting is `name: type = default`, and then the range of its values, unless all values of the type work. `[heading]` begins
-/// a section of `--help`. `-h` shows only the settings without a heading.
+/// Each setting is `name: type = default`, and then the range of its values, unless all values of
+/// the type work. `[heading]` begins a section of `--help`. `-h` shows only the settings without a
+/// heading.
 macro_rules! settings {
     ($([$heading:expr] $(
         $(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr $(, $range:expr)?;
@@ -86,7 +103,8 @@ macro_rules! settings {
         impl CompleteSettings {
             /// Flags have priority over `given`, and `given` over the defaults.
             fn merge(flags: RawSettings, given: &mut SettingSources) -> Result<Self, SettingsError> {
-                // With a `?` in each field of one expression, the code that drops the earlier fields would be quadratic.
+                // With a `?` in each field of one expression, the code that drops the earlier
+                // fields would be quadratic.
                 let mut all = Self { $($($name: $default,)*)* };
                 $($(if let Some(value) = given.read(stringify!($name), flags.$name)? { all.$name = value; })*)*
                 $($($(given.check(stringify!($name), &all.$name, &$range)?;)?)*)*
@@ -119,61 +137,78 @@ settings! {
     log: String = "info".to_owned();
 
     [Some("Security")]
-    /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the file [default: a random one]
+    /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the
+    /// file [default: a random one]
     admin_password: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users of this machine can see flags
+    /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users
+    /// of this machine can see flags
     peer_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// File from `roster encryption add-key`; turns on the encryption of stored data and backups [default: none]
+    /// File from `roster encryption add-key`; turns on the encryption of stored data and backups
+    /// [default: none]
     encryption_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a certificate, otherwise off]
+    /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a
+    /// certificate, otherwise off]
     tls: OptionalSetting<TlsMode> = OptionalSetting(None);
-    /// PEM file with the certificate of this node and those of its issuers; turns on TLS for clients [default: none]
+    /// PEM file with the certificate of this node and those of its issuers; turns on TLS for
+    /// clients [default: none]
     tls_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of the certificate [default: none]
     tls_key: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// PEM file with the CAs for certificates of clients; a client may have none, but not one of another CA [default: none]
+    /// PEM file with the CAs for certificates of clients; a client may have none, but not one of
+    /// another CA [default: none]
     tls_client_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Refuse clients without a certificate; the Rust SDK cannot have one [default: false]
     tls_client_certificate_required: bool = false;
-    /// PEM file with the certificate of this node for other nodes; turns on TLS between nodes, with certificates for both sides
-    /// [default: none]
+    /// PEM file with the certificate of this node for other nodes; turns on TLS between nodes, with
+    /// certificates for both sides [default: none]
     peer_certificate: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of peer_certificate [default: none]
     peer_key: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused [default: none]
+    /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused
+    /// [default: none]
     peer_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// While the secret changes: also accept nodes with this one; use ROSTER_PEER_PREVIOUS_SECRET or the file [default: none]
+    /// While the secret changes: also accept nodes with this one; use ROSTER_PEER_PREVIOUS_SECRET
+    /// or the file [default: none]
     peer_previous_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// While certificates are introduced: also accept nodes without one that know the secret [default: false]
+    /// While certificates are introduced: also accept nodes without one that know the secret
+    /// [default: false]
     peer_tls_optional: bool = false;
 
     [Some("Single sign-on")]
-    /// URL of an OpenID Connect provider, exactly as its tokens name it; turns on single sign-on [default: none]
+    /// URL of an OpenID Connect provider, exactly as its tokens name it; turns on single sign-on
+    /// [default: none]
     oidc_issuer: OptionalSetting<SecureUrl> = OptionalSetting(None);
     /// Client id of Roster at the provider [default: roster]
     oidc_client_id: String = "roster".to_owned();
-    /// Client secret; use ROSTER_OIDC_CLIENT_SECRET or the file [default: none, for a public client]
+    /// Client secret; use ROSTER_OIDC_CLIENT_SECRET or the file [default: none, for a public
+    /// client]
     oidc_client_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// URL at which browsers reach the console, such as that of a proxy; the console needs it for single sign-on [default: none]
+    /// URL at which browsers reach the console, such as that of a proxy; the console needs it for
+    /// single sign-on [default: none]
     oidc_console_url: OptionalSetting<SecureUrl> = OptionalSetting(None);
-    /// Which value of the roles claim gives which role, such as platform=ROLE_ADMIN,shop-team=shop [default: none]
+    /// Which value of the roles claim gives which role, such as platform=ROLE_ADMIN,shop-team=shop
+    /// [default: none]
     oidc_roles: ListSetting<RoleMapping> = ListSetting::default();
     /// Claim with the groups of a person or a program; a dot leads into an object [default: groups]
     oidc_roles_claim: String = "groups".to_owned();
     /// Scopes that a sign-in asks for besides openid, separated by commas [default: none]
     oidc_scopes: ListSetting<String> = ListSetting::default();
-    /// Audiences that the tokens of programs may have, separated by commas [default: oidc_client_id]
+    /// Audiences that the tokens of programs may have, separated by commas [default:
+    /// oidc_client_id]
     oidc_audiences: ListSetting<String> = ListSetting::default();
-    /// PEM file with the CA of the provider's certificate [default: the CAs that this machine trusts]
+    /// PEM file with the CA of the provider's certificate [default: the CAs that this machine
+    /// trusts]
     oidc_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
 
     [Some("Cluster")]
-    /// With join: join as a non-voter, which serves clients but does not count towards the quorum [default: false]
+    /// With join: join as a non-voter, which serves clients but does not count towards the quorum
+    /// [default: false]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     non_voter: bool = false;
     /// Name of the cluster; nodes with another cluster name are refused [default: roster]
     cluster: String = "roster".to_owned();
-    /// Connect to the cluster port of a node through another address: ID=HOST:PORT or HOST:PORT=HOST:PORT, separated by commas
+    /// Connect to the cluster port of a node through another address: ID=HOST:PORT or
+    /// HOST:PORT=HOST:PORT, separated by commas
     #[arg(hide = true)]
     peer_route: ListSetting<MemberRoute> = ListSetting::default();
     /// Collect changes for this long before they are sent to other nodes [default: 50ms]
@@ -184,7 +219,8 @@ settings! {
     peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
     peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
-    /// While starting, wait at most this long for the instances that other nodes know [default: 55s]
+    /// While starting, wait at most this long for the instances that other nodes know [default:
+    /// 55s]
     loading_limit: DurationSetting = DurationSetting(Duration::from_secs(55));
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
     write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
@@ -194,35 +230,42 @@ settings! {
     raft_election: DurationSetting = DurationSetting(Duration::from_millis(650)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries [default: 20000]
     snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
-    /// Do not raise the cluster version above this, so that an upgrade can be rolled back; 0 for no limit [default: 0]
+    /// Do not raise the cluster version above this, so that an upgrade can be rolled back; 0 for no
+    /// limit [default: 0]
     max_cluster_version: u32 = 0;
-    /// While starting, refuse lists of persistent instances for at most this long if they may be outdated [default: 5s]
+    /// While starting, refuse lists of persistent instances for at most this long if they may be
+    /// outdated [default: 5s]
     recovery_limit: DurationSetting = DurationSetting(Duration::from_secs(5));
 
     [Some("Registry and pushes")]
-    /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
+    /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later;
+    /// 0 for no limit [default: 0]
     self_preservation: u8 = 0, 0..=100;
-    /// How long instances stay after the node of their client is down, by SDK [default: java=30s,go=20s,python=55s,rust=40s,
-    /// csharp=35s,other=35s]
+    /// How long instances stay after the node of their client is down, by SDK [default:
+    /// java=30s,go=20s,python=55s,rust=40s, csharp=35s,other=35s]
     node_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
-    /// How long instances stay after a node or a proxy ended their connection, by SDK; at most node_lease [default: java=10s,go=10s,
-    /// python=40s,rust=25s,csharp=35s,other=35s]
+    /// How long instances stay after a node or a proxy ended their connection, by SDK; at most
+    /// node_lease [default: java=10s,go=10s, python=40s,rust=25s,csharp=35s,other=35s]
     reconnect_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
-    /// How long an instance over HTTP may miss heartbeats while a node is silent, unless it sets its own timeouts [default: 65s]
+    /// How long an instance over HTTP may miss heartbeats while a node is silent, unless it sets
+    /// its own timeouts [default: 65s]
     heartbeat_lease: DurationSetting = DurationSetting(Duration::from_millis(LeaseSettings::DEFAULT.heartbeat)), SHORT;
-    /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
-    /// loopback address, otherwise remote]
+    /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all
+    /// [default: all if host is a loopback address, otherwise remote]
     probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
-    /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for all. pay=prod+test maps one to
+    /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for
+    /// all. pay=prod+test maps one to
 /// namespaces of Roster [default: none]
     kubernetes_namespaces: OptionalSetting<KubernetesScope> = OptionalSetting(None);
     /// Remove a service from lists after it had no instances for this long [default: 1m]
     empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
-    /// After a push, wait this long and send all further changes of the service as one push; Nacos waits 500ms [default: 100ms]
+    /// After a push, wait this long and send all further changes of the service as one push; Nacos
+    /// waits 500ms [default: 100ms]
     push_window: DurationSetting = DurationSetting(Duration::from_millis(100)), SHORT;
     /// Longest push window, used when a service causes too much push traffic [default: 1s]
     push_window_max: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
-    /// When pushes of one service exceed this many bytes per window, wait longer and merge more changes [default: 262144]
+    /// When pushes of one service exceed this many bytes per window, wait longer and merge more
+    /// changes [default: 262144]
     push_storm_bytes: u64 = 256 * 1024;
     /// Timeout for the client's ack of a push [default: 5s]
     push_ack_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
@@ -238,7 +281,8 @@ settings! {
     connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
     /// Disconnect a probed client that does not respond within this time [default: 5s]
     connection_detection_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
-    /// When a request arrives before its connection is set up, wait up to this long for the set-up [default: 300ms]
+    /// When a request arrives before its connection is set up, wait up to this long for the set-up
+    /// [default: 300ms]
     setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;
     /// Close a gRPC connection that is not set up within this time [default: 1m]
     setup_deadline: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
@@ -246,27 +290,35 @@ settings! {
     max_connections: usize = 0;
     /// Limit for client connections from one IP address; 0 for no limit [default: 0]
     max_connections_per_ip: usize = 0;
-    /// After each such interval, move a few clients from the nodes with too many connections; 0s for never [default: 30s]
+    /// After each such interval, move a few clients from the nodes with too many connections; 0s
+    /// for never [default: 30s]
     rebalance_interval: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// When the node stops, close its connections gradually over this long [default: 1s]
     shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
 
     [Some("Size limits")]
-    /// Disconnect a client when more than this many bytes of pushes wait for it; one list has at most 10 MiB [default: 67108864]
+    /// Disconnect a client when more than this many bytes of pushes wait for it; one list has at
+    /// most 10 MiB [default: 67108864]
     push_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for requests and responses in progress on one connection, in bytes; more are refused [default: 67108864]
+    /// Limit for requests and responses in progress on one connection, in bytes; more are refused
+    /// [default: 67108864]
     request_connection_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for requests and responses in progress on all connections, in bytes; more are refused [default: 536870912]
+    /// Limit for requests and responses in progress on all connections, in bytes; more are refused
+    /// [default: 536870912]
     request_bytes: usize = 512 * 1024 * 1024, BYTES;
-    /// Limit for the instances and subscriptions of one gRPC client, in bytes; more are refused [default: 67108864]
+    /// Limit for the instances and subscriptions of one gRPC client, in bytes; more are refused
+    /// [default: 67108864]
     client_bytes: usize = 64 * 1024 * 1024, BYTES;
-    /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows 1024 characters [default: 65536]
+    /// Limit for the metadata of one instance, in bytes of UTF-8 (keys and values); Nacos allows
+    /// 1024 characters [default: 65536]
     metadata_bytes: usize = 64 * 1024, BYTES;
     /// Limit for the content of one config, in bytes; at most 1048576 [default: 1048576]
     config_bytes: usize = limits::CONFIG_BYTES, 1..=limits::CONFIG_BYTES;
-    /// Limit for all configs together, in bytes; former versions take up to 64 MiB more [default: 268435456]
+    /// Limit for all configs together, in bytes; former versions take up to 64 MiB more [default:
+    /// 268435456]
     config_total_bytes: usize = 256 * 1024 * 1024, BYTES;
-    /// Limits for the instances of namespaces, such as shop=50000,*=10000; * is each other namespace [default: none]
+    /// Limits for the instances of namespaces, such as shop=50000,*=10000; * is each other
+    /// namespace [default: none]
     instance_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
     /// Limits for the configs of namespaces, in the same form [default: none]
     config_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
@@ -276,28 +328,32 @@ settings! {
     [Some("HTTP")]
     /// Timeout for HTTP requests [default: 30s]
     http_timeout: DurationSetting = DurationSetting(Duration::from_secs(30)), POSITIVE;
-    /// Close an HTTP/1.1 connection that sends no request, or does not read a response, for this long [default: 1m]
+    /// Close an HTTP/1.1 connection that sends no request, or does not read a response, for this
+    /// long [default: 1m]
     http_idle: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
     /// Serve the instances as Prometheus targets below /nacos/prometheus [default: true]
     prometheus_discovery: bool = true;
     /// Path prefix of the Nacos API; / for none [default: /nacos]
     context_path: ContextPath = ContextPath::default();
-    /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by commas; * for all [default:
-    /// none]
+    /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by
+    /// commas; * for all [default: none]
     cors_origins: ListSetting<WebOrigin> = ListSetting::default();
-    /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated by commas [default: none]
+    /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated
+    /// by commas [default: none]
     trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
 
     [Some("DNS")]
     /// Port for DNS, over UDP and TCP, such as 8853; 0 turns DNS off [default: 0]
     dns: u16 = 0;
-    /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use the first [default: public]
+    /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use
+    /// the first [default: public]
     dns_namespaces: ListSetting<CompactString> = ListSetting(vec![DEFAULT_NAMESPACE.into()]);
     /// Zone of all DNS names, such as nacos or services.example.com [default: nacos]
     dns_zone: ZoneName = ZoneName::default();
     /// How long resolvers may keep a DNS answer, in whole seconds [default: 1s]
     dns_ttl: DurationSetting = DurationSetting(Duration::from_secs(1));
-    /// Limit for DNS queries over UDP from one IP address per second; more get no answer; 0 for no limit [default: 20000]
+    /// Limit for DNS queries over UDP from one IP address per second; more get no answer; 0 for no
+    /// limit [default: 20000]
     dns_queries_per_ip: u32 = 20_000;
 
     [Some("Log and flight recorder")]
@@ -310,7 +366,8 @@ settings! {
 }
 
 impl RawSettings {
-    /// Completes these flags from the environment, the file at `config` and the defaults, and checks the result.
+    /// Completes these flags from the environment, the file at `config` and the defaults, and
+    /// checks the result.
     pub fn load(self, config: Option<&Path>) -> Result<ServerSettings, SettingsError> {
         let mut given = SettingSources::default();
         if let Some(path) = config {
@@ -319,7 +376,10 @@ impl RawSettings {
         given.add_environment();
         let mut complete = CompleteSettings::merge(self, &mut given)?;
         if let Some(name) = given.unread() {
-            return Err(given.error(name, &"there is no such setting; `roster server --help` lists all settings"));
+            return Err(given.error(
+                name,
+                &"there is no such setting; `roster server --help` lists all settings",
+            ));
         }
         let refused = |(setting, problem): (_, String)| given.error(setting, &problem);
         complete.check_relations().map_err(refused)?;
@@ -329,7 +389,12 @@ impl RawSettings {
         let dns = complete.dns().map_err(refused)?;
         let encryption_keys = complete.encryption_keys().map_err(refused)?;
         let oidc = complete.oidc().map_err(refused)?;
-        Ok(ServerSettings { dns, encryption_keys, oidc, ..complete.into_settings(tls, cluster) })
+        Ok(ServerSettings {
+            dns,
+            encryption_keys,
+            oidc,
+            ..complete.into_settings(tls, cluster)
+        })
     }
 }
 
@@ -339,26 +404,41 @@ fn millis(span: DurationSetting) -> Millis {
 
 /// Fails with the name of the setting and its problem if `wrong` is true.
 fn refuse(wrong: bool, setting: &'static str, problem: &str) -> Result<(), (&'static str, String)> {
-    if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
+    if wrong {
+        Err((setting, problem.to_owned()))
+    } else {
+        Ok(())
+    }
 }
 
 impl CompleteSettings {
-    /// Checks the rules beyond the range of each value, mostly those between settings. An error names the first wrong
-    /// setting and its problem.
+    /// Checks the rules beyond the range of each value, mostly those between settings. An error
+    /// names the first wrong setting and its problem.
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
         refuse(
             self.port > u16::MAX - PEER_OFFSET,
             "port",
             "must be at most 64534, because the node also uses port + 1000 and port + 1001",
         )?;
-        refuse(self.push_window_max.0 < self.push_window.0, "push_window_max", "must not be below push_window")?;
-        refuse(self.push_retry_max.0 < self.push_retry.0, "push_retry_max", "must not be below push_retry")?;
+        refuse(
+            self.push_window_max.0 < self.push_window.0,
+            "push_window_max",
+            "must not be below push_window",
+        )?;
+        refuse(
+            self.push_retry_max.0 < self.push_retry.0,
+            "push_retry_max",
+            "must not be below push_retry",
+        )?;
         refuse(
             self.http_timeout.0 <= self.write_deadline.0,
             "http_timeout",
-            "must be longer than write_deadline; otherwise a request times out before its write has failed or succeeded",
+            "must be longer than write_deadline; otherwise a request times out before its write \
+             has failed or succeeded",
         )?;
-        let LeaseSettings { node, reconnect, .. } = self.leases();
+        let LeaseSettings {
+            node, reconnect, ..
+        } = self.leases();
         refuse(
             reconnect.at_most(&node) != reconnect,
             "reconnect_lease",
@@ -373,8 +453,8 @@ impl CompleteSettings {
         self.check_cluster()
     }
 
-    /// Checks the addresses, the name and the timeouts of the cluster, and that `peers` and `join` are not both set. An
-    /// error names the first wrong setting and its problem.
+    /// Checks the addresses, the name and the timeouts of the cluster, and that `peers` and `join`
+    /// are not both set. An error names the first wrong setting and its problem.
     fn check_cluster(&self) -> Result<(), (&'static str, String)> {
         check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
         check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
@@ -383,23 +463,34 @@ impl CompleteSettings {
             "port",
             "must be the port of this node's entry in peers, not 0",
         )?;
-        refuse(self.cluster.trim().is_empty(), "cluster", "must not be empty")?;
-        refuse(self.peer_suspect.0 <= self.peer_heartbeat.0, "peer_suspect", "must be longer than peer_heartbeat")?;
+        refuse(
+            self.cluster.trim().is_empty(),
+            "cluster",
+            "must not be empty",
+        )?;
+        refuse(
+            self.peer_suspect.0 <= self.peer_heartbeat.0,
+            "peer_suspect",
+            "must be longer than peer_heartbeat",
+        )?;
         refuse(
             self.raft_election.0 < self.raft_heartbeat.0 * 3,
             "raft_election",
-            "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an election",
+            "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an \
+             election",
         )?;
         check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
         refuse(
             !self.join.0.is_empty() && !self.peers.0.is_empty(),
             "join",
-            "cannot be combined with peers: peers creates a new cluster, join adds this node to a running one",
+            "cannot be combined with peers: peers creates a new cluster, join adds this node to a \
+             running one",
         )?;
         refuse(
             self.non_voter && self.join.0.is_empty(),
             "non_voter",
-            "needs join: a non-voter joins a running cluster. To take the vote from a member, use `roster cluster demote`",
+            "needs join: a non-voter joins a running cluster. To take the vote from a member, use \
+             `roster cluster demote`",
         )?;
         refuse(
             self.port == 0 && !self.join.0.is_empty(),
@@ -408,11 +499,13 @@ impl CompleteSettings {
         )
     }
 
-    /// Fills in the TLS files from the directory `certificates`, if that is set: those for clients unless
-    /// `tls_certificate` or `tls_key` is set, and those for nodes unless `peer_certificate`, `peer_key` or `peer_ca` is
-    /// set.
+    /// Fills in the TLS files from the directory `certificates`, if that is set: those for clients
+    /// unless `tls_certificate` or `tls_key` is set, and those for nodes unless `peer_certificate`,
+    /// `peer_key` or `peer_ca` is set.
     fn find_certificates(&mut self) -> Result<(), (&'static str, String)> {
-        let Some(dir) = self.certificates.0.take() else { return Ok(()) };
+        let Some(dir) = self.certificates.0.take() else {
+            return Ok(());
+        };
         let none = |files: &[&OptionalSetting<PathBuf>]| files.iter().all(|file| file.0.is_none());
         let for_clients = none(&[&self.tls_certificate, &self.tls_key]);
         let for_nodes = none(&[&self.peer_certificate, &self.peer_key, &self.peer_ca]);
@@ -421,7 +514,8 @@ impl CompleteSettings {
         }
         let files = NodeFiles::find(&dir).map_err(|problem| ("certificates", problem))?;
         if for_clients {
-            (self.tls_certificate.0, self.tls_key.0) = (Some(files.certificate.clone()), Some(files.key.clone()));
+            (self.tls_certificate.0, self.tls_key.0) =
+                (Some(files.certificate.clone()), Some(files.key.clone()));
         }
         if for_nodes {
             (self.peer_certificate.0, self.peer_key.0) = (Some(files.certificate), Some(files.key));
@@ -430,8 +524,8 @@ impl CompleteSettings {
         Ok(())
     }
 
-    /// Moves the TLS settings for clients out of `self`, and validates them. `None` if TLS is off. An error names the
-    /// setting and its problem.
+    /// Moves the TLS settings for clients out of `self`, and validates them. `None` if TLS is off.
+    /// An error names the setting and its problem.
     fn tls(&mut self) -> Result<Option<TlsSettings>, (&'static str, String)> {
         let files = RawTlsFiles {
             certificate: self.tls_certificate.0.take(),
@@ -441,8 +535,8 @@ impl CompleteSettings {
         TlsSettings::new(files, self.tls.0, self.tls_client_certificate_required)
     }
 
-    /// Moves the cluster settings out of `self`, and checks that their secrets and certificates are complete and keep
-    /// strangers out. An error names the setting and its problem.
+    /// Moves the cluster settings out of `self`, and checks that their secrets and certificates are
+    /// complete and keep strangers out. An error names the setting and its problem.
     fn cluster(&mut self) -> Result<ClusterSettings, (&'static str, String)> {
         let files = RawTlsFiles {
             certificate: self.peer_certificate.0.take(),
@@ -461,12 +555,14 @@ impl CompleteSettings {
             is_tls_optional: self.peer_tls_optional,
             routes: std::mem::take(&mut self.peer_route.0),
         };
-        cluster.check_protection(self.host).map_err(|problem| ("host", problem))?;
+        cluster
+            .check_protection(self.host)
+            .map_err(|problem| ("host", problem))?;
         cluster.check_transition().map(|()| cluster)
     }
 
-    /// Moves the DNS settings out of `self`, and validates them. `None` if DNS is off. An error names the setting and
-    /// its problem.
+    /// Moves the DNS settings out of `self`, and validates them. `None` if DNS is off. An error
+    /// names the setting and its problem.
     fn dns(&mut self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         let given = RawDnsSettings {
             port: self.dns,
@@ -479,15 +575,29 @@ impl CompleteSettings {
     }
 
     fn auth(&self) -> AuthMode {
-        self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On })
+        self.auth.0.unwrap_or(if self.host.is_loopback() {
+            AuthMode::Off
+        } else {
+            AuthMode::On
+        })
     }
 
-    /// The settings of single sign-on. `None` if it is off. An error names the setting and its problem.
+    /// The settings of single sign-on. `None` if it is off. An error names the setting and its
+    /// problem.
     fn oidc(&self) -> Result<Option<OidcSettings>, (&'static str, String)> {
         let Some(issuer) = self.oidc_issuer.0.clone() else {
-            return refuse(!self.oidc_roles.0.is_empty(), "oidc_roles", "needs oidc_issuer").map(|()| None);
+            return refuse(
+                !self.oidc_roles.0.is_empty(),
+                "oidc_roles",
+                "needs oidc_issuer",
+            )
+            .map(|()| None);
         };
-        refuse(self.auth() == AuthMode::Off, "oidc_issuer", "has no effect while auth is off; set auth to on")?;
+        refuse(
+            self.auth() == AuthMode::Off,
+            "oidc_issuer",
+            "has no effect while auth is off; set auth to on",
+        )?;
         refuse(
             self.oidc_roles.0.is_empty(),
             "oidc_issuer",
@@ -515,20 +625,29 @@ impl CompleteSettings {
         }))
     }
 
-    /// Reads the key file. The ring is empty if there is none. An error names the setting and its problem.
+    /// Reads the key file. The ring is empty if there is none. An error names the setting and its
+    /// problem.
     fn encryption_keys(&self) -> Result<KeyRing, (&'static str, String)> {
-        let Some(file) = &self.encryption_key_file.0 else { return Ok(KeyRing::default()) };
+        let Some(file) = &self.encryption_key_file.0 else {
+            return Ok(KeyRing::default());
+        };
         refuse(
             (1..ClusterVersion::ENCRYPTION.0).contains(&self.max_cluster_version),
             "encryption_key_file",
-            &format!("needs cluster version {}, which max_cluster_version forbids", ClusterVersion::ENCRYPTION),
+            &format!(
+                "needs cluster version {}, which max_cluster_version forbids",
+                ClusterVersion::ENCRYPTION
+            ),
         )?;
         KeyRing::load(file).map_err(|error| ("encryption_key_file", error.to_string()))
     }
 
     /// The settings of the flight recorder. `None` if it is off, because its size or its age is 0.
     fn recorder(&self) -> Option<RecorderSettings> {
-        let settings = RecorderSettings { bytes: self.recorder_bytes, age: self.recorder_age.0 };
+        let settings = RecorderSettings {
+            bytes: self.recorder_bytes,
+            age: self.recorder_age.0,
+        };
         Some(settings).filter(|settings| settings.bytes > 0 && !settings.age.is_zero())
     }
 
@@ -541,12 +660,19 @@ impl CompleteSettings {
         }
     }
 
-    /// The default leases of each SDK, overridden by the configured ones. A default reconnect lease is capped at the
-    /// node lease; a configured one is not.
+    /// The default leases of each SDK, overridden by the configured ones. A default reconnect lease
+    /// is capped at the node lease; a configured one is not.
     fn leases(&self) -> LeaseSettings {
         let node = override_leases(LeaseSettings::DEFAULT.node, &self.node_lease.0);
-        let reconnect = override_leases(LeaseSettings::DEFAULT.reconnect.at_most(&node), &self.reconnect_lease.0);
-        LeaseSettings { node, reconnect, heartbeat: millis(self.heartbeat_lease) }
+        let reconnect = override_leases(
+            LeaseSettings::DEFAULT.reconnect.at_most(&node),
+            &self.reconnect_lease.0,
+        );
+        LeaseSettings {
+            node,
+            reconnect,
+            heartbeat: millis(self.heartbeat_lease),
+        }
     }
 
     /// The Raft settings. The election timeout ranges from `raft_election` to 1.5 times that.
@@ -557,14 +683,20 @@ impl CompleteSettings {
             election: (self.raft_election.0, self.raft_election.0.mul_f64(1.5)),
             snapshot_entries: self.snapshot_entries,
             recovery: self.recovery_limit.0,
-            max_version: (self.max_cluster_version > 0).then_some(ClusterVersion(self.max_cluster_version)),
+            max_version: (self.max_cluster_version > 0)
+                .then_some(ClusterVersion(self.max_cluster_version)),
             ..raft::RaftSettings::DEFAULT
         }
     }
 
-    /// Builds the final settings from values that are already validated. `auth` and `probe_targets` get their defaults
-    /// here, which depend on `host`. The caller sets those that are off by default, such as `dns`.
-    fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
+    /// Builds the final settings from values that are already validated. `auth` and `probe_targets`
+    /// get their defaults here, which depend on `host`. The caller sets those that are off by
+    /// default, such as `dns`.
+    fn into_settings(
+        mut self,
+        tls: Option<TlsSettings>,
+        cluster: ClusterSettings,
+    ) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
         let auth = self.auth();
         let recorder = self.recorder();
@@ -573,8 +705,15 @@ impl CompleteSettings {
         let leases = self.leases();
         ServerSettings {
             recorder,
-            probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
-            kubernetes: self.kubernetes_namespaces.0.take().filter(|scope| !scope.watched().is_empty()),
+            probe_targets: self
+                .probe_targets
+                .0
+                .unwrap_or(ProbeTargets::default_for(self.host)),
+            kubernetes: self
+                .kubernetes_namespaces
+                .0
+                .take()
+                .filter(|scope| !scope.watched().is_empty()),
             cluster,
             auth,
             admin_password: self.admin_password.0.take(),
@@ -592,7 +731,10 @@ impl CompleteSettings {
                     skew: millis(self.clock_skew_max),
                     sync_window: millis(self.sync_window),
                 },
-                configs: ConfigLimits { one: self.config_bytes, all: self.config_total_bytes },
+                configs: ConfigLimits {
+                    one: self.config_bytes,
+                    all: self.config_total_bytes,
+                },
                 leases,
                 loading_limit: millis(self.loading_limit),
                 self_preservation: Some(self.self_preservation).filter(|percent| *percent > 0),
@@ -612,7 +754,10 @@ impl CompleteSettings {
                     idle: millis(self.connection_idle),
                     detection_timeout: millis(self.connection_detection_timeout),
                 },
-                limits: Limits { total: limit(self.max_connections), per_ip: limit(self.max_connections_per_ip) },
+                limits: Limits {
+                    total: limit(self.max_connections),
+                    per_ip: limit(self.max_connections_per_ip),
+                },
                 setup_hold: self.setup_hold.0,
                 setup_deadline: self.setup_deadline.0,
                 push_budget: self.push_connection_bytes,
@@ -624,7 +769,10 @@ impl CompleteSettings {
             http: http::HttpSettings {
                 prometheus_discovery: self.prometheus_discovery,
                 context: self.context_path,
-                browsers: http::BrowserRules { origins: self.cors_origins.0, is_loopback: self.host.is_loopback() },
+                browsers: http::BrowserRules {
+                    origins: self.cors_origins.0,
+                    is_loopback: self.host.is_loopback(),
+                },
                 timeout: self.http_timeout.0,
             },
             trusted_proxies: self.trusted_proxies.0,
@@ -637,7 +785,8 @@ impl CompleteSettings {
                 instances: self.instance_quota.0.unwrap_or_default(),
                 configs: self.config_quota.0.unwrap_or_default(),
             }),
-            rebalance_interval: Some(self.rebalance_interval.0).filter(|interval| !interval.is_zero()),
+            rebalance_interval: Some(self.rebalance_interval.0)
+                .filter(|interval| !interval.is_zero()),
         }
     }
 }

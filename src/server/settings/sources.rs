@@ -7,9 +7,17 @@ use thiserror::Error;
 use toml::{Table, Value};
 
 const ENVIRONMENT: &str = "ROSTER_";
-/// Flags of other commands, which can be variables too (`src/cli/node_address.rs`). A container has them beside its settings.
-const OF_COMMANDS: [&str; 7] =
-    ["check_password", "source_login", "login", "server", "ca", "client_certificate", "client_key"];
+/// Flags of other commands, which can be variables too (`src/cli/node_address.rs`). A container has
+/// them beside its settings.
+const OF_COMMANDS: [&str; 7] = [
+    "check_password",
+    "source_login",
+    "login",
+    "server",
+    "ca",
+    "client_certificate",
+    "client_key",
+];
 
 /// A setting that is unknown, unreadable or not allowed.
 #[derive(Debug, Error)]
@@ -23,53 +31,68 @@ pub struct SettingsError {
     problem: String,
 }
 
-/// The settings from the file and the environment, by name: the value, and its origin for error messages. [`SettingSources::read`] takes
-/// the value out.
+/// The settings from the file and the environment, by name: the value, and its origin for error
+/// messages. [`SettingSources::read`] takes the value out.
 #[derive(Default)]
 pub(super) struct SettingSources(BTreeMap<String, (Option<GivenValue>, String)>);
 
 enum GivenValue {
     /// A value of the file, which has a type.
     Typed(Value),
-    /// The text of an environment variable. The setting decides its type: `007` is 7 as a port, and three characters as a password.
+    /// The text of an environment variable. The setting decides its type: `007` is 7 as a port, and
+    /// three characters as a password.
     Text(String),
 }
 
 impl GivenValue {
-    /// Converts the value to the type of its setting. The text of an environment variable is tried as TOML first, and
-    /// then as a plain string.
+    /// Converts the value to the type of its setting. The text of an environment variable is tried
+    /// as TOML first, and then as a plain string.
     fn parse<T: DeserializeOwned>(self) -> Result<T, toml::de::Error> {
         let text = match self {
             Self::Typed(value) => return T::deserialize(value),
             Self::Text(text) => text,
         };
-        // Numbers, `true`, `false`, and values in quotes or brackets are TOML, if the setting has such a type.
+        // Numbers, `true`, `false`, and values in quotes or brackets are TOML, if the setting has
+        // such a type.
         match text.parse().map(Value::Integer).or_else(|_| text.parse()) {
             Ok(quoted @ Value::String(_)) => T::deserialize(quoted),
             Ok(Value::Datetime(_)) | Err(_) => T::deserialize(Value::String(text)),
             Ok(typed) => T::deserialize(typed).or_else(|typed_error| {
                 // The error that matters is the one about the value, not the one about its type.
-                T::deserialize(Value::String(text))
-                    .map_err(|error| if error.message().starts_with("invalid type") { typed_error } else { error })
+                T::deserialize(Value::String(text)).map_err(|error| {
+                    if error.message().starts_with("invalid type") {
+                        typed_error
+                    } else {
+                        error
+                    }
+                })
             }),
         }
     }
 }
 
 impl SettingSources {
-    /// Adds the values of a TOML settings file. Fails if it cannot be read or parsed; names and types are checked
-    /// later.
+    /// Adds the values of a TOML settings file. Fails if it cannot be read or parsed; names and
+    /// types are checked later.
     pub(super) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
-        let refused = |problem: &dyn Display| error("config", &format!("the file {}", path.display()), problem);
+        let refused = |problem: &dyn Display| {
+            error("config", &format!("the file {}", path.display()), problem)
+        };
         let text = fs::read_to_string(path).map_err(|fault| refused(&fault))?;
         let table: Table = text.parse().map_err(|fault| refused(&fault))?;
-        let origin = |value| (Some(GivenValue::Typed(value)), format!("the file {}", path.display()));
-        self.0.extend(table.into_iter().map(|(name, value)| (name, origin(value))));
+        let origin = |value| {
+            (
+                Some(GivenValue::Typed(value)),
+                format!("the file {}", path.display()),
+            )
+        };
+        self.0
+            .extend(table.into_iter().map(|(name, value)| (name, origin(value))));
         Ok(())
     }
 
-    /// Adds each variable `ROSTER_NAME` as the setting `name`, in place of a value from the file. Skips the variables
-    /// of other commands.
+    /// Adds each variable `ROSTER_NAME` as the setting `name`, in place of a value from the file.
+    /// Skips the variables of other commands.
     pub(super) fn add_environment(&mut self) {
         for (variable, text) in env::vars_os() {
             let variable = variable.to_string_lossy();
@@ -77,28 +100,36 @@ impl SettingSources {
             let name = variable.strip_prefix(ENVIRONMENT).map(str::to_lowercase);
             if let Some(name) = name.filter(|name| !OF_COMMANDS.contains(&name.as_str())) {
                 let origin = format!("the environment variable {variable}");
-                self.0.insert(name, (Some(GivenValue::Text(text.into_owned())), origin));
+                self.0
+                    .insert(name, (Some(GivenValue::Text(text.into_owned())), origin));
             }
         }
     }
 
-    /// The value of a setting: `flag` if it is given, or else from the environment or the file. `None` if none has it.
-    /// Consumes the stored value, so that [`Self::unread`] finds unknown names. Fails if it cannot be parsed.
+    /// The value of a setting: `flag` if it is given, or else from the environment or the file.
+    /// `None` if none has it. Consumes the stored value, so that [`Self::unread`] finds unknown
+    /// names. Fails if it cannot be parsed.
     pub(super) fn read<T: DeserializeOwned>(
         &mut self,
         name: &str,
         flag: Option<T>,
     ) -> Result<Option<T>, SettingsError> {
         if flag.is_some() {
-            self.0.insert(name.to_owned(), (None, format!("the flag --{}", name.replace('_', "-"))));
+            self.0.insert(
+                name.to_owned(),
+                (None, format!("the flag --{}", name.replace('_', "-"))),
+            );
             return Ok(flag);
         }
         let value = self.0.get_mut(name).and_then(|(value, _)| value.take());
-        value.map(GivenValue::parse).transpose().map_err(|fault| self.error(name, &fault))
+        value
+            .map(GivenValue::parse)
+            .transpose()
+            .map_err(|fault| self.error(name, &fault))
     }
 
-    /// Fails if the `value` of the setting `name` is outside of `range`. The error names the range, and the flag,
-    /// variable or file that the value came from.
+    /// Fails if the `value` of the setting `name` is outside of `range`. The error names the range,
+    /// and the flag, variable or file that the value came from.
     pub(super) fn check<T: PartialOrd + Display>(
         &self,
         name: &str,
@@ -108,28 +139,52 @@ impl SettingSources {
         if range.contains(value) {
             return Ok(());
         }
-        Err(self.error(name, &format_args!("must be at least {} and at most {}", range.start(), range.end())))
+        Err(self.error(
+            name,
+            &format_args!(
+                "must be at least {} and at most {}",
+                range.start(),
+                range.end()
+            ),
+        ))
     }
 
-    /// The first name whose value [`Self::read`] has not consumed. After all settings are read, that is an unknown
-    /// setting.
+    /// The first name whose value [`Self::read`] has not consumed. After all settings are read,
+    /// that is an unknown setting.
     pub(super) fn unread(&self) -> Option<&str> {
-        self.0.iter().find_map(|(name, (value, _))| value.is_some().then_some(name.as_str()))
+        self.0
+            .iter()
+            .find_map(|(name, (value, _))| value.is_some().then_some(name.as_str()))
     }
 
-    /// Builds the error for a setting, which names the flag, variable or file that its value came from.
+    /// Builds the error for a setting, which names the flag, variable or file that its value came
+    /// from.
     pub(super) fn error(&self, setting: &str, problem: &dyn Display) -> SettingsError {
-        error(setting, self.0.get(setting).map_or("the defaults", |(_, origin)| origin), problem)
+        error(
+            setting,
+            self.0
+                .get(setting)
+                .map_or("the defaults", |(_, origin)| origin),
+            problem,
+        )
     }
 }
 
-/// Builds the error for a setting, with `problem` on one line and without the TOML parser's excerpt of the file.
+/// Builds the error for a setting, with `problem` on one line and without the TOML parser's excerpt
+/// of the file.
 fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
-    // The TOML parser prints the wrong line with markers below it. Only its message and position are kept.
+    // The TOML parser prints the wrong line with markers below it. Only its message and position
+    // are kept.
     let problem = problem.to_string();
-    let lines = problem.lines().filter(|line| !line.trim().is_empty() && !line.contains(" |"));
+    let lines = problem
+        .lines()
+        .filter(|line| !line.trim().is_empty() && !line.contains(" |"));
     let problem = lines.collect::<Vec<_>>().join(": ");
-    SettingsError { setting: setting.to_owned(), origin: origin.to_owned(), problem }
+    SettingsError {
+        setting: setting.to_owned(),
+        origin: origin.to_owned(),
+        problem,
+    }
 }
 
 #[cfg(test)]
@@ -143,11 +198,32 @@ mod tests {
 
     #[test]
     fn the_setting_decides_the_type_of_a_variable() {
-        for text in ["12345678", "007", "true", "1e5", "inf", "0x1F", "2026-01-01", "[1]", "{a = 1}", "plain"] {
-            assert_eq!(parse::<OptionalSetting<String>>(text).0.as_deref(), Some(text));
+        for text in [
+            "12345678",
+            "007",
+            "true",
+            "1e5",
+            "inf",
+            "0x1F",
+            "2026-01-01",
+            "[1]",
+            "{a = 1}",
+            "plain",
+        ] {
+            assert_eq!(
+                parse::<OptionalSetting<String>>(text).0.as_deref(),
+                Some(text)
+            );
             assert_eq!(parse::<String>(text), text);
         }
-        assert_eq!((parse::<u16>("007"), parse::<bool>("true"), parse::<String>("\"12\"")), (7, true, "12".into()));
+        assert_eq!(
+            (
+                parse::<u16>("007"),
+                parse::<bool>("true"),
+                parse::<String>("\"12\"")
+            ),
+            (7, true, "12".into())
+        );
         assert_eq!(parse::<ListSetting<String>>("['a', 'b']"), parse("a,b"));
     }
 }

@@ -54,9 +54,9 @@ pub(super) struct RawTlsFiles {
 }
 
 impl TlsSettings {
-    /// Checks that the TLS settings for clients fit together, and combines them, without reading the files. `None` if
-    /// TLS is off. Without a `mode`, a certificate means that clients with and without TLS are accepted. An error names
-    /// the wrong setting and what is wrong with it.
+    /// Checks that the TLS settings for clients fit together, and combines them, without reading
+    /// the files. `None` if TLS is off. Without a `mode`, a certificate means that clients with and
+    /// without TLS are accepted. An error names the wrong setting and what is wrong with it.
     pub(super) fn new(
         files: RawTlsFiles,
         mode: Option<TlsMode>,
@@ -72,24 +72,45 @@ impl TlsSettings {
         if requires_certificate && mode != Some(TlsMode::Only) {
             return refused(
                 "tls_client_certificate_required",
-                "needs tls = \"only\"; otherwise clients without TLS are accepted, and they have no certificate",
+                "needs tls = \"only\"; otherwise clients without TLS are accepted, and they have \
+                 no certificate",
             );
         }
         let (certificate, key) = match (files.certificate, files.key) {
             (Some(certificate), Some(key)) => (certificate, key),
-            (Some(_), None) => return refused("tls_certificate", "needs tls_key, the file with its private key"),
-            (None, Some(_)) => return refused("tls_key", "needs tls_certificate, the file with the certificate"),
+            (Some(_), None) => {
+                return refused(
+                    "tls_certificate",
+                    "needs tls_key, the file with its private key",
+                );
+            }
+            (None, Some(_)) => {
+                return refused(
+                    "tls_key",
+                    "needs tls_certificate, the file with the certificate",
+                );
+            }
             (None, None) if files.client_ca.is_some() => {
-                return refused("tls_client_ca", "needs tls_certificate and tls_key, because it is for TLS");
+                return refused(
+                    "tls_client_ca",
+                    "needs tls_certificate and tls_key, because it is for TLS",
+                );
             }
             (None, None) if mode.is_none_or(|mode| mode == TlsMode::Off) => return Ok(None),
             (None, None) => {
-                return refused("tls", "needs tls_certificate and tls_key; `roster cert` creates both files");
+                return refused(
+                    "tls",
+                    "needs tls_certificate and tls_key; `roster cert` creates both files",
+                );
             }
         };
         let mode = mode.unwrap_or(TlsMode::Both);
         Ok((mode != TlsMode::Off).then(|| Self {
-            files: TlsFiles { certificate, key, client_ca: files.client_ca },
+            files: TlsFiles {
+                certificate,
+                key,
+                client_ca: files.client_ca,
+            },
             accepts_plain: mode == TlsMode::Both,
             requires_certificate,
         }))
@@ -100,9 +121,22 @@ impl TlsSettings {
 mod tests {
     use super::*;
 
-    fn new(given: &str, mode: Option<&str>, required: bool) -> Result<Option<TlsSettings>, &'static str> {
-        let file = |name: &str| given.split(' ').any(|given| given == name).then(|| PathBuf::from(name));
-        let files = RawTlsFiles { certificate: file("certificate"), key: file("key"), client_ca: file("ca") };
+    fn new(
+        given: &str,
+        mode: Option<&str>,
+        required: bool,
+    ) -> Result<Option<TlsSettings>, &'static str> {
+        let file = |name: &str| {
+            given
+                .split(' ')
+                .any(|given| given == name)
+                .then(|| PathBuf::from(name))
+        };
+        let files = RawTlsFiles {
+            certificate: file("certificate"),
+            key: file("key"),
+            client_ca: file("ca"),
+        };
         let mode = mode.map(|mode| mode.parse().expect("a mode"));
         TlsSettings::new(files, mode, required).map_err(|(setting, _)| setting)
     }
@@ -113,10 +147,20 @@ mod tests {
         assert_eq!(new("", Some("off"), false), Ok(None));
         assert_eq!(new("certificate key", Some("off"), false), Ok(None));
         for (mode, accepts_plain) in [(None, true), (Some("both"), true), (Some("only"), false)] {
-            let tls = new("certificate key", mode, false).expect("legal").expect("on");
-            assert_eq!((tls.accepts_plain, tls.requires_certificate), (accepts_plain, false));
+            let tls = new("certificate key", mode, false)
+                .expect("legal")
+                .expect("on");
+            assert_eq!(
+                (tls.accepts_plain, tls.requires_certificate),
+                (accepts_plain, false)
+            );
         }
-        assert!(new("certificate key ca", Some("only"), true).expect("legal").expect("on").requires_certificate);
+        assert!(
+            new("certificate key ca", Some("only"), true)
+                .expect("legal")
+                .expect("on")
+                .requires_certificate
+        );
         assert!("Both".parse::<TlsMode>().is_err());
     }
 
@@ -126,7 +170,13 @@ mod tests {
         assert_eq!(new("key", None, false), Err("tls_key"));
         assert_eq!(new("ca", None, false), Err("tls_client_ca"));
         assert_eq!(new("", Some("only"), false), Err("tls"));
-        assert_eq!(new("certificate key", Some("only"), true), Err("tls_client_certificate_required"));
-        assert_eq!(new("certificate key ca", None, true), Err("tls_client_certificate_required"));
+        assert_eq!(
+            new("certificate key", Some("only"), true),
+            Err("tls_client_certificate_required")
+        );
+        assert_eq!(
+            new("certificate key ca", None, true),
+            Err("tls_client_certificate_required")
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! TLS on the ports for clients, and renewed certificates for all ports. The same port takes clients with and without
-//! TLS: the first byte of a client decides.
+//! TLS on the ports for clients, and renewed certificates for all ports. The same port takes
+//! clients with and without TLS: the first byte of a client decides.
 
 mod failures;
 mod renewal;
@@ -54,14 +54,17 @@ pub(super) struct ClientTls {
 }
 
 impl ClientTls {
-    /// Loads the certificate for clients, and returns the acceptor with the watcher that reloads its files. `None` if
-    /// TLS is off. Warns if the certificate does not cover `address`, the main address of this node.
+    /// Loads the certificate for clients, and returns the acceptor with the watcher that reloads
+    /// its files. `None` if TLS is off. Warns if the certificate does not cover `address`, the main
+    /// address of this node.
     pub(super) fn load(
         settings: &ServerSettings,
         runtime: &Arc<Runtime>,
         address: &CompactString,
     ) -> Result<Option<(Arc<Self>, CertificateWatch)>, TlsError> {
-        let Some(tls) = &settings.tls else { return Ok(None) };
+        let Some(tls) = &settings.tls else {
+            return Ok(None);
+        };
         let (credentials, renewal) = tls.files.load()?;
         let tls = Arc::new(Self {
             settings: tls.clone(),
@@ -70,20 +73,24 @@ impl ClientTls {
             handshakes: FairLimit::new(MAX_HANDSHAKES),
             failures: LogLimit::default(),
         });
-        let port = Port::Clients { tls: tls.clone(), address: address.clone() };
+        let port = Port::Clients {
+            tls: tls.clone(),
+            address: address.clone(),
+        };
         let watch = CertificateWatch::new(port, renewal, &credentials, runtime.clone());
         Ok(Some((tls, watch)))
     }
 
-    /// Uses a renewed certificate for new connections, and leaves open connections alone. After an error the old
-    /// certificate stays in use.
+    /// Uses a renewed certificate for new connections, and leaves open connections alone. After an
+    /// error the old certificate stays in use.
     fn renew(&self, credentials: &TlsCredentials) -> Result<(), TlsError> {
         *self.current.write() = acceptor(&self.settings, credentials)?;
         Ok(())
     }
 
-    /// Peeks at the first byte of a client, and does the handshake if it is TLS. Otherwise returns the plain stream.
-    /// `None` if the client stays silent, the handshake fails, or it lacks TLS on a TLS-only port.
+    /// Peeks at the first byte of a client, and does the handshake if it is TLS. Otherwise returns
+    /// the plain stream. `None` if the client stays silent, the handshake fails, or it lacks TLS on
+    /// a TLS-only port.
     pub(super) async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Option<ClientStream> {
         let mut first = [0];
         match timeout(self.silence, stream.peek(&mut first)).await {
@@ -101,15 +108,30 @@ impl ClientTls {
         Some(Either::Left(stream))
     }
 
-    /// Does the TLS handshake with a client. Returns `None` if it fails, times out, or is cancelled to make room for
-    /// others. Failures that an operator can fix are logged with advice.
-    async fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Option<Box<TlsStream<TcpStream>>> {
+    /// Does the TLS handshake with a client. Returns `None` if it fails, times out, or is cancelled
+    /// to make room for others. Failures that an operator can fix are logged with advice.
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+    ) -> Option<Box<TlsStream<TcpStream>>> {
         let acceptor = self.current.read().clone();
-        let handshake = timeout(HANDSHAKE_TIMEOUT.min(self.silence), Box::pin(acceptor.accept(stream)));
-        match self.handshakes.run(peer.ip().into(), handshake).await?.ok()? {
+        let handshake = timeout(
+            HANDSHAKE_TIMEOUT.min(self.silence),
+            Box::pin(acceptor.accept(stream)),
+        );
+        match self
+            .handshakes
+            .run(peer.ip().into(), handshake)
+            .await?
+            .ok()?
+        {
             Ok(stream) => Some(Box::new(stream)),
             Err(error) => {
-                match error.get_ref().and_then(|error| Problem::of(error.downcast_ref()?)) {
+                match error
+                    .get_ref()
+                    .and_then(|error| Problem::of(error.downcast_ref()?))
+                {
                     Some(problem) => problem.report(&self.failures, peer, Some(&error)),
                     None => tracing::debug!(%peer, %error, "a TLS handshake failed"),
                 }
@@ -118,8 +140,8 @@ impl ClientTls {
         }
     }
 
-    /// Turns away a client without TLS on a TLS-only port. Logs the problem, and tells an HTTP/1.1 client to use
-    /// `https://`.
+    /// Turns away a client without TLS on a TLS-only port. Logs the problem, and tells an HTTP/1.1
+    /// client to use `https://`.
     async fn refuse_plain(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
         let mut start = [0; 4];
         stream.read_exact(&mut start).await?;
@@ -128,10 +150,14 @@ impl ClientTls {
             return Ok(());
         }
         Problem::PlainHttp.report(&self.failures, peer, None);
-        let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: ";
-        stream.write_all(format!("{head}{}\r\n\r\n{USE_HTTPS}", USE_HTTPS.len()).as_bytes()).await?;
+        let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: \
+                    close\r\nContent-Length: ";
+        stream
+            .write_all(format!("{head}{}\r\n\r\n{USE_HTTPS}", USE_HTTPS.len()).as_bytes())
+            .await?;
         stream.shutdown().await?;
-        // If a socket is closed before everything was read, the client gets an error instead of the response.
+        // If a socket is closed before everything was read, the client gets an error instead of the
+        // response.
         tokio::io::copy(&mut stream.take(REFUSED_BYTES), &mut tokio::io::sink()).await?;
         Ok(())
     }
@@ -140,6 +166,9 @@ impl ClientTls {
 /// Builds the TLS acceptor for clients from a loaded certificate.
 fn acceptor(settings: &TlsSettings, credentials: &TlsCredentials) -> Result<TlsAcceptor, TlsError> {
     let config = credentials.server(settings.requires_certificate);
-    let unusable = |cause| TlsError::Unusable { path: settings.files.certificate.clone(), cause };
+    let unusable = |cause| TlsError::Unusable {
+        path: settings.files.certificate.clone(),
+        cause,
+    };
     Ok(TlsAcceptor::from(Arc::new(config.map_err(unusable)?)))
 }

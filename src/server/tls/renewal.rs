@@ -33,7 +33,8 @@ pub(super) enum Port {
 }
 
 impl Port {
-    /// The label for this certificate in the log and in metrics, which names those who check it: `clients` or `nodes`.
+    /// The label for this certificate in the log and in metrics, which names those who check it:
+    /// `clients` or `nodes`.
     fn users(&self) -> &'static str {
         match self {
             Self::Clients { .. } => "clients",
@@ -46,14 +47,18 @@ impl Port {
         match self {
             Self::Clients { tls, .. } => tls.renew(credentials),
             Self::Nodes { tls, path } => {
-                tls.renew(credentials).map_err(|cause| TlsError::NotForNodes { path: path.clone(), cause })
+                tls.renew(credentials)
+                    .map_err(|cause| TlsError::NotForNodes {
+                        path: path.clone(),
+                        cause,
+                    })
             }
         }
     }
 }
 
-/// Loads the certificate for connections between nodes, and returns the TLS configuration with the watcher that reloads
-/// its files. Fails if the files are unreadable, or not usable between nodes.
+/// Loads the certificate for connections between nodes, and returns the TLS configuration with the
+/// watcher that reloads its files. Fails if the files are unreadable, or not usable between nodes.
 pub(crate) fn load_for_nodes(
     files: &TlsFiles,
     runtime: &Arc<Runtime>,
@@ -64,8 +69,14 @@ pub(crate) fn load_for_nodes(
         Ok(tls) => Arc::new(tls),
         Err(cause) => return Err(TlsError::NotForNodes { path, cause }),
     };
-    let port = Port::Nodes { tls: tls.clone(), path };
-    Ok((tls, CertificateWatch::new(port, renewal, &credentials, runtime.clone())))
+    let port = Port::Nodes {
+        tls: tls.clone(),
+        path,
+    };
+    Ok((
+        tls,
+        CertificateWatch::new(port, renewal, &credentials, runtime.clone()),
+    ))
 }
 
 /// Watches the files of a certificate.
@@ -80,16 +91,28 @@ pub(crate) struct CertificateWatch {
 }
 
 impl CertificateWatch {
-    /// Creates the watcher for a certificate that was just loaded. Logs the certificate, and exports its expiry as a
-    /// metric.
-    pub(super) fn new(port: Port, renewal: Renewal, credentials: &TlsCredentials, runtime: Arc<Runtime>) -> Self {
-        let mut watch = Self { port, renewal, runtime, expires: Duration::ZERO, warned: None };
+    /// Creates the watcher for a certificate that was just loaded. Logs the certificate, and
+    /// exports its expiry as a metric.
+    pub(super) fn new(
+        port: Port,
+        renewal: Renewal,
+        credentials: &TlsCredentials,
+        runtime: Arc<Runtime>,
+    ) -> Self {
+        let mut watch = Self {
+            port,
+            renewal,
+            runtime,
+            expires: Duration::ZERO,
+            warned: None,
+        };
         watch.announce(credentials);
         watch
     }
 
-    /// Reloads the certificate whenever its files change, and warns before it expires. Unusable files are logged and
-    /// recorded in `ops`, and the old certificate stays in use. Never completes.
+    /// Reloads the certificate whenever its files change, and warns before it expires. Unusable
+    /// files are logged and recorded in `ops`, and the old certificate stays in use. Never
+    /// completes.
     pub(crate) async fn run(mut self, ops: Arc<Ops>) {
         loop {
             self.warn_of_expiry();
@@ -116,25 +139,32 @@ impl CertificateWatch {
                 Ok(None) => {}
                 Err(error) => {
                     tracing::warn!("the certificate files have changed but are not used: {error}");
-                    ops.refused_certificates.lock().insert(self.port.users(), error.to_string());
+                    ops.refused_certificates
+                        .lock()
+                        .insert(self.port.users(), error.to_string());
                 }
             }
         }
     }
 
-    /// Logs a newly loaded certificate, and exports its expiry as a metric. Warns if a certificate for clients does not
-    /// cover the node's address.
+    /// Logs a newly loaded certificate, and exports its expiry as a metric. Warns if a certificate
+    /// for clients does not cover the node's address.
     fn announce(&mut self, credentials: &TlsCredentials) {
         self.expires = credentials.expires();
         self.warned = None;
         let users = self.port.users();
         gauge!(names::CERTIFICATE_EXPIRY, "users" => users).set(self.expires.as_secs_f64());
         tracing::info!(expires = %date(self.expires), "loaded the certificate for {users}");
-        let Port::Clients { address, .. } = &self.port else { return };
-        let Ok(HostPort { host, .. }) = address.parse() else { return };
+        let Port::Clients { address, .. } = &self.port else {
+            return;
+        };
+        let Ok(HostPort { host, .. }) = address.parse() else {
+            return;
+        };
         if !credentials.covers(&host) {
             tracing::warn!(
-                "the certificate has no subject alternative name {host}, so clients that connect to {host} refuse it"
+                "the certificate has no subject alternative name {host}, so clients that connect \
+                 to {host} refuse it"
             );
         }
     }
@@ -147,7 +177,9 @@ impl CertificateWatch {
             self.warned = Some(days);
             let users = self.port.users();
             let expires = date(self.expires);
-            tracing::warn!("the certificate for {users} is only valid until {expires}; renew its files");
+            tracing::warn!(
+                "the certificate for {users} is only valid until {expires}; renew its files"
+            );
         }
     }
 }
@@ -155,5 +187,8 @@ impl CertificateWatch {
 /// Formats a time since 1970 as in RFC 3339, or as `never` if it is out of range.
 fn date(time: Duration) -> String {
     let time = std::time::UNIX_EPOCH.checked_add(time);
-    time.map_or_else(|| "never".to_owned(), |time| humantime::format_rfc3339_seconds(time).to_string())
+    time.map_or_else(
+        || "never".to_owned(),
+        |time| humantime::format_rfc3339_seconds(time).to_string(),
+    )
 }

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use prost::Message as _;
 use roster_model::{
-    Address, Attributes, Cause, ClientId, HealthStatus, HybridTime, Incarnation, Instance, InstanceHealth, InstanceId,
-    NodeId, Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version, limits,
+    Address, Attributes, Cause, ClientId, HealthStatus, HybridTime, Incarnation, Instance,
+    InstanceHealth, InstanceId, NodeId, Publication, PublicationId, PublicationState, Published,
+    ServiceKey, SteadyTime, Version, limits,
 };
 
 use crate::{
     peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, JournalTime, MemberGossip, MemberState, Message,
-        MessageError, Phase, StatesError, append_state, begin_states, decode, decode_content, decode_instance,
-        decode_states, encode, encode_content, encode_instance,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, JournalTime, MemberGossip,
+        MemberState, Message, MessageError, Phase, StatesError, append_state, begin_states, decode,
+        decode_content, decode_instance, decode_states, encode, encode_content, encode_instance,
     },
     proto::peer as proto,
 };
@@ -25,43 +26,71 @@ fn text() -> impl Strategy<Value = String> {
 fn client() -> impl Strategy<Value = ClientId> {
     prop_oneof![
         "[0-9.]{1,15}".prop_map(|ip| ClientId::address(&ip, 8080)),
-        any::<u64>().prop_map(|at| ClientId::connection(NodeId(1), 0, at, ([10, 0, 0, 1], 80).into())),
+        any::<u64>().prop_map(|at| ClientId::connection(
+            NodeId(1),
+            0,
+            at,
+            ([10, 0, 0, 1], 80).into()
+        )),
     ]
 }
 
 fn service() -> impl Strategy<Value = ServiceKey> {
     // Blank names too: readers may ask for them, so such keys can be held.
-    let names =
-        prop_oneof![Just(String::new()), Just(" ".into()), "[A-Za-z0-9_./:-]{1,20}", Just("providers:é#".into())];
-    ("[a-z0-9_-]{0,8}", "[a-z0-9_.:-]{0,8}", names)
-        .prop_map(|(namespace, group, name)| ServiceKey::new(&namespace, &group, &name).expect("legal"))
+    let names = prop_oneof![
+        Just(String::new()),
+        Just(" ".into()),
+        "[A-Za-z0-9_./:-]{1,20}",
+        Just("providers:é#".into())
+    ];
+    ("[a-z0-9_-]{0,8}", "[a-z0-9_.:-]{0,8}", names).prop_map(|(namespace, group, name)| {
+        ServiceKey::new(&namespace, &group, &name).expect("legal")
+    })
 }
 
 fn instance(ids: impl Strategy<Value = InstanceId>) -> impl Strategy<Value = Instance> {
-    let weight = any::<u64>().prop_map(f64::from_bits).prop_filter("finite", |weight| weight.is_finite());
+    let weight = any::<u64>()
+        .prop_map(f64::from_bits)
+        .prop_filter("finite", |weight| weight.is_finite());
     let labels = prop::collection::vec((text(), text()), 0..4);
-    (text(), any::<u16>(), text(), weight, any::<[bool; 2]>(), labels, ids).prop_map(
-        |(ip, port, cluster, weight, [healthy, enabled], labels, id)| Instance {
-            ip: ip.into(),
-            port,
-            cluster: cluster.into(),
-            weight,
-            healthy,
-            enabled,
-            metadata: labels.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
-            id,
-        },
+    (
+        text(),
+        any::<u16>(),
+        text(),
+        weight,
+        any::<[bool; 2]>(),
+        labels,
+        ids,
     )
+        .prop_map(
+            |(ip, port, cluster, weight, [healthy, enabled], labels, id)| Instance {
+                ip: ip.into(),
+                port,
+                cluster: cluster.into(),
+                weight,
+                healthy,
+                enabled,
+                metadata: labels
+                    .into_iter()
+                    .map(|(key, value)| (key.into(), value.into()))
+                    .collect(),
+                id,
+            },
+        )
 }
 
 fn published_id() -> impl Strategy<Value = InstanceId> {
-    prop_oneof![Just(InstanceId::Derived), text().prop_map(|id| InstanceId::Given(Box::new(format!("#{id}").into())))]
+    prop_oneof![
+        Just(InstanceId::Derived),
+        text().prop_map(|id| InstanceId::Given(Box::new(format!("#{id}").into())))
+    ]
 }
 
 fn content() -> impl Strategy<Value = Published> {
     prop_oneof![
         instance(published_id()).prop_map(Published::One),
-        prop::collection::vec(instance(published_id()), 0..3).prop_map(|all| Published::Batch(all.into())),
+        prop::collection::vec(instance(published_id()), 0..3)
+            .prop_map(|all| Published::Batch(all.into())),
     ]
 }
 
@@ -74,62 +103,119 @@ fn time() -> impl Strategy<Value = HybridTime> {
 }
 
 fn version() -> impl Strategy<Value = Version> {
-    (time(), time(), node()).prop_map(|(time, heard, node)| Version { time: SteadyTime(time.0), heard, node })
+    (time(), time(), node()).prop_map(|(time, heard, node)| Version {
+        time: SteadyTime(time.0),
+        heard,
+        node,
+    })
 }
 
 fn id() -> impl Strategy<Value = PublicationId> {
-    (client(), service()).prop_map(|(client, service)| PublicationId { client, service: Arc::new(service) })
+    (client(), service()).prop_map(|(client, service)| PublicationId {
+        client,
+        service: Arc::new(service),
+    })
 }
 
 fn state() -> impl Strategy<Value = PublicationState> {
     let publication = (time(), any::<bool>(), content());
-    let attributes =
-        (text(), text(), text()).prop_map(|(agent, app, host)| Attributes::new(&agent, &app).on_host(&host));
-    (id(), version(), any::<u64>(), any::<Option<u64>>(), attributes, prop::option::of(publication)).prop_map(
-        |(id, version, since, lease, attributes, publication)| {
-            let owner = Incarnation { node: version.node, since };
-            let can_beat = |content: &Published| id.client.is_address() && matches!(content, Published::One(_));
+    let attributes = (text(), text(), text())
+        .prop_map(|(agent, app, host)| Attributes::new(&agent, &app).on_host(&host));
+    (
+        id(),
+        version(),
+        any::<u64>(),
+        any::<Option<u64>>(),
+        attributes,
+        prop::option::of(publication),
+    )
+        .prop_map(|(id, version, since, lease, attributes, publication)| {
+            let owner = Incarnation {
+                node: version.node,
+                since,
+            };
+            let can_beat = |content: &Published| {
+                id.client.is_address() && matches!(content, Published::One(_))
+            };
             let publication = publication.map(|(published, beating, content)| Publication {
                 published,
                 rank: SteadyTime(since),
                 beating: beating && can_beat(&content),
                 content,
             });
-            let ended = publication
-                .is_none()
-                .then_some(Cause::Reported(owner.node, Some(Box::new(Cause::Silence(owner.since)))));
+            let ended = publication.is_none().then_some(Cause::Reported(
+                owner.node,
+                Some(Box::new(Cause::Silence(owner.since))),
+            ));
             let successor = publication.is_none().then(|| id.client.clone());
-            PublicationState { id, version, owner, lease, attributes, publication, ended, successor }
-        },
-    )
+            PublicationState {
+                id,
+                version,
+                owner,
+                lease,
+                attributes,
+                publication,
+                ended,
+                successor,
+            }
+        })
 }
 
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
-    let phases = prop_oneof![Just(Phase::Loading), Just(Phase::Serving), Just(Phase::Leaving)];
-    let receiver_states = prop_oneof![Just(MemberState::Up), Just(MemberState::Suspect), Just(MemberState::Down)];
+    let phases = prop_oneof![
+        Just(Phase::Loading),
+        Just(Phase::Serving),
+        Just(Phase::Leaving)
+    ];
+    let receiver_states = prop_oneof![
+        Just(MemberState::Up),
+        Just(MemberState::Suspect),
+        Just(MemberState::Down)
+    ];
     let incarnation = (node(), any::<u64>()).prop_map(|(node, since)| Incarnation { node, since });
-    let known =
-        (text(), prop::option::of(incarnation), any::<bool>()).prop_map(|(address, incarnation, is_relayed)| {
-            MemberGossip { address: address.into(), incarnation, is_relayed }
-        });
+    let known = (text(), prop::option::of(incarnation), any::<bool>()).prop_map(
+        |(address, incarnation, is_relayed)| MemberGossip {
+            address: address.into(),
+            incarnation,
+            is_relayed,
+        },
+    );
     let known = prop::collection::vec(known, 0..3);
     let lacks = prop::collection::vec(text().prop_map(Into::into), 0..3);
-    (any::<[u64; 4]>(), phases, prop::collection::vec(node(), 0..4), receiver_states, lacks, known, any::<u64>())
-        .prop_map(|([time, steady, wall, stale_for], phase, missed, receiver_state, lacks, known, status_digest)| {
-            Heartbeat {
-                time,
-                steady: SteadyTime(steady),
-                wall,
+    (
+        any::<[u64; 4]>(),
+        phases,
+        prop::collection::vec(node(), 0..4),
+        receiver_states,
+        lacks,
+        known,
+        any::<u64>(),
+    )
+        .prop_map(
+            |(
+                [time, steady, wall, stale_for],
                 phase,
                 missed,
                 receiver_state,
                 lacks,
                 known,
                 status_digest,
-                stale_for,
-                peer_count: status_digest as u32,
-            }
-        })
+            )| {
+                Heartbeat {
+                    time,
+                    steady: SteadyTime(steady),
+                    wall,
+                    phase,
+                    missed,
+                    receiver_state,
+                    lacks,
+                    known,
+                    status_digest,
+                    stale_for,
+                    peer_count: status_digest as u32,
+                }
+            },
+        )
 }
 
 fn status() -> impl Strategy<Value = InstanceHealth> {
@@ -137,47 +223,84 @@ fn status() -> impl Strategy<Value = InstanceHealth> {
     (id(), address, any::<bool>(), text(), time(), node()).prop_map(
         |(publication, address, healthy, reason, since, by)| {
             let (ip, port, cluster) = (address.0.into(), address.1, address.2.into());
-            let status = HealthStatus { healthy, reason: reason.into(), since, by };
-            InstanceHealth { publication, address: Address { ip, port, cluster }, status }
+            let status = HealthStatus {
+                healthy,
+                reason: reason.into(),
+                since,
+                by,
+            };
+            InstanceHealth {
+                publication,
+                address: Address { ip, port, cluster },
+                status,
+            }
         },
     )
 }
 
 fn message() -> impl Strategy<Value = Message> {
     let bucket = any::<(u32, u64)>().prop_map(|(count, sum)| Bucket { count, sum });
-    let digest = (any::<u64>(), prop::collection::vec(bucket, DIGEST_BUCKETS))
-        .prop_map(|(number, buckets)| Digest { number, buckets: buckets.into() });
+    let digest = (any::<u64>(), prop::collection::vec(bucket, DIGEST_BUCKETS)).prop_map(
+        |(number, buckets)| Digest {
+            number,
+            buckets: buckets.into(),
+        },
+    );
     let entries = prop::collection::vec((id(), version(), any::<u64>()), 0..3);
-    let contents = prop::collection::btree_map(any::<u8>(), entries, 0..3)
-        .prop_map(|buckets| buckets.into_iter().map(|(bucket, states)| BucketContents { bucket, states }).collect());
+    let contents = prop::collection::btree_map(any::<u8>(), entries, 0..3).prop_map(|buckets| {
+        buckets
+            .into_iter()
+            .map(|(bucket, states)| BucketContents { bucket, states })
+            .collect()
+    });
     prop_oneof![
         heartbeat().prop_map(Message::Heartbeat),
-        (any::<u64>(), prop::collection::vec(state().prop_map(Arc::new), 0..3))
+        (
+            any::<u64>(),
+            prop::collection::vec(state().prop_map(Arc::new), 0..3)
+        )
             .prop_map(|(number, states)| Message::Sync { number, states }),
         any::<u64>().prop_map(|number| Message::SyncTaken { number }),
         digest.prop_map(Message::Digest),
-        (any::<u64>(), prop::collection::btree_set(any::<u8>(), 0..DIGEST_BUCKETS))
-            .prop_map(|(number, differ)| Message::Compared { number, differ: differ.into_iter().collect() }),
+        (
+            any::<u64>(),
+            prop::collection::btree_set(any::<u8>(), 0..DIGEST_BUCKETS)
+        )
+            .prop_map(|(number, differ)| Message::Compared {
+                number,
+                differ: differ.into_iter().collect()
+            }),
         (time(), contents).prop_map(|(at, buckets)| Message::Contents { at, buckets }),
-        prop::collection::vec((id(), prop::option::of(version())), 0..4).prop_map(|wanted| Message::Want { wanted }),
+        prop::collection::vec((id(), prop::option::of(version())), 0..4)
+            .prop_map(|wanted| Message::Want { wanted }),
         Just(Message::LeaveTaken),
         prop::collection::vec(status(), 0..3).prop_map(Message::HealthStatuses),
     ]
 }
 
-const AT: JournalTime = JournalTime { hybrid: 7, steady: SteadyTime(8), leases: 9 };
+const AT: JournalTime = JournalTime {
+    hybrid: 7,
+    steady: SteadyTime(8),
+    leases: 9,
+};
 
 /// States as the journal has them, numbered in their order.
 fn encode_states(states: &[PublicationState]) -> Vec<u8> {
     let mut out = Vec::new();
     begin_states(AT, &mut out);
-    states.iter().zip(0..).for_each(|(state, number)| append_state(number, Some(state), &mut out));
+    states
+        .iter()
+        .zip(0..)
+        .for_each(|(state, number)| append_state(number, Some(state), &mut out));
     out
 }
 
 fn weights(states: &[PublicationState]) -> Vec<u64> {
     let publications = states.iter().filter_map(|state| state.publication.as_ref());
-    publications.flat_map(|publication| publication.content.instances()).map(|one| one.weight.to_bits()).collect()
+    publications
+        .flat_map(|publication| publication.content.instances())
+        .map(|one| one.weight.to_bits())
+        .collect()
 }
 
 proptest! {
@@ -247,7 +370,10 @@ fn example() -> PublicationState {
             heard: HybridTime::at(1_760_000_000_002),
             node: NodeId(0x17 << 64 | 0x2),
         },
-        owner: Incarnation { node: NodeId(0x17 << 64 | 0x2), since: 1_759_000_000_000 },
+        owner: Incarnation {
+            node: NodeId(0x17 << 64 | 0x2),
+            since: 1_759_000_000_000,
+        },
         lease: Some(15_000),
         attributes: Attributes {
             agent: "Nacos-Java-Client:v2.5.1".into(),
@@ -272,9 +398,17 @@ fn examples() -> [PublicationState; 3] {
             client: "7_10.0.0.7_80".into(),
             service: Arc::new(ServiceKey::new("dev", "g", name).expect("legal")),
         };
-        PublicationState { id, lease: None, publication, ..example() }
+        PublicationState {
+            id,
+            lease: None,
+            publication,
+            ..example()
+        }
     };
-    let given = Instance { id: InstanceId::Given(Box::new("id-1".into())), ..Instance::default() };
+    let given = Instance {
+        id: InstanceId::Given(Box::new("id-1".into())),
+        ..Instance::default()
+    };
     let batch = Publication {
         published: HybridTime::at(1_760_000_000_000),
         rank: SteadyTime(0),
@@ -286,23 +420,38 @@ fn examples() -> [PublicationState; 3] {
 
 fn from_hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).expect("ascii"), 16).expect("digits");
+    let byte = |pair: &[u8]| {
+        u8::from_str_radix(std::str::from_utf8(pair).expect("ascii"), 16).expect("digits")
+    };
     digits.chunks(2).map(byte).collect()
 }
 
 /// Written by the first release that had this version. Must be read for ever.
 #[test]
 fn version_3_reads_for_ever() {
-    let (at, entries) = decode_states(&from_hex(include_str!("fixtures/states-3.hex"))).expect("readable");
+    let (at, entries) =
+        decode_states(&from_hex(include_str!("fixtures/states-3.hex"))).expect("readable");
     assert_eq!(at, AT);
     let states: Vec<_> = entries.into_iter().filter_map(|(_, state)| state).collect();
     assert_eq!(states, examples());
     assert_eq!(weights(&states), weights(&examples()));
-    assert_eq!(encode_states(&states), from_hex(include_str!("fixtures/states-3.hex")), "and is written so still");
+    assert_eq!(
+        encode_states(&states),
+        from_hex(include_str!("fixtures/states-3.hex")),
+        "and is written so still"
+    );
 
-    let frame = proto::Frame::decode(from_hex(include_str!("fixtures/sync-1.hex")).as_slice()).expect("a frame");
-    assert_eq!(decode(frame), Ok(Message::Sync { number: 7, states: vec![Arc::new(example())] }));
-    let frame = proto::Frame::decode(from_hex(include_str!("fixtures/heartbeat-1.hex")).as_slice()).expect("a frame");
+    let frame = proto::Frame::decode(from_hex(include_str!("fixtures/sync-1.hex")).as_slice())
+        .expect("a frame");
+    assert_eq!(
+        decode(frame),
+        Ok(Message::Sync {
+            number: 7,
+            states: vec![Arc::new(example())]
+        })
+    );
+    let frame = proto::Frame::decode(from_hex(include_str!("fixtures/heartbeat-1.hex")).as_slice())
+        .expect("a frame");
     let heartbeat = Heartbeat {
         time: 1_760_000_000_000,
         steady: SteadyTime(0),
@@ -322,24 +471,45 @@ fn version_3_reads_for_ever() {
 #[test]
 fn a_digest_has_all_its_buckets() {
     let digest = |bytes: usize| proto::Frame {
-        message: Some(proto::frame::Message::Digest(proto::Digest { number: 1, buckets: vec![0; bytes].into() })),
+        message: Some(proto::frame::Message::Digest(proto::Digest {
+            number: 1,
+            buckets: vec![0; bytes].into(),
+        })),
     };
     assert!(decode(digest(DIGEST_BUCKETS * 12)).is_ok());
     let mut buckets = vec![Bucket::default(); DIGEST_BUCKETS];
     buckets[0] = Bucket { count: 1, sum: 2 };
-    let encoded = encode(&Message::Digest(Digest { number: 1, buckets: buckets.into() }));
-    let Some(proto::frame::Message::Digest(encoded)) = encoded.message else { panic!("a digest") };
+    let encoded = encode(&Message::Digest(Digest {
+        number: 1,
+        buckets: buckets.into(),
+    }));
+    let Some(proto::frame::Message::Digest(encoded)) = encoded.message else {
+        panic!("a digest")
+    };
     assert_eq!(encoded.buckets[..12], [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2]);
-    for bytes in [0, DIGEST_BUCKETS * 12 - 1, DIGEST_BUCKETS * 12 + 1, DIGEST_BUCKETS * 12 + 12] {
-        assert_eq!(decode(digest(bytes)), Err(MessageError::Length("a digest", bytes)));
+    for bytes in [
+        0,
+        DIGEST_BUCKETS * 12 - 1,
+        DIGEST_BUCKETS * 12 + 1,
+        DIGEST_BUCKETS * 12 + 12,
+    ] {
+        assert_eq!(
+            decode(digest(bytes)),
+            Err(MessageError::Length("a digest", bytes))
+        );
     }
 }
 
 #[test]
 fn what_cannot_be_is_refused() {
     let refused = |spoil: &dyn Fn(&mut proto::PublicationState)| {
-        let mut frame = encode(&Message::Sync { number: 1, states: vec![Arc::new(example())] });
-        let Some(proto::frame::Message::Sync(sync)) = &mut frame.message else { panic!("a sync") };
+        let mut frame = encode(&Message::Sync {
+            number: 1,
+            states: vec![Arc::new(example())],
+        });
+        let Some(proto::frame::Message::Sync(sync)) = &mut frame.message else {
+            panic!("a sync")
+        };
         spoil(&mut sync.states[0]);
         decode(frame).expect_err("illegal").to_string()
     };
@@ -355,43 +525,96 @@ fn what_cannot_be_is_refused() {
     fn one(state: &mut proto::PublicationState) -> &mut proto::Instance {
         &mut content(state).instances[0]
     }
-    assert_eq!(refused(&|state| id(state).client.clear()), "a client's id has a wrong length: 0 bytes");
+    assert_eq!(
+        refused(&|state| id(state).client.clear()),
+        "a client's id has a wrong length: 0 bytes"
+    );
     let persistent = refused(&|state| id(state).client = "10.0.0.7:80#false".into());
-    assert_eq!(persistent, "the kind of a client is out of range", "all nodes agree on those");
+    assert_eq!(
+        persistent, "the kind of a client is out of range",
+        "all nodes agree on those"
+    );
     let beating = "only a single instance of an HTTP client can have heartbeats";
-    assert_eq!(refused(&|state| id(state).client = "7_10.0.0.7_80".into()), beating);
+    assert_eq!(
+        refused(&|state| id(state).client = "7_10.0.0.7_80".into()),
+        beating
+    );
     assert_eq!(refused(&|state| content(state).batch = true), beating);
     let no_batch = |state: &mut proto::PublicationState| {
         content(state).batch = true;
         content(state).instances.clear();
     };
-    assert_eq!(refused(&no_batch), beating, "whoever took that client over ended");
-    assert_eq!(refused(&|state| state.version = None), "a version is missing or unknown");
-    assert_eq!(refused(&|state| state.owner = None), "an incarnation is missing or unknown");
+    assert_eq!(
+        refused(&no_batch),
+        beating,
+        "whoever took that client over ended"
+    );
+    assert_eq!(
+        refused(&|state| state.version = None),
+        "a version is missing or unknown"
+    );
+    assert_eq!(
+        refused(&|state| state.owner = None),
+        "an incarnation is missing or unknown"
+    );
     let stranger = |state: &mut proto::PublicationState| {
         state.version.as_mut().expect("a version").node = Some(crate::peer::encode_node(NodeId(9)));
     };
-    assert_eq!(refused(&stranger), "a version was not made by the owner of its publication");
-    assert_eq!(refused(&|state| id(state).service = None), "a service is missing or unknown");
-    assert_eq!(refused(&|state| one(state).port = 65_536), "a port is out of range");
-    assert_eq!(refused(&|state| one(state).weight = f64::NAN.to_bits()), "a weight is out of range");
+    assert_eq!(
+        refused(&stranger),
+        "a version was not made by the owner of its publication"
+    );
+    assert_eq!(
+        refused(&|state| id(state).service = None),
+        "a service is missing or unknown"
+    );
+    assert_eq!(
+        refused(&|state| one(state).port = 65_536),
+        "a port is out of range"
+    );
+    assert_eq!(
+        refused(&|state| one(state).weight = f64::NAN.to_bits()),
+        "a weight is out of range"
+    );
     let none = refused(&|state| content(state).instances.clear());
     assert_eq!(none, "the number of instances is out of range");
-    let name = refused(&|state| id(state).service.as_mut().expect("a service").name = "a@@b".into());
+    let name =
+        refused(&|state| id(state).service.as_mut().expect("a service").name = "a@@b".into());
     assert!(name.contains("illegal characters"), "{name}");
 
-    let unordered = Message::Compared { number: 1, differ: vec![2, 2] };
-    assert!(decode(encode(&unordered)).is_err(), "a bucket is named once");
+    let unordered = Message::Compared {
+        number: 1,
+        differ: vec![2, 2],
+    };
+    assert!(
+        decode(encode(&unordered)).is_err(),
+        "a bucket is named once"
+    );
     let states = std::iter::repeat_n(Arc::new(example()), limits::SYNC_STATES + 1).collect();
     let many = Message::Sync { number: 1, states };
-    assert_eq!(decode(encode(&many)), Err(MessageError::TooMany("states", limits::SYNC_STATES + 1)));
+    assert_eq!(
+        decode(encode(&many)),
+        Err(MessageError::TooMany("states", limits::SYNC_STATES + 1))
+    );
 
-    assert_eq!(decode(proto::Frame::default()), Err(MessageError::Missing("a message")));
+    assert_eq!(
+        decode(proto::Frame::default()),
+        Err(MessageError::Missing("a message"))
+    );
     assert_eq!(decode_states(&[]), Err(StatesError::Short));
     assert_eq!(decode_states(&[4]), Err(StatesError::Version(4)));
     let whole = encode_states(&[example()]);
-    assert!(matches!(decode_states(&whole[..whole.len() - 1]), Err(StatesError::Encoding(_))), "cut off");
+    assert!(
+        matches!(
+            decode_states(&whole[..whole.len() - 1]),
+            Err(StatesError::Encoding(_))
+        ),
+        "cut off"
+    );
     let mut gone = whole;
     append_state(0, None, &mut gone);
-    assert_eq!(decode_states(&gone), Ok((AT, vec![(0, Some(example())), (0, None)])));
+    assert_eq!(
+        decode_states(&gone),
+        Ok((AT, vec![(0, Some(example())), (0, None)]))
+    );
 }

@@ -33,8 +33,8 @@ pub enum MessageError {
     IdNotGenerated,
 }
 
-/// Copies a text from a peer's message. Fails if it is longer than any client could have sent; `what` names the field
-/// in the error.
+/// Copies a text from a peer's message. Fails if it is longer than any client could have sent;
+/// `what` names the field in the error.
 pub(super) fn text(what: &'static str, text: &str) -> Result<CompactString, MessageError> {
     if text.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length(what, text.len()));
@@ -42,13 +42,18 @@ pub(super) fn text(what: &'static str, text: &str) -> Result<CompactString, Mess
     Ok(text.into())
 }
 
-/// Fails if a list in a peer's message has more than `limit` entries; `what` names them in the error.
+/// Fails if a list in a peer's message has more than `limit` entries; `what` names them in the
+/// error.
 pub(super) fn at_most(limit: usize, what: &'static str, count: usize) -> Result<(), MessageError> {
-    if count > limit { Err(MessageError::TooMany(what, count)) } else { Ok(()) }
+    if count > limit {
+        Err(MessageError::TooMany(what, count))
+    } else {
+        Ok(())
+    }
 }
 
-/// Reads a client id from a peer's message. Fails if it is empty or too long, or names the publisher of a persistent
-/// instance, because Distro does not replicate those.
+/// Reads a client id from a peer's message. Fails if it is empty or too long, or names the
+/// publisher of a persistent instance, because Distro does not replicate those.
 pub fn decode_client(id: &str) -> Result<ClientId, MessageError> {
     if id.is_empty() || id.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length("a client's id", id.len()));

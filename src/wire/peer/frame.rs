@@ -7,12 +7,13 @@ use roster_model::{HybridTime, PublicationId, SteadyTime, Version, limits};
 
 use crate::{
     peer::{
-        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
-        Phase, decode_client, decode_incarnation, encode_incarnation,
+        Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState,
+        Message, MessageError, Phase, decode_client, decode_incarnation, encode_incarnation,
         error::{at_most, text},
         health_status::{decode_status, encode_status},
         state::{
-            decode_id, decode_node, decode_state, decode_version, encode_id, encode_node, encode_state, encode_version,
+            decode_id, decode_node, decode_state, decode_version, encode_id, encode_node,
+            encode_state, encode_version,
         },
     },
     proto::peer as proto,
@@ -29,74 +30,124 @@ pub fn encode(message: &Message) -> proto::Frame {
         Message::Heartbeat(heartbeat) => FrameMessage::Heartbeat(encode_heartbeat(heartbeat)),
         Message::Sync { number, states } => {
             let states = states.iter().map(|state| encode_state(state)).collect();
-            FrameMessage::Sync(proto::Sync { number: *number, states })
+            FrameMessage::Sync(proto::Sync {
+                number: *number,
+                states,
+            })
         }
-        Message::SyncTaken { number } => FrameMessage::SyncTaken(proto::SyncTaken { number: *number }),
+        Message::SyncTaken { number } => {
+            FrameMessage::SyncTaken(proto::SyncTaken { number: *number })
+        }
         Message::Digest(digest) => FrameMessage::Digest(encode_digest(digest)),
-        Message::Compared { number, differ } => {
-            FrameMessage::Compared(proto::Compared { number: *number, differ: Bytes::copy_from_slice(differ) })
-        }
-        Message::Contents { at, buckets } => {
-            FrameMessage::Contents(proto::Contents { at: at.0, buckets: buckets.iter().map(encode_bucket).collect() })
-        }
+        Message::Compared { number, differ } => FrameMessage::Compared(proto::Compared {
+            number: *number,
+            differ: Bytes::copy_from_slice(differ),
+        }),
+        Message::Contents { at, buckets } => FrameMessage::Contents(proto::Contents {
+            at: at.0,
+            buckets: buckets.iter().map(encode_bucket).collect(),
+        }),
         Message::Want { wanted } => {
             let one = |(id, version): &(PublicationId, Option<Version>)| proto::Wanted {
                 id: Some(encode_id(id)),
                 version: version.map(encode_version),
             };
-            FrameMessage::Want(proto::Want { wanted: wanted.iter().map(one).collect() })
+            FrameMessage::Want(proto::Want {
+                wanted: wanted.iter().map(one).collect(),
+            })
         }
-        Message::ConnectionBroke(client) => {
-            FrameMessage::ConnectionBroke(proto::ConnectionBroke { client: client.to_string() })
-        }
+        Message::ConnectionBroke(client) => FrameMessage::ConnectionBroke(proto::ConnectionBroke {
+            client: client.to_string(),
+        }),
         Message::LeaveTaken => FrameMessage::LeaveTaken(proto::LeaveTaken {}),
         Message::HealthStatuses(statuses) => FrameMessage::HealthStatuses(proto::HealthStatuses {
             statuses: statuses.iter().map(encode_status).collect(),
         }),
     };
-    proto::Frame { message: Some(kind) }
+    proto::Frame {
+        message: Some(kind),
+    }
 }
 
 /// Reads a frame from another node, and validates its fields and the lengths of its lists.
 pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
-    Ok(match frame.message.ok_or(MessageError::Missing("a message"))? {
-        FrameMessage::Heartbeat(heartbeat) => Message::Heartbeat(decode_heartbeat(&heartbeat)?),
-        FrameMessage::Sync(sync) => {
-            at_most(limits::SYNC_STATES, "states", sync.states.len())?;
-            let states = sync.states.into_iter().map(|state| decode_state(state).map(Arc::new));
-            Message::Sync { number: sync.number, states: states.collect::<Result<_, _>>()? }
-        }
-        FrameMessage::SyncTaken(taken) => Message::SyncTaken { number: taken.number },
-        FrameMessage::Digest(digest) => Message::Digest(decode_digest(&digest)?),
-        FrameMessage::Compared(compared) => {
-            if !compared.differ.is_sorted_by(|a, b| a < b) {
-                return Err(MessageError::Range("the order of the buckets"));
+    Ok(
+        match frame.message.ok_or(MessageError::Missing("a message"))? {
+            FrameMessage::Heartbeat(heartbeat) => Message::Heartbeat(decode_heartbeat(&heartbeat)?),
+            FrameMessage::Sync(sync) => {
+                at_most(limits::SYNC_STATES, "states", sync.states.len())?;
+                let states = sync
+                    .states
+                    .into_iter()
+                    .map(|state| decode_state(state).map(Arc::new));
+                Message::Sync {
+                    number: sync.number,
+                    states: states.collect::<Result<_, _>>()?,
+                }
             }
-            Message::Compared { number: compared.number, differ: compared.differ.into() }
-        }
-        FrameMessage::Contents(contents) => {
-            let buckets: Vec<_> = contents.buckets.into_iter().map(decode_bucket).collect::<Result<_, _>>()?;
-            if !buckets.is_sorted_by(|a, b| a.bucket < b.bucket) {
-                return Err(MessageError::Range("the order of the buckets"));
+            FrameMessage::SyncTaken(taken) => Message::SyncTaken {
+                number: taken.number,
+            },
+            FrameMessage::Digest(digest) => Message::Digest(decode_digest(&digest)?),
+            FrameMessage::Compared(compared) => {
+                if !compared.differ.is_sorted_by(|a, b| a < b) {
+                    return Err(MessageError::Range("the order of the buckets"));
+                }
+                Message::Compared {
+                    number: compared.number,
+                    differ: compared.differ.into(),
+                }
             }
-            Message::Contents { at: HybridTime(contents.at), buckets }
-        }
-        FrameMessage::Want(want) => {
-            at_most(limits::WANTED, "wanted publications", want.wanted.len())?;
-            let one = |wanted: proto::Wanted| {
-                let version = wanted.version.map(|version| decode_version(Some(version))).transpose()?;
-                Ok((decode_id(wanted.id.as_ref())?, version))
-            };
-            let wanted = want.wanted.into_iter().map(one).collect::<Result<_, MessageError>>()?;
-            Message::Want { wanted }
-        }
-        FrameMessage::ConnectionBroke(broke) => Message::ConnectionBroke(decode_client(&broke.client)?),
-        FrameMessage::LeaveTaken(_) => Message::LeaveTaken,
-        FrameMessage::HealthStatuses(reported) => {
-            at_most(limits::HEALTH_STATUSES, "health statuses", reported.statuses.len())?;
-            Message::HealthStatuses(reported.statuses.into_iter().map(decode_status).collect::<Result<_, _>>()?)
-        }
-    })
+            FrameMessage::Contents(contents) => {
+                let buckets: Vec<_> = contents
+                    .buckets
+                    .into_iter()
+                    .map(decode_bucket)
+                    .collect::<Result<_, _>>()?;
+                if !buckets.is_sorted_by(|a, b| a.bucket < b.bucket) {
+                    return Err(MessageError::Range("the order of the buckets"));
+                }
+                Message::Contents {
+                    at: HybridTime(contents.at),
+                    buckets,
+                }
+            }
+            FrameMessage::Want(want) => {
+                at_most(limits::WANTED, "wanted publications", want.wanted.len())?;
+                let one = |wanted: proto::Wanted| {
+                    let version = wanted
+                        .version
+                        .map(|version| decode_version(Some(version)))
+                        .transpose()?;
+                    Ok((decode_id(wanted.id.as_ref())?, version))
+                };
+                let wanted = want
+                    .wanted
+                    .into_iter()
+                    .map(one)
+                    .collect::<Result<_, MessageError>>()?;
+                Message::Want { wanted }
+            }
+            FrameMessage::ConnectionBroke(broke) => {
+                Message::ConnectionBroke(decode_client(&broke.client)?)
+            }
+            FrameMessage::LeaveTaken(_) => Message::LeaveTaken,
+            FrameMessage::HealthStatuses(reported) => {
+                at_most(
+                    limits::HEALTH_STATUSES,
+                    "health statuses",
+                    reported.statuses.len(),
+                )?;
+                Message::HealthStatuses(
+                    reported
+                        .statuses
+                        .into_iter()
+                        .map(decode_status)
+                        .collect::<Result<_, _>>()?,
+                )
+            }
+        },
+    )
 }
 
 fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
@@ -115,7 +166,11 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         steady: heartbeat.steady.0,
         wall: heartbeat.wall,
         phase: phase.into(),
-        missed: heartbeat.missed.iter().map(|node| encode_node(*node)).collect(),
+        missed: heartbeat
+            .missed
+            .iter()
+            .map(|node| encode_node(*node))
+            .collect(),
         receiver_state: receiver_state.into(),
         lacks: heartbeat.lacks.iter().map(ToString::to_string).collect(),
         known: heartbeat.known.iter().map(encode_gossip).collect(),
@@ -125,7 +180,13 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
     }
 }
 
-fn encode_gossip(MemberGossip { address, incarnation, is_relayed }: &MemberGossip) -> proto::MemberGossip {
+fn encode_gossip(
+    MemberGossip {
+        address,
+        incarnation,
+        is_relayed,
+    }: &MemberGossip,
+) -> proto::MemberGossip {
     proto::MemberGossip {
         address: address.to_string(),
         incarnation: incarnation.map(encode_incarnation),
@@ -133,8 +194,8 @@ fn encode_gossip(MemberGossip { address, incarnation, is_relayed }: &MemberGossi
     }
 }
 
-/// Reads a member's heartbeat. Fails for a missing or unknown phase or receiver state, an invalid entry, or a list of
-/// more than [`limits::MEMBERS`].
+/// Reads a member's heartbeat. Fails for a missing or unknown phase or receiver state, an invalid
+/// entry, or a list of more than [`limits::MEMBERS`].
 fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageError> {
     let phase = match heartbeat.phase() {
         proto::Phase::Loading => Phase::Loading,
@@ -146,13 +207,42 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         proto::MemberState::Up => MemberState::Up,
         proto::MemberState::Suspect => MemberState::Suspect,
         proto::MemberState::Down => MemberState::Down,
-        proto::MemberState::Unspecified => return Err(MessageError::Missing("the receiver's state")),
+        proto::MemberState::Unspecified => {
+            return Err(MessageError::Missing("the receiver's state"));
+        }
     };
-    at_most(limits::MEMBERS, "members", heartbeat.missed.len().max(heartbeat.lacks.len()).max(heartbeat.known.len()))?;
-    let missed = heartbeat.missed.iter().map(|node| decode_node(*node)).collect();
-    let lacks = heartbeat.lacks.iter().map(|address| text("an address", address)).collect::<Result<_, _>>()?;
-    let known = heartbeat.known.iter().map(decode_gossip).collect::<Result<_, _>>()?;
-    let proto::Heartbeat { time, wall, status_digest, stale_for, peer_count, .. } = *heartbeat;
+    at_most(
+        limits::MEMBERS,
+        "members",
+        heartbeat
+            .missed
+            .len()
+            .max(heartbeat.lacks.len())
+            .max(heartbeat.known.len()),
+    )?;
+    let missed = heartbeat
+        .missed
+        .iter()
+        .map(|node| decode_node(*node))
+        .collect();
+    let lacks = heartbeat
+        .lacks
+        .iter()
+        .map(|address| text("an address", address))
+        .collect::<Result<_, _>>()?;
+    let known = heartbeat
+        .known
+        .iter()
+        .map(decode_gossip)
+        .collect::<Result<_, _>>()?;
+    let proto::Heartbeat {
+        time,
+        wall,
+        status_digest,
+        stale_for,
+        peer_count,
+        ..
+    } = *heartbeat;
     Ok(Heartbeat {
         time,
         steady: SteadyTime(heartbeat.steady),
@@ -168,11 +258,18 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     })
 }
 
-/// Reads what a heartbeat says about a member that this node cannot reach. Fails for an overlong address, or an
-/// incarnation without a node id.
+/// Reads what a heartbeat says about a member that this node cannot reach. Fails for an overlong
+/// address, or an incarnation without a node id.
 fn decode_gossip(gossip: &proto::MemberGossip) -> Result<MemberGossip, MessageError> {
-    let incarnation = gossip.incarnation.map(|incarnation| decode_incarnation(Some(incarnation))).transpose()?;
-    Ok(MemberGossip { address: text("an address", &gossip.address)?, incarnation, is_relayed: gossip.is_relayed })
+    let incarnation = gossip
+        .incarnation
+        .map(|incarnation| decode_incarnation(Some(incarnation)))
+        .transpose()?;
+    Ok(MemberGossip {
+        address: text("an address", &gossip.address)?,
+        incarnation,
+        is_relayed: gossip.is_relayed,
+    })
 }
 
 /// Packs the buckets of a digest into one byte string: count and sum of each, big endian.
@@ -182,7 +279,10 @@ fn encode_digest(digest: &Digest) -> proto::Digest {
         buckets.put_u32(bucket.count);
         buckets.put_u64(bucket.sum);
     }
-    proto::Digest { number: digest.number, buckets: buckets.freeze() }
+    proto::Digest {
+        number: digest.number,
+        buckets: buckets.freeze(),
+    }
 }
 
 /// Unpacks the buckets of a digest. Fails unless there are exactly [`DIGEST_BUCKETS`].
@@ -195,7 +295,10 @@ fn decode_digest(digest: &proto::Digest) -> Result<Digest, MessageError> {
         count: u32::from_be_bytes([*a, *b, *c, *d]),
         sum: u64::from_be_bytes(*sum),
     };
-    Ok(Digest { number: digest.number, buckets: buckets.iter().map(bucket).collect() })
+    Ok(Digest {
+        number: digest.number,
+        buckets: buckets.iter().map(bucket).collect(),
+    })
 }
 
 /// Converts the ids, versions and hashes of the publications in one digest bucket to protobuf.
@@ -205,15 +308,26 @@ fn encode_bucket(contents: &BucketContents) -> proto::BucketContents {
         version: Some(encode_version(*version)),
         hash: *hash,
     };
-    proto::BucketContents { bucket: contents.bucket.into(), entries: contents.states.iter().map(entry).collect() }
+    proto::BucketContents {
+        bucket: contents.bucket.into(),
+        entries: contents.states.iter().map(entry).collect(),
+    }
 }
 
-/// Reads the ids, versions and hashes of the publications in one digest bucket. Fails for a bucket number above 255, or
-/// an invalid entry.
+/// Reads the ids, versions and hashes of the publications in one digest bucket. Fails for a bucket
+/// number above 255, or an invalid entry.
 fn decode_bucket(contents: proto::BucketContents) -> Result<BucketContents, MessageError> {
     let bucket = u8::try_from(contents.bucket).map_err(|_| MessageError::Range("a bucket"))?;
-    let entry =
-        |entry: proto::BucketEntry| Ok((decode_id(entry.id.as_ref())?, decode_version(entry.version)?, entry.hash));
+    let entry = |entry: proto::BucketEntry| {
+        Ok((
+            decode_id(entry.id.as_ref())?,
+            decode_version(entry.version)?,
+            entry.hash,
+        ))
+    };
     let states: Result<_, MessageError> = contents.entries.into_iter().map(entry).collect();
-    Ok(BucketContents { bucket, states: states? })
+    Ok(BucketContents {
+        bucket,
+        states: states?,
+    })
 }

@@ -11,7 +11,11 @@ use crate::{
 
 /// Converts a probe result, with the instance that it is about, to protobuf for other nodes.
 pub(super) fn encode_status(reported: &InstanceHealth) -> proto::HealthStatus {
-    let InstanceHealth { publication, address, status } = reported;
+    let InstanceHealth {
+        publication,
+        address,
+        status,
+    } = reported;
     proto::HealthStatus {
         publication: Some(encode_id(publication)),
         ip: address.ip.as_str().into(),
@@ -24,10 +28,12 @@ pub(super) fn encode_status(reported: &InstanceHealth) -> proto::HealthStatus {
     }
 }
 
-/// Reads a peer's probe result with the instance that it is about, which may be persistent. Fails if a part is missing,
-/// too long or invalid.
+/// Reads a peer's probe result with the instance that it is about, which may be persistent. Fails
+/// if a part is missing, too long or invalid.
 pub(super) fn decode_status(reported: proto::HealthStatus) -> Result<InstanceHealth, MessageError> {
-    let id = reported.publication.ok_or(MessageError::Missing("the id of a publication"))?;
+    let id = reported
+        .publication
+        .ok_or(MessageError::Missing("the id of a publication"))?;
     if id.client.is_empty() {
         return Err(MessageError::Length("a client's id", 0));
     }
@@ -42,6 +48,11 @@ pub(super) fn decode_status(reported: proto::HealthStatus) -> Result<InstanceHea
     Ok(InstanceHealth {
         publication: PublicationId { client, service },
         address: Address { ip, port, cluster },
-        status: HealthStatus { healthy: reported.healthy, reason, since: HybridTime(reported.since), by },
+        status: HealthStatus {
+            healthy: reported.healthy,
+            reason,
+            since: HybridTime(reported.since),
+            by,
+        },
     })
 }

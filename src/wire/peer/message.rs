@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_model::{
-    ClientId, HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId, PublicationState, SteadyTime,
-    Version,
+    ClientId, HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId,
+    PublicationState, SteadyTime, Version,
 };
 
 /// One message.
@@ -25,8 +25,8 @@ pub enum Message {
         /// The number of the acknowledged message.
         number: u64,
     },
-    /// A digest of all publications that the sender owns, for anti-entropy. It is sent after the sender's pending
-    /// changes.
+    /// A digest of all publications that the sender owns, for anti-entropy. It is sent after the
+    /// sender's pending changes.
     Digest(Digest),
     /// The answer to a digest: the buckets in which the sender's replicas differ, if any.
     Compared {
@@ -37,8 +37,8 @@ pub enum Message {
     },
     /// What is in buckets that differ.
     Contents {
-        /// The sender's hybrid time when it read the buckets. It did not own a publication at that time if that is not
-        /// listed.
+        /// The sender's hybrid time when it read the buckets. It did not own a publication at that
+        /// time if that is not listed.
         at: HybridTime,
         /// The buckets, in order.
         buckets: Vec<BucketContents>,
@@ -56,7 +56,8 @@ pub enum Message {
     ConnectionBroke(ClientId),
 }
 
-/// The periodic message by which a node shows that it is alive, and shares its clocks and its view of the members.
+/// The periodic message by which a node shows that it is alive, and shares its clocks and its view
+/// of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Hybrid time of the sender.
@@ -77,9 +78,11 @@ pub struct Heartbeat {
     pub known: Vec<MemberGossip>,
     /// The sum of the hashes of all health statuses that the sender knows.
     pub status_digest: u64,
-    /// For how long the sender's replicas from the `missed` members may be incomplete, because of an earlier outage.
+    /// For how long the sender's replicas from the `missed` members may be incomplete, because of
+    /// an earlier outage.
     pub stale_for: Millis,
-    /// How many other members the sender has. It tells a starting node whether its own list is complete.
+    /// How many other members the sender has. It tells a starting node whether its own list is
+    /// complete.
     pub peer_count: u32,
 }
 

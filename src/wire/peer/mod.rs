@@ -1,7 +1,7 @@
 //! The messages between nodes, and their encoding (`proto/peer.proto`).
 //!
-//! Each message is self-contained: loss, duplication and delay do no harm. Unknown fields are ignored, and frames of an
-//! unknown kind are skipped.
+//! Each message is self-contained: loss, duplication and delay do no harm. Unknown fields are
+//! ignored, and frames of an unknown kind are skipped.
 
 #[cfg(test)]
 mod codec_test;
@@ -15,14 +15,17 @@ mod states;
 pub use error::{MessageError, decode_client};
 pub use frame::{decode, encode};
 pub use message::{
-    Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, Phase,
+    Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message,
+    Phase,
 };
 pub use state::{
-    decode_content, decode_incarnation, decode_instance, decode_node, decode_service, decode_state, encode_content,
-    encode_incarnation, encode_instance, encode_node, encode_service, encode_state,
+    decode_content, decode_incarnation, decode_instance, decode_node, decode_service, decode_state,
+    encode_content, encode_incarnation, encode_instance, encode_node, encode_service, encode_state,
 };
-pub use states::{JournalEntry, JournalTime, StatesError, append_state, begin_states, decode_states};
+pub use states::{
+    JournalEntry, JournalTime, StatesError, append_state, begin_states, decode_states,
+};
 
-/// Version of what is said on the cluster port. Nodes with different ones refuse each other, so releases only add to
-/// this one.
+/// Version of what is said on the cluster port. Nodes with different ones refuse each other, so
+/// releases only add to this one.
 pub const PROTOCOL_VERSION: u32 = 6;

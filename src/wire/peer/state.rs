@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use roster_model::{
-    Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceId, Metadata, NodeId, Publication, PublicationId,
-    PublicationState, Published, ServiceKey, SteadyTime, Version,
+    Attributes, ClientId, HybridTime, Incarnation, Instance, InstanceId, Metadata, NodeId,
+    Publication, PublicationId, PublicationState, Published, ServiceKey, SteadyTime, Version,
 };
 
 use crate::{
@@ -21,7 +21,10 @@ const LOW: u32 = 64;
 
 /// Encodes a node id as two halves, because protobuf has no 128-bit numbers.
 pub fn encode_node(node: NodeId) -> proto::Node {
-    proto::Node { high: (node.0 >> LOW) as u64, low: node.0 as u64 }
+    proto::Node {
+        high: (node.0 >> LOW) as u64,
+        low: node.0 as u64,
+    }
 }
 
 /// Decodes a node id from its two halves.
@@ -31,37 +34,59 @@ pub fn decode_node(node: proto::Node) -> NodeId {
 
 /// Converts an incarnation of a node to protobuf.
 pub fn encode_incarnation(incarnation: Incarnation) -> proto::Incarnation {
-    proto::Incarnation { node: Some(encode_node(incarnation.node)), since: incarnation.since }
+    proto::Incarnation {
+        node: Some(encode_node(incarnation.node)),
+        since: incarnation.since,
+    }
 }
 
 /// Reads an incarnation of a node from protobuf. Fails if it or its node id is missing.
-pub fn decode_incarnation(incarnation: Option<proto::Incarnation>) -> Result<Incarnation, MessageError> {
+pub fn decode_incarnation(
+    incarnation: Option<proto::Incarnation>,
+) -> Result<Incarnation, MessageError> {
     let incarnation = incarnation.ok_or(MessageError::Missing("an incarnation"))?;
     let node = incarnation.node.ok_or(MessageError::Missing("a node"))?;
-    Ok(Incarnation { node: decode_node(node), since: incarnation.since })
+    Ok(Incarnation {
+        node: decode_node(node),
+        since: incarnation.since,
+    })
 }
 
 pub(super) fn encode_version(version: Version) -> proto::Version {
-    proto::Version { time: version.time.0, node: Some(encode_node(version.node)), heard: version.heard.0 }
+    proto::Version {
+        time: version.time.0,
+        node: Some(encode_node(version.node)),
+        heard: version.heard.0,
+    }
 }
 
 /// Reads the version of a publication from protobuf. Fails if it or its node id is missing.
 pub(super) fn decode_version(version: Option<proto::Version>) -> Result<Version, MessageError> {
     let version = version.ok_or(MessageError::Missing("a version"))?;
     let node = version.node.ok_or(MessageError::Missing("a node"))?;
-    Ok(Version { time: SteadyTime(version.time), heard: HybridTime(version.heard), node: decode_node(node) })
+    Ok(Version {
+        time: SteadyTime(version.time),
+        heard: HybridTime(version.heard),
+        node: decode_node(node),
+    })
 }
 
 /// Converts the id of a publication, which is its client and its service, to protobuf.
 pub(super) fn encode_id(id: &PublicationId) -> proto::PublicationId {
-    proto::PublicationId { client: id.client.as_str().into(), service: Some(encode_service(&id.service)) }
+    proto::PublicationId {
+        client: id.client.as_str().into(),
+        service: Some(encode_service(&id.service)),
+    }
 }
 
-/// Reads the client and the service of a publication from protobuf. Fails if either is missing or illegal, or the
-/// client publishes a persistent instance.
+/// Reads the client and the service of a publication from protobuf. Fails if either is missing or
+/// illegal, or the client publishes a persistent instance.
 pub(super) fn decode_id(id: Option<&proto::PublicationId>) -> Result<PublicationId, MessageError> {
     let id = id.ok_or(MessageError::Missing("the id of a publication"))?;
-    Ok(PublicationId { client: decode_client(&id.client)?, service: Arc::new(decode_service(id.service.as_ref())?) })
+    Ok(PublicationId {
+        client: decode_client(&id.client)?,
+        service: Arc::new(decode_service(id.service.as_ref())?),
+    })
 }
 
 /// Converts the name of a service to protobuf.
@@ -77,12 +102,19 @@ pub fn encode_service(service: &ServiceKey) -> proto::Service {
 pub fn decode_service(service: Option<&proto::Service>) -> Result<ServiceKey, MessageError> {
     let service = service.ok_or(MessageError::Missing("a service"))?;
     text("a service's name", &service.name)?;
-    Ok(ServiceKey::new(&service.namespace, &service.group, &service.name)?)
+    Ok(ServiceKey::new(
+        &service.namespace,
+        &service.group,
+        &service.name,
+    )?)
 }
 
 /// Converts an instance to protobuf.
 pub fn encode_instance(instance: &Instance) -> proto::Instance {
-    let label = |(key, value): (&str, &str)| proto::Label { key: key.into(), value: value.into() };
+    let label = |(key, value): (&str, &str)| proto::Label {
+        key: key.into(),
+        value: value.into(),
+    };
     proto::Instance {
         ip: instance.ip.as_str().into(),
         port: instance.port.into(),
@@ -116,7 +148,12 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
     let labels: Result<Metadata, MessageError> = instance
         .metadata
         .iter()
-        .map(|label| Ok((text("a label", &label.key)?, text("a label's value", &label.value)?)))
+        .map(|label| {
+            Ok((
+                text("a label", &label.key)?,
+                text("a label's value", &label.value)?,
+            ))
+        })
         .collect();
     Ok(Instance {
         ip: text("an address", &instance.ip)?,
@@ -138,10 +175,12 @@ pub fn encode_content(content: &Published) -> proto::Content {
     }
 }
 
-/// Reads the instances of a publication from protobuf. Unless it is a batch, it must have exactly one.
+/// Reads the instances of a publication from protobuf. Unless it is a batch, it must have exactly
+/// one.
 pub fn decode_content(content: Option<proto::Content>) -> Result<Published, MessageError> {
     let content = content.ok_or(MessageError::Missing("a content"))?;
-    let instances: Result<Vec<Instance>, MessageError> = content.instances.into_iter().map(decode_instance).collect();
+    let instances: Result<Vec<Instance>, MessageError> =
+        content.instances.into_iter().map(decode_instance).collect();
     let mut instances = instances?;
     if content.batch {
         return Ok(Published::Batch(instances.into()));
@@ -161,11 +200,18 @@ fn encode_publication(publication: &Publication) -> proto::Publication {
     }
 }
 
-/// Reads a publication of `client` from protobuf. Fails if an instance id is still pending, or if it expects heartbeats
-/// but is a batch or belongs to a connection.
-fn decode_publication(client: &ClientId, publication: proto::Publication) -> Result<Publication, MessageError> {
+/// Reads a publication of `client` from protobuf. Fails if an instance id is still pending, or if
+/// it expects heartbeats but is a batch or belongs to a connection.
+fn decode_publication(
+    client: &ClientId,
+    publication: proto::Publication,
+) -> Result<Publication, MessageError> {
     let content = decode_content(publication.content)?;
-    if content.instances().iter().any(|instance| instance.id.is_pending()) {
+    if content
+        .instances()
+        .iter()
+        .any(|instance| instance.id.is_pending())
+    {
         return Err(MessageError::IdNotGenerated);
     }
     if publication.beating && !(client.is_address() && matches!(content, Published::One(_))) {
@@ -179,7 +225,8 @@ fn decode_publication(client: &ClientId, publication: proto::Publication) -> Res
     })
 }
 
-/// Converts a publication or its tombstone, with version, owner and lease, to protobuf for other nodes and the journal.
+/// Converts a publication or its tombstone, with version, owner and lease, to protobuf for other
+/// nodes and the journal.
 pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
     proto::PublicationState {
         id: Some(encode_id(&state.id)),
@@ -191,15 +238,22 @@ pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
         host: state.attributes.host.as_str().into(),
         publication: state.publication.as_ref().map(encode_publication),
         ended: state.ended.as_ref().map(encode).unwrap_or_default(),
-        successor: state.successor.as_ref().map(|client| client.as_str().into()),
+        successor: state
+            .successor
+            .as_ref()
+            .map(|client| client.as_str().into()),
     }
 }
 
-/// Reads a publication or its tombstone from protobuf. Fails if a part is invalid, or the version was not made by the
-/// owner. An unreadable cause is dropped instead, because newer nodes may know more causes.
+/// Reads a publication or its tombstone from protobuf. Fails if a part is invalid, or the version
+/// was not made by the owner. An unreadable cause is dropped instead, because newer nodes may know
+/// more causes.
 pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, MessageError> {
     let id = decode_id(state.id.as_ref())?;
-    let publication = state.publication.map(|publication| decode_publication(&id.client, publication)).transpose()?;
+    let publication = state
+        .publication
+        .map(|publication| decode_publication(&id.client, publication))
+        .transpose()?;
     let version = decode_version(state.version)?;
     let owner = decode_incarnation(state.owner)?;
     if version.node != owner.node {

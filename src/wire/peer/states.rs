@@ -1,5 +1,5 @@
-//! The format of the journal: a version, the time of the write, and numbered entries. Each entry is a length-prefixed
-//! state, or empty.
+//! The format of the journal: a version, the time of the write, and numbered entries. Each entry is
+//! a length-prefixed state, or empty.
 
 use bytes::Buf;
 use prost::Message;
@@ -22,13 +22,16 @@ const STATES_VERSION: u8 = 3;
 pub struct JournalTime {
     /// Hybrid time. It tells the next run for how long the node was down.
     pub hybrid: Millis,
-    /// Steady time. It tells the same without the jumps of the hybrid clock, if another node served all the time.
+    /// Steady time. It tells the same without the jumps of the hybrid clock, if another node served
+    /// all the time.
     pub steady: SteadyTime,
-    /// The time of the lease clock, which does not jump. A lease in the journal is its end by this clock.
+    /// The time of the lease clock, which does not jump. A lease in the journal is its end by this
+    /// clock.
     pub leases: Millis,
 }
 
-/// A slot number with its new state. `None` if the publication is gone, so that the number can be reused.
+/// A slot number with its new state. `None` if the publication is gone, so that the number can be
+/// reused.
 pub type JournalEntry = (u32, Option<PublicationState>);
 
 /// Why kept states cannot be read.
@@ -56,17 +59,20 @@ pub fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.extend(at.leases.to_be_bytes());
 }
 
-/// Appends to a journal record the new state of slot `number`, or for `None` that its publication is gone.
+/// Appends to a journal record the new state of slot `number`, or for `None` that its publication
+/// is gone.
 pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec<u8>) {
     out.extend(number.to_be_bytes());
     match state {
-        Some(state) => encode_state(state).encode_length_delimited(out).expect("a vector takes whatever comes"),
+        Some(state) => encode_state(state)
+            .encode_length_delimited(out)
+            .expect("a vector takes whatever comes"),
         None => out.push(0),
     }
 }
 
-/// Reads a journal record: when it was written, and its entries in order. The whole record fails if it has another
-/// format version, or a truncated or invalid entry.
+/// Reads a journal record: when it was written, and its entries in order. The whole record fails if
+/// it has another format version, or a truncated or invalid entry.
 pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
     let short = |_| StatesError::Short;
     let version = bytes.try_get_u8().map_err(short)?;
@@ -74,7 +80,11 @@ pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>
         return Err(StatesError::Version(version));
     }
     let mut time = || bytes.try_get_u64().map_err(short);
-    let at = JournalTime { hybrid: time()?, steady: SteadyTime(time()?), leases: time()? };
+    let at = JournalTime {
+        hybrid: time()?,
+        steady: SteadyTime(time()?),
+        leases: time()?,
+    };
     let mut entries = Vec::new();
     while !bytes.is_empty() {
         let number = bytes.try_get_u32().map_err(short)?;
@@ -82,7 +92,9 @@ pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>
             bytes.advance(1);
             None
         } else {
-            Some(decode_state(proto::PublicationState::decode_length_delimited(&mut bytes)?)?)
+            Some(decode_state(
+                proto::PublicationState::decode_length_delimited(&mut bytes)?,
+            )?)
         };
         entries.push((number, state));
     }

@@ -1,4 +1,5 @@
-//! What refuses the last steps, and sources that are clusters, are old, or turn out to be Roster itself.
+//! What refuses the last steps, and sources that are clusters, are old, or turn out to be Roster
+//! itself.
 
 use serde_json::{Value, json};
 
@@ -23,11 +24,24 @@ async fn finish_names_what_only_nacos_has() {
                 state.set_tag("app", tag, runs);
             }
         });
-        cli.refused("migrate finish --waive gray-releases", ":mapping: it was changed in Nacos").await;
-        cli.refused("migrate finish --waive configs", "gray release tag_blue cannot move").await;
-        cli.refused("migrate finish --waive everything", "the blockers are clients,").await;
+        cli.refused(
+            "migrate finish --waive gray-releases",
+            ":mapping: it was changed in Nacos",
+        )
+        .await;
+        cli.refused(
+            "migrate finish --waive configs",
+            "gray release tag_blue cannot move",
+        )
+        .await;
+        cli.refused(
+            "migrate finish --waive everything",
+            "the blockers are clients,",
+        )
+        .await;
         for command in ["migrate status", "doctor"] {
-            cli.until(command, "gray-releases (blocks finish): 1 gray").await;
+            cli.until(command, "gray-releases (blocks finish): 1 gray")
+                .await;
         }
 
         cli.ok("migrate switch-config --back", &[]).await;
@@ -46,8 +60,11 @@ async fn a_beta_that_waits_for_its_config_blocks_finish() {
         nacos.state().publish("app", "first", &Value::Null);
         cli.ok("migrate start URL", &[]).await;
         cli.set_config("app", "ours").await;
-        nacos.state().publish("app", "trial", &json!({"betaIps": "127.9.9.9"}));
-        cli.refused("migrate finish", "its beta has changed in Nacos").await;
+        nacos
+            .state()
+            .publish("app", "trial", &json!({"betaIps": "127.9.9.9"}));
+        cli.refused("migrate finish", "its beta has changed in Nacos")
+            .await;
         cli.ok("migrate finish --waive gray-releases", &[]).await;
     })
     .await;
@@ -61,11 +78,15 @@ async fn known_blockers_stay_while_nacos_cannot_be_read() {
         cli.ok("migrate switch-config", &[]).await;
         nacos.state().publish("mapping", "by Dubbo", &Value::Null);
         cli.status_says(":mapping: it was changed in Nacos").await;
-        nacos.state().fail("dataId=mapping", usize::MAX, (500, "a broken row"));
+        nacos
+            .state()
+            .fail("dataId=mapping", usize::MAX, (500, "a broken row"));
         cli.status_says("a broken row").await;
-        cli.refused(finish, ":mapping: it was changed in Nacos").await;
+        cli.refused(finish, ":mapping: it was changed in Nacos")
+            .await;
         nacos.state().end_member(nacos.port);
-        cli.refused(finish, ":mapping: it was changed in Nacos").await;
+        cli.refused(finish, ":mapping: it was changed in Nacos")
+            .await;
     })
     .await;
 }
@@ -118,28 +139,46 @@ async fn all_members_are_asked_for_their_clients() {
         nacos.state().set_config_client(Some(third));
         cli.ok("migrate start URL", &["clients on Nacos: 1"]).await;
         cli.refused("migrate finish", "config-client").await;
-        cli.ok("migrate start URL URL URL", &["clients on Nacos: 1"]).await;
+        cli.ok("migrate start URL URL URL", &["clients on Nacos: 1"])
+            .await;
         nacos.state().set_config_client(None);
         nacos.state().end_member(second);
-        cli.refused("migrate finish --waive clients", "has 3 members, and one cannot be asked").await;
-        cli.ok("migrate finish --waive unchecked-clients", &[]).await;
+        cli.refused(
+            "migrate finish --waive clients",
+            "has 3 members, and one cannot be asked",
+        )
+        .await;
+        cli.ok("migrate finish --waive unchecked-clients", &[])
+            .await;
     })
     .await;
 }
 
 #[tokio::test]
 async fn abort_leaves_no_subscriber_without_providers() {
-    with_both_versions(&[], async |Sides { nacos, node, cli, .. }| {
-        nacos.change(|state| state.register("orders", json!({"port": 1})));
-        cli.ok("migrate start URL", &[]).await;
-        let gateway = node.connect(AGENT).await;
-        assert_eq!(gateway.subscribe("orders").await, [1].into());
-        cli.refused("migrate abort", "v2.5.1) reads public:DEFAULT_GROUP:orders").await;
-        drop(gateway);
-        node.ok("POST", "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false", "").await;
-        cli.refused("migrate abort", "roster-data").await;
-        cli.until("migrate abort --waive roster-data", "aborted").await;
-    })
+    with_both_versions(
+        &[],
+        async |Sides {
+                   nacos, node, cli, ..
+               }| {
+            nacos.change(|state| state.register("orders", json!({"port": 1})));
+            cli.ok("migrate start URL", &[]).await;
+            let gateway = node.connect(AGENT).await;
+            assert_eq!(gateway.subscribe("orders").await, [1].into());
+            cli.refused("migrate abort", "v2.5.1) reads public:DEFAULT_GROUP:orders")
+                .await;
+            drop(gateway);
+            node.ok(
+                "POST",
+                "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false",
+                "",
+            )
+            .await;
+            cli.refused("migrate abort", "roster-data").await;
+            cli.until("migrate abort --waive roster-data", "aborted")
+                .await;
+        },
+    )
     .await;
 }
 
@@ -152,7 +191,10 @@ async fn an_address_that_is_pointed_at_roster_is_not_followed() {
         balancer.shutdown().await;
         let _balancer = link(port, node.launch.port).await;
         cli.status_says("leads to this cluster itself").await;
-        let cli = Operator { source_login: String::new(), ..cli };
+        let cli = Operator {
+            source_login: String::new(),
+            ..cli
+        };
         for command in ["migrate finish", "migrate start URL", "site link west URL"] {
             cli.refused(command, "leads to this cluster itself").await;
         }
@@ -163,20 +205,38 @@ async fn an_address_that_is_pointed_at_roster_is_not_followed() {
 #[tokio::test]
 async fn the_end_of_a_member_freezes_exported_instances() {
     with_both_versions(&[], async |sides| {
-        let (second, _third) = (sides.nacos.add_member().await, sides.nacos.add_member().await);
+        let (second, _third) = (
+            sides.nacos.add_member().await,
+            sides.nacos.add_member().await,
+        );
         let (Sides { nacos, cli, .. }, provider) = (&*sides, sides.node.connect(AGENT).await);
         provider.register("orders", 1).await;
-        cli.ok(&format!("migrate start URL 127.0.0.1:{second}"), &["exported: 1"]).await;
+        cli.ok(
+            &format!("migrate start URL 127.0.0.1:{second}"),
+            &["exported: 1"],
+        )
+        .await;
         nacos.state().end_member(nacos.port);
-        for command in ["migrate status", "doctor", "instance drain orders 10.0.0.1:1"] {
+        for command in [
+            "migrate status",
+            "doctor",
+            "instance drain orders 10.0.0.1:1",
+        ] {
             cli.until(command, "frozen in Nacos until 20").await;
         }
         drop(provider);
         nacos.state().members.insert(nacos.port, true);
         cli.status_says("clients on Nacos: 0").await;
-        assert!(nacos.state().listed("orders").iter().any(|one| one["enabled"] == true));
+        assert!(
+            nacos
+                .state()
+                .listed("orders")
+                .iter()
+                .any(|one| one["enabled"] == true)
+        );
         nacos.state().expire_clients();
-        cli.until("migrate status --json", r#""frozenUntil":null"#).await;
+        cli.until("migrate status --json", r#""frozenUntil":null"#)
+            .await;
     })
     .await;
 }
@@ -185,13 +245,25 @@ async fn the_end_of_a_member_freezes_exported_instances() {
 async fn unreadable_betas_are_one_note() {
     with_both_versions(&[], async |Sides { nacos, cli, .. }| {
         nacos.change(|state| {
-            ["a", "b"].iter().for_each(|name| state.publish(name, "text", &Value::Null));
-            state.fail("beta=true", usize::MAX, (200, r#"{"code":500,"message":"query beta data error","data":null}"#));
+            ["a", "b"]
+                .iter()
+                .for_each(|name| state.publish(name, "text", &Value::Null));
+            state.fail(
+                "beta=true",
+                usize::MAX,
+                (
+                    200,
+                    r#"{"code":500,"message":"query beta data error","data":null}"#,
+                ),
+            );
         });
-        cli.ok("migrate start URL", &["differences: 1", "embedded storage"]).await;
+        cli.ok("migrate start URL", &["differences: 1", "embedded storage"])
+            .await;
         cli.ok("migrate switch-config", &[]).await;
-        cli.refused("migrate finish", "unchecked-gray-releases").await;
-        cli.ok("migrate finish --waive unchecked-gray-releases", &[]).await;
+        cli.refused("migrate finish", "unchecked-gray-releases")
+            .await;
+        cli.ok("migrate finish --waive unchecked-gray-releases", &[])
+            .await;
     })
     .await;
 }
@@ -216,42 +288,72 @@ async fn a_login_that_fails_after_a_restart_is_repeated_soon() {
 async fn old_versions_move_with_their_names_but_without_their_factory_password() {
     // The first is how 2.0.4 calls itself.
     with_versions(["2.1.0-SNAPSHOT", "2.2.3"], &[], async |sides| {
-        let Sides { nacos, node, cli, .. } = &mut *sides;
+        let Sides {
+            nacos, node, cli, ..
+        } = &mut *sides;
         nacos.change(|state| {
             state.accounts[0] = vec![user("nacos", "nacos"), user("ann", "hers")];
-            state.accounts[1] =
-                vec![json!({"role": "ROLE_ADMIN", "username": "nacos"}), json!({"role": "dev", "username": "ann"})];
-            state.accounts[2] =
-                vec![json!({"role": "dev", "resource": "shop.dev:SHOP:config/订单.yaml", "action": "r"})];
+            state.accounts[1] = vec![
+                json!({"role": "ROLE_ADMIN", "username": "nacos"}),
+                json!({"role": "dev", "username": "ann"}),
+            ];
+            state.accounts[2] = vec![
+                json!({"role": "dev", "resource": "shop.dev:SHOP:config/订单.yaml", "action": "r"}),
+            ];
             state.publish("shop.dev/SHOP/订单.yaml", "a: 1", &Value::Null);
             state.register("shop.dev/SHOP/订单服务", json!({"port": 1}));
         });
         let has_client_list = nacos.state().version == "2.2.3";
-        let differences = if has_client_list { "differences: 2" } else { "differences: 3" };
-        cli.ok("migrate start URL --read-only", &["imported: 1", differences, "factory password"]).await;
-        let users = node.ok("GET", "/nacos/v3/auth/user/list?pageNo=1&pageSize=9", "").await;
+        let differences = if has_client_list {
+            "differences: 2"
+        } else {
+            "differences: 3"
+        };
+        cli.ok(
+            "migrate start URL --read-only",
+            &["imported: 1", differences, "factory password"],
+        )
+        .await;
+        let users = node
+            .ok("GET", "/nacos/v3/auth/user/list?pageNo=1&pageSize=9", "")
+            .await;
         assert!(users.contains("ann") && !users.contains("nacos"), "{users}");
-        cli.ok("config get 订单.yaml --namespace shop.dev --group SHOP", &["a: 1"]).await;
-        cli.ok("instance list 订单服务 --namespace shop.dev --group SHOP", &["roster.origin=nacos"]).await;
+        cli.ok(
+            "config get 订单.yaml --namespace shop.dev --group SHOP",
+            &["a: 1"],
+        )
+        .await;
+        cli.ok(
+            "instance list 订单服务 --namespace shop.dev --group SHOP",
+            &["roster.origin=nacos"],
+        )
+        .await;
         cli.refused("migrate finish", "1 instances of Nacos").await;
         nacos.state().deregister("shop.dev/SHOP/订单服务", 1);
         cli.refused("migrate finish", "config_info_tag").await;
         let mut finish = "migrate finish --waive unchecked-gray-releases".to_owned();
         if !has_client_list {
-            cli.refused(&finish, "does not list its clients over HTTP").await;
+            cli.refused(&finish, "does not list its clients over HTTP")
+                .await;
             finish.push_str(" --waive unchecked-clients");
         }
         cli.until(&finish, "finished").await;
 
-        // The operator turns authentication on afterwards, and chooses the password of the first admin.
+        // The operator turns authentication on afterwards, and chooses the password of the first
+        // admin.
         node.kill();
-        node.launch.more.extend(["--auth", "on", "--admin-password", OWN_PASSWORD].map(str::to_owned));
+        node.launch
+            .more
+            .extend(["--auth", "on", "--admin-password", OWN_PASSWORD].map(str::to_owned));
         node.start_again();
         node.wait_until_ready().await;
-        Operator::new(node, nacos.port).until("migrate status", "no migration runs").await;
+        Operator::new(node, nacos.port)
+            .until("migrate status", "no migration runs")
+            .await;
         let ann = token(sides, "ann", "hers").await;
         for (name, status) in [("订单.yaml", 200), ("账单.yaml", 403)] {
-            let read = format!("/nacos/v1/cs/configs?tenant=shop.dev&group=SHOP&dataId={name}&{ann}");
+            let read =
+                format!("/nacos/v1/cs/configs?tenant=shop.dev&group=SHOP&dataId={name}&{ann}");
             assert_eq!(sides.node.call("GET", &read, "").await.0, status, "{name}");
         }
     })

@@ -10,10 +10,18 @@ use crate::support::eventually;
 #[tokio::test]
 async fn the_commands_of_the_runbook_work() {
     with_both_versions(&[], async |sides| {
-        let Sides { nacos, node, cli, .. } = &*sides;
-        let page = include_str!("../../../docs/guides/migrate.md").replace("http://nacos:8848", "URL");
-        let commands: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("roster ")).collect();
-        let [check, start, status, switch, finish, abort] = commands[..] else { panic!("untested: {commands:?}") };
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
+        let page =
+            include_str!("../../../docs/guides/migrate.md").replace("http://nacos:8848", "URL");
+        let commands: Vec<_> = page
+            .lines()
+            .filter_map(|line| line.strip_prefix("roster "))
+            .collect();
+        let [check, start, status, switch, finish, abort] = commands[..] else {
+            panic!("untested: {commands:?}")
+        };
         nacos.change(|state| {
             state.register("orders", json!({"port": 1}));
             state.publish("app", "first", &Value::Null);
@@ -22,13 +30,15 @@ async fn the_commands_of_the_runbook_work() {
         cli.ok(check, &[version, "ephemeral instances: 1"]).await;
         cli.refused(finish, "no migration runs").await;
         cli.ok(start, &["nacos: following"]).await;
-        cli.until(status, "clients on Nacos: 1\n  127.0.0.1:1#true").await;
+        cli.until(status, "clients on Nacos: 1\n  127.0.0.1:1#true")
+            .await;
 
         let client = node.connect("Nacos-Java-Client:v2.5.1").await;
         client.register("orders", 2).await;
         cli.until(status, "exported: 1").await;
         cli.refused(abort, "would vanish from Nacos").await;
-        cli.refused("migrate start URL --read-only", "would vanish from Nacos").await;
+        cli.refused("migrate start URL --read-only", "would vanish from Nacos")
+            .await;
         drop(client);
         cli.until(abort, "aborted").await;
         sides.roster_lists("orders", &[]).await;
@@ -53,81 +63,140 @@ async fn the_commands_of_the_runbook_work() {
 
 #[tokio::test]
 async fn a_start_says_what_is_wrong() {
-    with_both_versions(&[], async |Sides { nacos, node, cli, .. }| {
-        for (source_login, error) in [
-            (format!("nacos:not-{PASSWORD}"), "refuses the login"),
-            (format!("reader:{PASSWORD}"), "no permission for"),
-            (String::new(), "set ROSTER_SOURCE_LOGIN"),
-            (PASSWORD.to_owned(), "user:password"),
-        ] {
-            Operator { source_login, ..cli.clone() }.refused("migrate start URL", error).await;
-        }
-        cli.refused(&format!("migrate start http://nacos:{PASSWORD}@127.0.0.1:1"), "ROSTER_SOURCE_LOGIN").await;
-        cli.refused("migrate start 127.0.0.1:1", "cannot reach").await;
-        cli.refused("migrate start URL/other", "no Nacos").await;
-        cli.refused(&format!("migrate start {}", node.address), "is this cluster").await;
-        let version = nacos.state().version;
-        for (other, error) in [("1.4.8", "is Nacos 1.4.8, which can only be exported"), ("2.0.4", "use --read-only")] {
-            nacos.state().version = other;
-            cli.refused("migrate start URL", error).await;
-        }
-        nacos.state().version = version;
-        nacos.state().fail("namespace", 1, (502, "Authorization: Bearer token-of-nacos"));
-        cli.refused("migrate start URL", "502").await;
-        nacos.state().fail("/auth/user", usize::MAX, (403, ""));
-        cli.refused("migrate start URL", "--skip-users").await;
-        cli.ok("migrate status", &["no migration runs"]).await;
+    with_both_versions(
+        &[],
+        async |Sides {
+                   nacos, node, cli, ..
+               }| {
+            for (source_login, error) in [
+                (format!("nacos:not-{PASSWORD}"), "refuses the login"),
+                (format!("reader:{PASSWORD}"), "no permission for"),
+                (String::new(), "set ROSTER_SOURCE_LOGIN"),
+                (PASSWORD.to_owned(), "user:password"),
+            ] {
+                Operator {
+                    source_login,
+                    ..cli.clone()
+                }
+                .refused("migrate start URL", error)
+                .await;
+            }
+            cli.refused(
+                &format!("migrate start http://nacos:{PASSWORD}@127.0.0.1:1"),
+                "ROSTER_SOURCE_LOGIN",
+            )
+            .await;
+            cli.refused("migrate start 127.0.0.1:1", "cannot reach")
+                .await;
+            cli.refused("migrate start URL/other", "no Nacos").await;
+            cli.refused(
+                &format!("migrate start {}", node.address),
+                "is this cluster",
+            )
+            .await;
+            let version = nacos.state().version;
+            for (other, error) in [
+                ("1.4.8", "is Nacos 1.4.8, which can only be exported"),
+                ("2.0.4", "use --read-only"),
+            ] {
+                nacos.state().version = other;
+                cli.refused("migrate start URL", error).await;
+            }
+            nacos.state().version = version;
+            nacos.state().fail(
+                "namespace",
+                1,
+                (502, "Authorization: Bearer token-of-nacos"),
+            );
+            cli.refused("migrate start URL", "502").await;
+            nacos.state().fail("/auth/user", usize::MAX, (403, ""));
+            cli.refused("migrate start URL", "--skip-users").await;
+            cli.ok("migrate status", &["no migration runs"]).await;
 
-        // A service that is listed, but cannot be read, would be lost.
-        nacos.change(|state| {
-            state.service("ledger").is_persistent = true;
-            state.register("ledger", json!({"port": 1}));
-            state.fail("ledger", usize::MAX, (403, ""));
-        });
-        cli.refused("migrate start URL --skip-users", "ledger: no permission").await;
-        for step in ["migrate finish", "migrate abort"] {
-            cli.refused(step, "cannot be compared").await;
-        }
-        nacos.state().fail("ledger", 0, (403, ""));
-        cli.ok("migrate start 127.0.0.1:1 URL --skip-users", &["differences: 0"]).await;
-        assert_eq!(node.ports("ledger").await, Some([1].into()));
-    })
+            // A service that is listed, but cannot be read, would be lost.
+            nacos.change(|state| {
+                state.service("ledger").is_persistent = true;
+                state.register("ledger", json!({"port": 1}));
+                state.fail("ledger", usize::MAX, (403, ""));
+            });
+            cli.refused("migrate start URL --skip-users", "ledger: no permission")
+                .await;
+            for step in ["migrate finish", "migrate abort"] {
+                cli.refused(step, "cannot be compared").await;
+            }
+            nacos.state().fail("ledger", 0, (403, ""));
+            cli.ok(
+                "migrate start 127.0.0.1:1 URL --skip-users",
+                &["differences: 0"],
+            )
+            .await;
+            assert_eq!(node.ports("ledger").await, Some([1].into()));
+        },
+    )
     .await;
 }
 
 #[tokio::test]
 async fn an_interrupted_start_continues() {
-    with_both_versions(&[], async |Sides { nacos, node, cli, .. }| {
-        // More than a page of Nacos 2.
-        nacos.change(|state| (0..210).for_each(|id| state.publish(&format!("c{id}"), "text", &Value::Null)));
-        let mut start = cli.command("migrate start URL --rate 50").stderr(Stdio::null()).spawn().expect("it starts");
-        cli.until("config get c0", "text").await;
-        // No list shows a beta. Its notice does not wait for the first copy.
-        cli.until("config get c1", "text").await;
-        nacos.wait_for("beta=true", 16).await;
-        nacos.state().publish("c1", "trial", &json!({"betaIps": "127.0.0.1"}));
-        let read = "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c1";
-        eventually("the beta arrives", async || node.call("GET", read, "").await.1 == "trial").await;
-        node.kill();
-        assert!(!start.wait().await.expect("it ends").success());
-        node.start_again();
-        node.wait_until_ready().await;
-        cli.ok("migrate start URL", &["differences: 0"]).await;
-        let all = node.get("/nacos/v3/admin/cs/config/list?dataId=&groupName=").await.expect("a page");
-        let history =
-            node.get("/nacos/v3/admin/cs/history/list?dataId=c0&groupName=DEFAULT_GROUP").await.expect("a page");
-        assert_eq!([&all["data"]["totalCount"], &history["data"]["totalCount"]], [210, 1]);
-    })
+    with_both_versions(
+        &[],
+        async |Sides {
+                   nacos, node, cli, ..
+               }| {
+            // More than a page of Nacos 2.
+            nacos.change(|state| {
+                (0..210).for_each(|id| state.publish(&format!("c{id}"), "text", &Value::Null))
+            });
+            let mut start = cli
+                .command("migrate start URL --rate 50")
+                .stderr(Stdio::null())
+                .spawn()
+                .expect("it starts");
+            cli.until("config get c0", "text").await;
+            // No list shows a beta. Its notice does not wait for the first copy.
+            cli.until("config get c1", "text").await;
+            nacos.wait_for("beta=true", 16).await;
+            nacos
+                .state()
+                .publish("c1", "trial", &json!({"betaIps": "127.0.0.1"}));
+            let read = "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=c1";
+            eventually("the beta arrives", async || {
+                node.call("GET", read, "").await.1 == "trial"
+            })
+            .await;
+            node.kill();
+            assert!(!start.wait().await.expect("it ends").success());
+            node.start_again();
+            node.wait_until_ready().await;
+            cli.ok("migrate start URL", &["differences: 0"]).await;
+            let all = node
+                .get("/nacos/v3/admin/cs/config/list?dataId=&groupName=")
+                .await
+                .expect("a page");
+            let history = node
+                .get("/nacos/v3/admin/cs/history/list?dataId=c0&groupName=DEFAULT_GROUP")
+                .await
+                .expect("a page");
+            assert_eq!(
+                [&all["data"]["totalCount"], &history["data"]["totalCount"]],
+                [210, 1]
+            );
+        },
+    )
     .await;
 }
 
 #[tokio::test]
 async fn read_only_never_writes() {
     with_both_versions(&[], async |sides| {
-        let (Sides { nacos, cli, .. }, client) = (&*sides, sides.node.connect("Nacos-Java-Client:v2.5.1").await);
+        let (Sides { nacos, cli, .. }, client) = (
+            &*sides,
+            sides.node.connect("Nacos-Java-Client:v2.5.1").await,
+        );
         nacos.change(|state| state.register("orders", json!({"port": 1})));
         client.register("orders", 2).await;
-        cli.ok("migrate start URL --read-only", &["exported: nothing"]).await;
+        cli.ok("migrate start URL --read-only", &["exported: nothing"])
+            .await;
         cli.ok("migrate switch-config", &[]).await;
         cli.set_config("app", "ours").await;
         sides.roster_lists("orders", &[1, 2]).await;

@@ -13,14 +13,15 @@ fn fill(state: &mut State) {
     let service = state.service("prod/SHOP/db");
     service.is_persistent = true;
     service.settings = json!({"protectThreshold": 0.3, "metadata": {"team": "data"}});
-    service.cluster =
-        json!({"healthChecker": {"type": "HTTP", "path": "/ping", "headers": "", "expectedResponseCode": 200}});
+    service.cluster = json!({"healthChecker": {"type": "HTTP", "path": "/ping", "headers": "", "expectedResponseCode": 200}});
     for port in [1, 2] {
-        state.register("prod/SHOP/db", json!({"port": port, "clusterName": "east", "weight": 4.0}));
+        state.register(
+            "prod/SHOP/db",
+            json!({"port": port, "clusterName": "east", "weight": 4.0}),
+        );
     }
     state.service("empty").settings = json!({"metadata": {"team": "nobody"}});
-    let attributes =
-        json!({"type": "yaml", "desc": "限额", "appName": "shop", "config_tags": "small,red", "src_user": "ann"});
+    let attributes = json!({"type": "yaml", "desc": "限额", "appName": "shop", "config_tags": "small,red", "src_user": "ann"});
     for content in ["limit: 1", "limit: 2", "limit: 3\r\n"] {
         state.publish("app", content, &attributes);
     }
@@ -31,26 +32,68 @@ fn fill(state: &mut State) {
 #[tokio::test]
 async fn persistent_data_is_copied_and_followed() {
     with_both_versions(&[], async |sides| {
-        let Sides { nacos, node, cli, .. } = &*sides;
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
         nacos.change(fill);
-        let counts = ["namespaces: 3", "services: 2", "persistent instances: 2", "configs: 2", "differs: 0"];
+        let counts = [
+            "namespaces: 3",
+            "services: 2",
+            "persistent instances: 2",
+            "configs: 2",
+            "differs: 0",
+        ];
         cli.ok("migrate check URL", &counts).await;
         assert_eq!(node.call("GET", &format!("{CONFIG}app"), "").await.0, 404);
 
         // With --overwrite, a value that Roster stores in another form would be written for ever.
         nacos.state().fail("nid=1", 1, (500, "try again"));
-        cli.ok("migrate start URL --overwrite", &["differences: 0"]).await;
-        let db = "namespaceId=prod&groupName=SHOP&serviceName=db";
-        let settings = [":0.3", r#""team":"data""#, "/ping", r#"Port":81"#, r#"Check":false"#, r#""ephemeral":false"#];
-        sides.shows(&format!("/nacos/v3/admin/ns/service?{db}"), &settings).await;
-        sides
-            .shows(&format!("/nacos/v1/ns/instance/list?{db}"), &[r#""weight":4"#, "east", r#""ephemeral":false"#])
+        cli.ok("migrate start URL --overwrite", &["differences: 0"])
             .await;
-        sides.shows("/nacos/v2/ns/service?serviceName=empty", &["nobody", r#""ephemeral":true"#]).await;
-        sides.shows("/nacos/v1/console/namespaces", &["Name of prod"]).await;
-        sides.shows(&format!("{CONFIG}app&show=all"), &[r"limit: 3\r\n", "yaml", "限额", "shop", "small", "ann"]).await;
-        sides.shows(&format!("{CONFIG}app&beta=true"), &["limit: 9", "127.9.9.9"]).await;
-        cli.ok("config get other --namespace uncreated --group SHOP", &["elsewhere"]).await;
+        let db = "namespaceId=prod&groupName=SHOP&serviceName=db";
+        let settings = [
+            ":0.3",
+            r#""team":"data""#,
+            "/ping",
+            r#"Port":81"#,
+            r#"Check":false"#,
+            r#""ephemeral":false"#,
+        ];
+        sides
+            .shows(&format!("/nacos/v3/admin/ns/service?{db}"), &settings)
+            .await;
+        sides
+            .shows(
+                &format!("/nacos/v1/ns/instance/list?{db}"),
+                &[r#""weight":4"#, "east", r#""ephemeral":false"#],
+            )
+            .await;
+        sides
+            .shows(
+                "/nacos/v2/ns/service?serviceName=empty",
+                &["nobody", r#""ephemeral":true"#],
+            )
+            .await;
+        sides
+            .shows("/nacos/v1/console/namespaces", &["Name of prod"])
+            .await;
+        sides
+            .shows(
+                &format!("{CONFIG}app&show=all"),
+                &[r"limit: 3\r\n", "yaml", "限额", "shop", "small", "ann"],
+            )
+            .await;
+        sides
+            .shows(
+                &format!("{CONFIG}app&beta=true"),
+                &["limit: 9", "127.9.9.9"],
+            )
+            .await;
+        cli.ok(
+            "config get other --namespace uncreated --group SHOP",
+            &["elsewhere"],
+        )
+        .await;
         assert_eq!(former_texts(node).await, ["limit: 2", "limit: 1"]);
         sides.rests().await;
 
@@ -63,11 +106,27 @@ async fn persistent_data_is_copied_and_followed() {
             state.publish("new", "fresh", PLAIN);
             state.publish("new", "odd", &json!({"betaIps": "127.0.0.*"}));
         });
-        sides.roster_lists("db&namespace=prod&group=SHOP", &[2]).await;
-        sides.shows(&format!("/nacos/v2/ns/service?{db}"), &[r#""protectThreshold":0.0"#]).await;
-        sides.shows(&format!("{CONFIG}app&show=all"), &["unannounced"]).await;
-        sides.shows(&format!("{CONFIG}app&beta=true"), &[r#""data":null"#]).await;
-        sides.shows("/nacos/v1/cs/configs?tenant=uncreated&group=SHOP&dataId=other", &["not exist"]).await;
+        sides
+            .roster_lists("db&namespace=prod&group=SHOP", &[2])
+            .await;
+        sides
+            .shows(
+                &format!("/nacos/v2/ns/service?{db}"),
+                &[r#""protectThreshold":0.0"#],
+            )
+            .await;
+        sides
+            .shows(&format!("{CONFIG}app&show=all"), &["unannounced"])
+            .await;
+        sides
+            .shows(&format!("{CONFIG}app&beta=true"), &[r#""data":null"#])
+            .await;
+        sides
+            .shows(
+                "/nacos/v1/cs/configs?tenant=uncreated&group=SHOP&dataId=other",
+                &["not exist"],
+            )
+            .await;
         // A beta that cannot move does not hold up its config.
         cli.until("config get new", "fresh").await;
         cli.status_says("the addresses of the beta").await;
@@ -78,11 +137,24 @@ async fn persistent_data_is_copied_and_followed() {
 
 async fn former_texts(node: &Node) -> Vec<Value> {
     let history = "/nacos/v1/cs/history?group=DEFAULT_GROUP&dataId=app";
-    let (page, mut all) = (node.get(&format!("{history}&search=accurate")).await.expect("a page"), Vec::new());
-    for entry in
-        page["pageItems"].as_array().expect("a list").iter().filter(|entry| entry["opType"].to_string().contains('U'))
+    let (page, mut all) = (
+        node.get(&format!("{history}&search=accurate"))
+            .await
+            .expect("a page"),
+        Vec::new(),
+    );
+    for entry in page["pageItems"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter(|entry| entry["opType"].to_string().contains('U'))
     {
-        let version = node.get(&format!("{history}&nid={}", entry["id"].as_str().expect("an id"))).await;
+        let version = node
+            .get(&format!(
+                "{history}&nid={}",
+                entry["id"].as_str().expect("an id")
+            ))
+            .await;
         all.push(version.expect("a version")["content"].take());
     }
     all
@@ -91,13 +163,24 @@ async fn former_texts(node: &Node) -> Vec<Value> {
 #[tokio::test]
 async fn a_second_roster_is_a_source() {
     let data = tempfile::tempdir().expect("a directory");
-    let [source, node] = ["source", "node"].map(|name| Node::start_in(data.path().join(name), None));
+    let [source, node] =
+        ["source", "node"].map(|name| Node::start_in(data.path().join(name), None));
     tokio::join!(source.wait_until_ready(), node.wait_until_ready());
-    let cli = Operator { source_login: String::new(), ..Operator::new(&node, source.launch.port) };
-    let theirs = Operator { server: source.address.clone(), ..cli.clone() };
+    let cli = Operator {
+        source_login: String::new(),
+        ..Operator::new(&node, source.launch.port)
+    };
+    let theirs = Operator {
+        server: source.address.clone(),
+        ..cli.clone()
+    };
     let instance = "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false";
     source.ok("POST", instance, "").await;
-    for (name, content) in [("app", "first"), ("app", "second"), ("app --beta-ips 127.0.0.1", "trial")] {
+    for (name, content) in [
+        ("app", "first"),
+        ("app", "second"),
+        ("app --beta-ips 127.0.0.1", "trial"),
+    ] {
         theirs.set_config(name, content).await;
     }
     cli.ok("migrate start URL", &["differences: 0"]).await;
@@ -118,11 +201,23 @@ async fn a_second_roster_is_a_source() {
 #[tokio::test]
 async fn other_values_stay_until_overwrite() {
     with_both_versions(&[], async |Sides { nacos, cli, .. }| {
-        nacos.change(|state| ["a", "b", "c"].iter().for_each(|name| state.publish(name, "theirs", PLAIN)));
+        nacos.change(|state| {
+            ["a", "b", "c"]
+                .iter()
+                .for_each(|name| state.publish(name, "theirs", PLAIN))
+        });
         cli.set_config("a", "ours").await;
         cli.set_config("own", "ours").await;
-        cli.ok("migrate check URL", &[":a: it is different in Roster"]).await;
-        cli.ok("migrate start URL", &[":a: it is different in Roster", ":own: it is only in Roster"]).await;
+        cli.ok("migrate check URL", &[":a: it is different in Roster"])
+            .await;
+        cli.ok(
+            "migrate start URL",
+            &[
+                ":a: it is different in Roster",
+                ":own: it is only in Roster",
+            ],
+        )
+        .await;
         cli.set_config("b", "ours").await;
         cli.ok("config remove c", &[]).await;
         nacos.state().remove("b");
@@ -131,8 +226,10 @@ async fn other_values_stay_until_overwrite() {
         cli.status_says(":c: it was removed in Roster").await;
         cli.ok("config get a", &["ours"]).await;
         cli.ok("config get b", &["ours"]).await;
-        cli.refused("migrate switch-config", "3 configs are not the same").await;
-        cli.refused("migrate finish", "3 configs are not the same").await;
+        cli.refused("migrate switch-config", "3 configs are not the same")
+            .await;
+        cli.refused("migrate finish", "3 configs are not the same")
+            .await;
         cli.ok("migrate start URL --overwrite", &[]).await;
         for (name, content) in [("a", "theirs"), ("c", "newer"), ("own", "ours")] {
             cli.ok(&format!("config get {name}"), &[content]).await;
@@ -145,11 +242,16 @@ async fn other_values_stay_until_overwrite() {
 async fn a_lost_database_deletes_nothing() {
     with_both_versions(&[], async |sides| {
         let Sides { nacos, cli, .. } = &*sides;
-        let publish =
-            |state: &mut State, count| (0..count).for_each(|id: u8| state.publish(&format!("c{id}"), "kept", PLAIN));
+        let publish = |state: &mut State, count| {
+            (0..count).for_each(|id: u8| state.publish(&format!("c{id}"), "kept", PLAIN))
+        };
         nacos.change(|state| publish(state, 12));
         cli.ok("migrate start URL --hold 0s", &[]).await;
-        nacos.state().fail("dataId=c0", usize::MAX, (500, "caused: Table/View 'CONFIG_INFO' does not exist.;"));
+        nacos.state().fail(
+            "dataId=c0",
+            usize::MAX,
+            (500, "caused: Table/View 'CONFIG_INFO' does not exist.;"),
+        );
         cli.status_says("CONFIG_INFO").await;
         cli.ok("config get c0", &["kept"]).await;
 
@@ -177,38 +279,63 @@ async fn a_lost_database_deletes_nothing() {
 #[tokio::test]
 async fn configs_change_their_direction() {
     with_both_versions(&[], async |sides| {
-        let Sides { nacos, node, cli, .. } = &*sides;
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
         let arrives = async |name, content: Value| {
-            eventually(&format!("Nacos has {content}"), async || nacos.state().config(name)["content"] == content)
-                .await;
+            eventually(&format!("Nacos has {content}"), async || {
+                nacos.state().config(name)["content"] == content
+            })
+            .await;
         };
-        nacos.change(|state| ["app", "old"].iter().for_each(|name| state.publish(name, "first", PLAIN)));
+        nacos.change(|state| {
+            ["app", "old"]
+                .iter()
+                .for_each(|name| state.publish(name, "first", PLAIN))
+        });
         cli.set_config("own", "early").await;
         cli.ok("migrate start URL", &[]).await;
-        cli.ok("migrate switch-config", &["changed in Roster"]).await;
+        cli.ok("migrate switch-config", &["changed in Roster"])
+            .await;
         arrives("own", json!("early")).await;
-        nacos.state().fail("ConfigPublishRequest", 2, (500, "try again"));
-        node.ok("POST", &format!("{CONFIG}app&content=second&type=yaml&desc=why&config_tags=red"), "").await;
+        nacos
+            .state()
+            .fail("ConfigPublishRequest", 2, (500, "try again"));
+        node.ok(
+            "POST",
+            &format!("{CONFIG}app&content=second&type=yaml&desc=why&config_tags=red"),
+            "",
+        )
+        .await;
         arrives("app", json!("second")).await;
         let kept = nacos.state().config("app");
-        assert_eq!([&kept["type"], &kept["desc"], &kept["configTags"]], ["yaml", "why", "red"]);
+        assert_eq!(
+            [&kept["type"], &kept["desc"], &kept["configTags"]],
+            ["yaml", "why", "red"]
+        );
         cli.set_config("old --beta-ips 127.9.9.9", "trial").await;
         eventually("the beta arrives", async || nacos.state().betas.len() == 1).await;
         cli.ok("config remove old", &[]).await;
         arrives("old", Value::Null).await;
         eventually("the beta ends", async || nacos.state().betas.is_empty()).await;
         cli.set_config("lone --beta-ips 127.9.9.9", "trial").await;
-        eventually("a beta without a config arrives", async || nacos.state().betas.len() == 1).await;
+        eventually("a beta without a config arrives", async || {
+            nacos.state().betas.len() == 1
+        })
+        .await;
 
         nacos.state().publish("app", "by mistake", PLAIN);
-        cli.status_says("was changed in Nacos after switch-config").await;
+        cli.status_says("was changed in Nacos after switch-config")
+            .await;
         sides.rests().await;
         cli.ok("config get app", &["second"]).await;
-        cli.refused("migrate finish", "1 configs are not the same").await;
+        cli.refused("migrate finish", "1 configs are not the same")
+            .await;
         cli.set_config("app", "third").await;
         arrives("app", json!("third")).await;
         cli.status_says("differences: 0").await;
-        cli.ok("migrate switch-config --back", &["changed in Nacos"]).await;
+        cli.ok("migrate switch-config --back", &["changed in Nacos"])
+            .await;
         nacos.state().publish("app", "fourth", PLAIN);
         cli.until("config get app", "fourth").await;
     })
@@ -216,65 +343,140 @@ async fn configs_change_their_direction() {
 }
 
 pub(super) fn user(name: &str, password: &str) -> Value {
-    let hash = bcrypt::hash_with_result(password, 4).expect("a hash").format_for_version(bcrypt::Version::TwoA);
+    let hash = bcrypt::hash_with_result(password, 4)
+        .expect("a hash")
+        .format_for_version(bcrypt::Version::TwoA);
     json!({"username": name, "password": hash})
 }
 
 pub(super) async fn token(sides: &Sides, user: &str, password: &str) -> String {
-    let answer = sides.node.ok("POST", "/nacos/v1/auth/login", &format!("username={user}&password={password}")).await;
+    let answer = sides
+        .node
+        .ok(
+            "POST",
+            "/nacos/v1/auth/login",
+            &format!("username={user}&password={password}"),
+        )
+        .await;
     let answer: Value = serde_json::from_str(&answer).expect("JSON");
-    format!("accessToken={}", answer["accessToken"].as_str().expect("a token"))
+    format!(
+        "accessToken={}",
+        answer["accessToken"].as_str().expect("a token")
+    )
 }
 
 #[tokio::test]
 async fn users_keep_their_passwords_and_rights() {
     with_both_versions(
-        &["--auth", "on", "--admin-password", OWN_PASSWORD, "--log", "info,roster=trace"],
+        &[
+            "--auth",
+            "on",
+            "--admin-password",
+            OWN_PASSWORD,
+            "--log",
+            "info,roster=trace",
+        ],
         async |sides| {
-            let Sides { nacos, node, cli, .. } = &*sides;
-            let status = async |method, token: &str| node.call(method, &format!("{CONFIG}app&{token}"), "").await.0;
+            let Sides {
+                nacos, node, cli, ..
+            } = &*sides;
+            let status = async |method, token: &str| {
+                node.call(method, &format!("{CONFIG}app&{token}"), "")
+                    .await
+                    .0
+            };
             let role = |role, user| json!({"role": role, "username": user});
             nacos.state().publish("app", "text", PLAIN);
             nacos.state().accounts = [
-                ["nacos", "ann", "bob", "root"].map(|name| user(name, "theirs")).into(),
-                vec![role("ROLE_ADMIN", "nacos"), role("ROLE_ADMIN", "root"), role("dev", "ann"), role("dev", "bob")],
+                ["nacos", "ann", "bob", "root"]
+                    .map(|name| user(name, "theirs"))
+                    .into(),
+                vec![
+                    role("ROLE_ADMIN", "nacos"),
+                    role("ROLE_ADMIN", "root"),
+                    role("dev", "ann"),
+                    role("dev", "bob"),
+                ],
                 vec![json!({"role": "dev", "resource": ":*:*", "action": "r"})],
             ];
             cli.until("migrate status", "no migration runs").await;
             let admin = token(sides, "nacos", OWN_PASSWORD).await;
-            node.ok("POST", &format!("/nacos/v1/auth/users?{admin}"), "username=bob&password=another-bob").await;
-            cli.ok("migrate check URL", &["users: 4", "roles: 4", "permissions: 1"]).await;
-            cli.ok("migrate start URL", &["user nacos stays as it is", "user bob is different", "differences: 2"])
-                .await;
-            let (ann, bob) = (token(sides, "ann", "theirs").await, token(sides, "bob", "another-bob").await);
+            node.ok(
+                "POST",
+                &format!("/nacos/v1/auth/users?{admin}"),
+                "username=bob&password=another-bob",
+            )
+            .await;
+            cli.ok(
+                "migrate check URL",
+                &["users: 4", "roles: 4", "permissions: 1"],
+            )
+            .await;
+            cli.ok(
+                "migrate start URL",
+                &[
+                    "user nacos stays as it is",
+                    "user bob is different",
+                    "differences: 2",
+                ],
+            )
+            .await;
+            let (ann, bob) = (
+                token(sides, "ann", "theirs").await,
+                token(sides, "bob", "another-bob").await,
+            );
             assert_eq!(
-                [status("GET", &ann).await, status("DELETE", &ann).await, status("GET", &bob).await],
+                [
+                    status("GET", &ann).await,
+                    status("DELETE", &ann).await,
+                    status("GET", &bob).await
+                ],
                 [200, 403, 403]
             );
-            assert_eq!(node.call("POST", &format!("/roster/v1/migration/abort?{ann}"), "{}").await.0, 403);
+            assert_eq!(
+                node.call("POST", &format!("/roster/v1/migration/abort?{ann}"), "{}")
+                    .await
+                    .0,
+                403
+            );
 
             // A list that is shorter than its count removes nobody.
-            nacos.state().fail("/auth/user", usize::MAX, (200, r#"{"totalCount":4,"pageItems":[]}"#));
+            nacos.state().fail(
+                "/auth/user",
+                usize::MAX,
+                (200, r#"{"totalCount":4,"pageItems":[]}"#),
+            );
             cli.status_says("shorter than its count").await;
             assert_eq!(status("GET", &ann).await, 200);
 
             // The role passes to a new user. The admin `root` is deleted in Nacos.
             nacos.change(|state| {
                 state.fail("/auth/user", 0, (500, ""));
-                state.accounts[0] = ["nacos", "bob", "eve"].map(|name| user(name, "newer")).into();
+                state.accounts[0] = ["nacos", "bob", "eve"]
+                    .map(|name| user(name, "newer"))
+                    .into();
                 state.accounts[1] = vec![role("dev", "eve")];
             });
             cli.status_says("user root stays as it is").await;
             assert_eq!(
-                [status("GET", &ann).await, status("GET", &token(sides, "eve", "newer").await).await],
+                [
+                    status("GET", &ann).await,
+                    status("GET", &token(sides, "eve", "newer").await).await
+                ],
                 [403, 200]
             );
-            cli.ok("migrate start URL --overwrite", &["user nacos stays as it is"]).await;
+            cli.ok(
+                "migrate start URL --overwrite",
+                &["user nacos stays as it is"],
+            )
+            .await;
             token(sides, "bob", "newer").await;
             token(sides, "nacos", OWN_PASSWORD).await;
             let root = token(sides, "root", "theirs").await;
             for path in ["access/audit", "origins", "doctor"] {
-                let body = node.ok("GET", &format!("/roster/v1/{path}?{root}"), "").await;
+                let body = node
+                    .ok("GET", &format!("/roster/v1/{path}?{root}"), "")
+                    .await;
                 assert!(body.contains("nacos"), "{body}");
                 has_no_secret(&body);
             }
@@ -286,18 +488,23 @@ async fn users_keep_their_passwords_and_rights() {
 #[tokio::test]
 async fn a_start_right_after_an_abort_makes_a_new_first_copy() {
     with_both_versions(&[], async |sides| {
-        let Sides { nacos, node, cli, .. } = &*sides;
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
         let start = json!({"urls": cli.source, "login": cli.source_login}).to_string();
         node.ok("POST", "/roster/v1/migration/start", &start).await;
         for round in 0..4 {
-            // Roster must have forgotten its copy of the round before. Otherwise this one counts as removed in Roster.
+            // Roster must have forgotten its copy of the round before. Otherwise this one counts as
+            // removed in Roster.
             let content = format!("round {round}");
             cli.status_says("following").await;
             nacos.change(|state| state.publish("app", &content, PLAIN));
             sides.shows(&format!("{CONFIG}app"), &[&content]).await;
 
-            // Requests over HTTP are fast enough to fit between two checks of the supervisor of the bridges.
-            node.ok("POST", "/roster/v1/migration/abort", r#"{"force": true}"#).await;
+            // Requests over HTTP are fast enough to fit between two checks of the supervisor of the
+            // bridges.
+            node.ok("POST", "/roster/v1/migration/abort", r#"{"force": true}"#)
+                .await;
             nacos.state().remove("app");
             node.ok("DELETE", &format!("{CONFIG}app"), "").await;
             node.ok("POST", "/roster/v1/migration/start", &start).await;

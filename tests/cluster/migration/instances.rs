@@ -9,24 +9,35 @@ const AGENT: &str = "Nacos-Java-Client:v2.5.1";
 
 /// Replaces the instances that a client of Roster has in a service.
 async fn register(client: &RawClient, service: &str, instances: &[Value]) {
-    let all: Value = instances.iter().map(|one| merged(json!({"ip": "127.0.0.1"}), one)).collect();
+    let all: Value = instances
+        .iter()
+        .map(|one| merged(json!({"ip": "127.0.0.1"}), one))
+        .collect();
     let body = json!({"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": service,
         "type": "batchRegisterInstance", "instances": all});
-    let answer = client.call("BatchInstanceRequest", body).await.expect("answered");
+    let answer = client
+        .call("BatchInstanceRequest", body)
+        .await
+        .expect("answered");
     assert_eq!(answer["resultCode"], 200, "{answer}");
 }
 
 /// Whether each expected instance is listed, with these members, and no other.
 fn has_just(listed: &[Value], expected: &[Value]) -> bool {
     listed.len() == expected.len()
-        && expected.iter().all(|some| listed.iter().any(|one| merged(one.clone(), some) == *one))
+        && expected
+            .iter()
+            .all(|some| listed.iter().any(|one| merged(one.clone(), some) == *one))
 }
 
 async fn roster_has(sides: &Sides, service: &str, expected: &[Value]) {
-    let target = format!("/nacos/v2/ns/catalog/instances?serviceName={service}&pageNo=1&pageSize=99");
+    let target =
+        format!("/nacos/v2/ns/catalog/instances?serviceName={service}&pageNo=1&pageSize=99");
     eventually(&format!("Roster has {}", json!(expected)), async || {
         let answer = sides.node.get(&target).await.unwrap_or_default();
-        answer["data"]["instances"].as_array().is_some_and(|listed| has_just(listed, expected))
+        answer["data"]["instances"]
+            .as_array()
+            .is_some_and(|listed| has_just(listed, expected))
     })
     .await;
 }
@@ -40,7 +51,11 @@ async fn an_own_copy_is_never_exported() {
         sides.nacos_lists("orders", &[1]).await;
         // The second instance is what a load balancer would bring back from an export.
         let marked = sides.nacos.state().listed("orders")[0]["metadata"].clone();
-        let all = [json!({"port": 1}), json!({"port": 2, "metadata": marked}), json!({"port": 3})];
+        let all = [
+            json!({"port": 1}),
+            json!({"port": 2, "metadata": marked}),
+            json!({"port": 3}),
+        ];
         register(&client, "orders", &all).await;
         sides.nacos_lists("orders", &[1, 3]).await;
     })
@@ -50,7 +65,9 @@ async fn an_own_copy_is_never_exported() {
 #[tokio::test]
 async fn instances_are_mirrored_with_what_pushes_hide() {
     with_both_versions(&[], async |sides| {
-        let Sides { nacos, node, cli, .. } = &*sides;
+        let Sides {
+            nacos, node, cli, ..
+        } = &*sides;
         let mut all = [
             json!({"port": 1, "weight": 2.5, "metadata": {"zone": "a"}}),
             json!({"port": 2, "healthy": false, "clusterName": "east"}),
@@ -60,7 +77,9 @@ async fn instances_are_mirrored_with_what_pushes_hide() {
         ];
         nacos.change(|state| {
             state.service("orders").settings = json!({"protectThreshold": 0.9});
-            all[..3].iter().for_each(|one| state.register("orders", one.clone()));
+            all[..3]
+                .iter()
+                .for_each(|one| state.register("orders", one.clone()));
             // Two clients with one address.
             state.register("uncreated/SHOP/orders", json!({"port": 9}));
             state
@@ -70,28 +89,47 @@ async fn instances_are_mirrored_with_what_pushes_hide() {
         });
         cli.ok(
             "migrate start URL",
-            &["imported: 4 instances of 2 services", "differences: 1", "127.0.0.1:3 is disabled in Nacos"],
+            &[
+                "imported: 4 instances of 2 services",
+                "differences: 1",
+                "127.0.0.1:3 is disabled in Nacos",
+            ],
         )
         .await;
-        sides.roster_lists("orders&namespace=uncreated&group=SHOP", &[9]).await;
+        sides
+            .roster_lists("orders&namespace=uncreated&group=SHOP", &[9])
+            .await;
         let client = node.connect(AGENT).await;
         register(&client, "orders", &all[3..]).await;
-        eventually("Nacos has all", async || has_just(&nacos.state().listed("orders"), &all)).await;
+        eventually("Nacos has all", async || {
+            has_just(&nacos.state().listed("orders"), &all)
+        })
+        .await;
         roster_has(sides, "orders", &all).await;
 
         (all[0]["metadata"]["zone"], all[2]["enabled"]) = (json!("c"), json!(true));
         nacos.change(|state| {
             state.register("orders", all[0].clone());
-            state.service("orders").overrides.extend([(3, json!({"enabled": true})), (4, json!({"weight": 7.0}))]);
+            state
+                .service("orders")
+                .overrides
+                .extend([(3, json!({"enabled": true})), (4, json!({"weight": 7.0}))]);
             state.register("later/SHOP/new", json!({"port": 8}));
         });
         roster_has(sides, "orders", &all).await;
-        sides.roster_lists("new&namespace=later&group=SHOP", &[8]).await;
+        sides
+            .roster_lists("new&namespace=later&group=SHOP", &[8])
+            .await;
         sides.rests().await;
         // Only a push has a delay.
         cli.status_says("delay of the last change").await;
-        cli.ok("explain orders 127.0.0.1:1", &["Its origin is nacos"]).await;
-        cli.ok("instance drain orders 127.0.0.1:4", &["cannot see the subscribers of nacos"]).await;
+        cli.ok("explain orders 127.0.0.1:1", &["Its origin is nacos"])
+            .await;
+        cli.ok(
+            "instance drain orders 127.0.0.1:4",
+            &["cannot see the subscribers of nacos"],
+        )
+        .await;
         drop(client);
         sides.nacos_lists("orders", &[1, 2, 3]).await;
         a_client_moves_and_returns(sides).await;
@@ -105,7 +143,10 @@ async fn a_client_moves_and_returns(sides: &Sides) {
     nacos.state().register("pay", old[0].clone());
     roster_has(sides, "pay", &old).await;
     register(&client, "pay", &new).await;
-    eventually("Nacos lists it twice", async || nacos.state().listed("pay").len() == 2).await;
+    eventually("Nacos lists it twice", async || {
+        nacos.state().listed("pay").len() == 2
+    })
+    .await;
     roster_has(sides, "pay", &new).await;
     nacos.change(|state| state.deregister("pay", 1));
 
@@ -134,7 +175,11 @@ async fn a_refused_instance_does_not_block_its_service() {
         register(&client, "db", &all[..2]).await;
         cli.ok(
             "migrate start URL",
-            &["Nacos refuses the instance 127.0.0.1:3", "exceed 1024", "is persistent service"],
+            &[
+                "Nacos refuses the instance 127.0.0.1:3",
+                "exceed 1024",
+                "is persistent service",
+            ],
         )
         .await;
         sides.nacos_lists("orders", &[1, 2, 4]).await;
@@ -147,7 +192,9 @@ async fn a_refused_instance_does_not_block_its_service() {
         cli.status_says("differences: 0").await;
 
         // A removal that fails by chance is soon repeated.
-        nacos.state().fail("BatchInstanceRequest", 4, (500, "try again"));
+        nacos
+            .state()
+            .fail("BatchInstanceRequest", 4, (500, "try again"));
         register(&client, "orders", &all[..1]).await;
         sides.nacos_lists("orders", &[1]).await;
     })
@@ -157,15 +204,28 @@ async fn a_refused_instance_does_not_block_its_service() {
 #[tokio::test]
 async fn silence_is_not_absence() {
     with_both_versions(&[], async |sides| {
-        let (Sides { nacos, node, cli, .. }, client) = (&*sides, sides.node.connect(AGENT).await);
-        let is_stale = async || metric(&node.metrics().await, "roster_origin_stale", "nacos") == 1.0;
-        nacos.change(|state| (1..=2).for_each(|port| state.register("orders", json!({"port": port}))));
+        let (
+            Sides {
+                nacos, node, cli, ..
+            },
+            client,
+        ) = (&*sides, sides.node.connect(AGENT).await);
+        let is_stale =
+            async || metric(&node.metrics().await, "roster_origin_stale", "nacos") == 1.0;
+        nacos.change(|state| {
+            (1..=2).for_each(|port| state.register("orders", json!({"port": port})))
+        });
         client.register("orders", 3).await;
         cli.ok("migrate start URL --hold 1h", &[]).await;
         assert_eq!(client.subscribe("orders").await, [1, 2, 3].into());
 
         // What a proxy may answer.
-        for answer in [(404, "resource not found"), (200, ""), (200, "{}"), (503, "")] {
+        for answer in [
+            (404, "resource not found"),
+            (200, ""),
+            (200, "{}"),
+            (503, ""),
+        ] {
             nacos.state().fail("orders", 2, answer);
             nacos.state().service("orders");
             eventually("it was read", async || !nacos.state().has_faults()).await;
@@ -184,7 +244,11 @@ async fn silence_is_not_absence() {
         sides.nacos_lists("orders", &[1, 3]).await;
         cli.status_says("held: 1").await;
         eventually("the metric is reset", async || !is_stale().await).await;
-        assert!(client.lists().iter().all(|list| list.len() == 3), "{:?}", client.lists());
+        assert!(
+            client.lists().iter().all(|list| list.len() == 3),
+            "{:?}",
+            client.lists()
+        );
 
         // The second provider never returns.
         cli.ok("migrate start URL --hold 1s", &[]).await;

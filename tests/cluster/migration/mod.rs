@@ -40,15 +40,25 @@ impl Operator {
 
     fn command(&self, words: &str) -> Command {
         let mut command = Command::from(roster());
-        command.args(words.replace("URL", &self.source).split(' ')).kill_on_drop(true);
-        command.env("ROSTER_SERVER", &self.server).env("ROSTER_SOURCE_LOGIN", &self.source_login);
-        command.envs(self.has_auth.then(|| ("ROSTER_LOGIN", format!("nacos:{OWN_PASSWORD}"))));
+        command
+            .args(words.replace("URL", &self.source).split(' '))
+            .kill_on_drop(true);
+        command
+            .env("ROSTER_SERVER", &self.server)
+            .env("ROSTER_SOURCE_LOGIN", &self.source_login);
+        command.envs(
+            self.has_auth
+                .then(|| ("ROSTER_LOGIN", format!("nacos:{OWN_PASSWORD}"))),
+        );
         command
     }
 
     /// Returns whether it succeeded, and all that it printed.
     async fn run(&self, words: &str) -> (bool, String) {
-        let output = timeout(2 * DEADLINE, self.command(words).output()).await.expect("it ends").expect("it starts");
+        let output = timeout(2 * DEADLINE, self.command(words).output())
+            .await
+            .expect("it ends")
+            .expect("it starts");
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         has_no_secret(&said);
         (output.status.success(), said)
@@ -56,19 +66,26 @@ impl Operator {
 
     async fn ok(&self, words: &str, texts: &[&str]) {
         let (succeeded, said) = self.run(words).await;
-        assert!(succeeded && texts.iter().all(|text| said.contains(text)), "{words} must say {texts:?}:\n{said}");
+        assert!(
+            succeeded && texts.iter().all(|text| said.contains(text)),
+            "{words} must say {texts:?}:\n{said}"
+        );
     }
 
     async fn refused(&self, words: &str, text: &str) {
         let (succeeded, said) = self.run(words).await;
-        assert!(!succeeded && said.contains(text), "{words} must fail with {text:?}:\n{said}");
+        assert!(
+            !succeeded && said.contains(text),
+            "{words} must fail with {text:?}:\n{said}"
+        );
     }
 
     /// `name` may be followed by options.
     async fn set_config(&self, name: &str, content: &str) {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, content).expect("written");
-        self.ok(&format!("config set {name} {}", file.path().display()), &[]).await;
+        self.ok(&format!("config set {name} {}", file.path().display()), &[])
+            .await;
     }
 
     /// Repeats a command until it prints a text.
@@ -94,7 +111,11 @@ impl Operator {
 }
 
 fn has_no_secret(text: &str) {
-    let found = text.lines().find(|line| [PASSWORD, TOKEN, "$2a$"].iter().any(|secret| line.contains(secret)));
+    let found = text.lines().find(|line| {
+        [PASSWORD, TOKEN, "$2a$"]
+            .iter()
+            .any(|secret| line.contains(secret))
+    });
     assert_eq!(found, None);
 }
 
@@ -111,17 +132,33 @@ async fn with_both_versions(more: &[&str], test: impl AsyncFn(&mut Sides)) {
     with_versions(["2.5.1", "3.0.3"], more, test).await;
 }
 
-async fn with_versions([first, second]: [&'static str; 2], more: &[&str], test: impl AsyncFn(&mut Sides)) {
+async fn with_versions(
+    [first, second]: [&'static str; 2],
+    more: &[&str],
+    test: impl AsyncFn(&mut Sides),
+) {
     let run = async |version| {
-        let (data, nacos) = (tempfile::tempdir().expect("a directory"), ScriptedNacos::start(version).await);
+        let (data, nacos) = (
+            tempfile::tempdir().expect("a directory"),
+            ScriptedNacos::start(version).await,
+        );
         let node = Node::start(Launch {
             port: roster_process::free_ports(1).expect("a free port")[0],
             data: data.path().join("node"),
-            more: PATIENT.iter().chain(more).map(|word| (*word).to_owned()).collect(),
+            more: PATIENT
+                .iter()
+                .chain(more)
+                .map(|word| (*word).to_owned())
+                .collect(),
             ..Launch::default()
         });
         node.wait_until_ready().await;
-        let mut sides = Sides { cli: Operator::new(&node, nacos.port), node, nacos, _data: data };
+        let mut sides = Sides {
+            cli: Operator::new(&node, nacos.port),
+            node,
+            nacos,
+            _data: data,
+        };
         test(&mut sides).await;
         has_no_secret(&sides.node.log());
     };
@@ -130,12 +167,20 @@ async fn with_versions([first, second]: [&'static str; 2], more: &[&str], test: 
 
 impl Sides {
     async fn roster_lists(&self, service: &str, ports: &[u16]) {
-        all_show(&[&self.node], service, &ports.iter().copied().collect(), DEADLINE).await;
+        all_show(
+            &[&self.node],
+            service,
+            &ports.iter().copied().collect(),
+            DEADLINE,
+        )
+        .await;
     }
 
     async fn nacos_lists(&self, service: &str, ports: &[u16]) {
-        eventually(&format!("Nacos lists {ports:?}"), async || self.nacos.state().ports(service).iter().eq(ports))
-            .await;
+        eventually(&format!("Nacos lists {ports:?}"), async || {
+            self.nacos.state().ports(service).iter().eq(ports)
+        })
+        .await;
     }
 
     /// Waits until Roster's answer contains all these texts.
@@ -147,7 +192,8 @@ impl Sides {
         .await;
     }
 
-    /// Nothing may be written in either direction during a whole resync. Each round reads the permissions once.
+    /// Nothing may be written in either direction during a whole resync. Each round reads the
+    /// permissions once.
     async fn rests(&self) {
         let writes = async || {
             let own = metric(&self.node.metrics().await, "roster_origin_writes_total", "");

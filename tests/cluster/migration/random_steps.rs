@@ -1,4 +1,5 @@
-//! The steps in a random order, with changes on both sides between them. `MIGRATION_SEED` repeats a run.
+//! The steps in a random order, with changes on both sides between them. `MIGRATION_SEED` repeats a
+//! run.
 
 use std::collections::BTreeMap;
 
@@ -51,9 +52,15 @@ impl<'a> Walk<'a> {
 
     async fn read(&self, side: Side, name: &str) -> Option<String> {
         if side == Side::Nacos {
-            return self.sides.nacos.state().config(name)["content"].as_str().map(str::to_owned);
+            return self.sides.nacos.state().config(name)["content"]
+                .as_str()
+                .map(str::to_owned);
         }
-        let (status, content) = self.sides.node.call("GET", &format!("{CONFIG}{name}"), "").await;
+        let (status, content) = self
+            .sides
+            .node
+            .call("GET", &format!("{CONFIG}{name}"), "")
+            .await;
         (status != 404).then_some(content)
     }
 
@@ -65,14 +72,27 @@ impl<'a> Walk<'a> {
             (Side::Roster, Some(content)) => cli.set_config(name, content).await,
             (Side::Roster, None) => cli.ok(&format!("config remove {name}"), &[]).await,
         }
-        self.written.entry(name.to_owned()).or_default().insert(side, content.map(str::to_owned));
+        self.written
+            .entry(name.to_owned())
+            .or_default()
+            .insert(side, content.map(str::to_owned));
     }
 
-    /// Removes a config that both sides have. Only the side that owns the configs does so, because a removal on the
-    /// other side counts as a loss, and is undone.
+    /// Removes a config that both sides have. Only the side that owns the configs does so, because
+    /// a removal on the other side counts as a loss, and is undone.
     async fn remove_a_config(&mut self, name: &str) {
-        let is_switched = self.sides.cli.run("migrate status").await.1.contains("configs are changed in: Roster");
-        let (owner, other) = if is_switched { (Side::Roster, Side::Nacos) } else { (Side::Nacos, Side::Roster) };
+        let is_switched = self
+            .sides
+            .cli
+            .run("migrate status")
+            .await
+            .1
+            .contains("configs are changed in: Roster");
+        let (owner, other) = if is_switched {
+            (Side::Roster, Side::Nacos)
+        } else {
+            (Side::Nacos, Side::Roster)
+        };
         self.write(owner, name, Some("doomed")).await;
         eventually(&self.log, async || self.read(other, name).await.is_some()).await;
         self.write(owner, name, None).await;
@@ -80,19 +100,32 @@ impl<'a> Walk<'a> {
 
     fn set_old_provider(&mut self, runs: bool) {
         self.has_old_provider = runs;
-        self.sides
-            .nacos
-            .change(|state| if runs { state.register("old", json!({"port": 1})) } else { state.deregister("old", 1) });
+        self.sides.nacos.change(|state| {
+            if runs {
+                state.register("old", json!({"port": 1}))
+            } else {
+                state.deregister("old", 1)
+            }
+        });
     }
 
-    /// Makes one random change or step. `unique` is a text that no other action uses. Returns whether the migration
-    /// has ended.
+    /// Makes one random change or step. `unique` is a text that no other action uses. Returns
+    /// whether the migration has ended.
     async fn act(&mut self, random: &mut fastrand::Rng, unique: &str) -> bool {
         let Sides { nacos, node, .. } = self.sides;
-        let changes = ["theirs", "ours", "shared in Nacos", "shared in Roster", "beta", "removal"];
+        let changes = [
+            "theirs",
+            "ours",
+            "shared in Nacos",
+            "shared in Roster",
+            "beta",
+            "removal",
+        ];
         let clients = ["old provider", "new provider", "subscriber"];
         let steps = ["switch-config", "switch-config --back", "finish", "abort"];
-        let action = random.choice([&changes[..], &clients[..], &steps[..]].concat()).expect("some");
+        let action = random
+            .choice([&changes[..], &clients[..], &steps[..]].concat())
+            .expect("some");
         let begins = random.bool();
         let content = format!("<{unique}>");
         self.log.push_str(&format!(", {action}"));
@@ -102,26 +135,39 @@ impl<'a> Walk<'a> {
             "shared in Nacos" => self.write(Side::Nacos, "shared", Some(&content)).await,
             "shared in Roster" => self.write(Side::Roster, "shared", Some(&content)).await,
             "beta" => {
-                nacos.state().publish("shared", &content, &json!({"betaIps": "127.9.9.9"}));
+                nacos
+                    .state()
+                    .publish("shared", &content, &json!({"betaIps": "127.9.9.9"}));
                 self.beta = Some(content);
             }
             "removal" => self.remove_a_config(&format!("gone-{unique}")).await,
             "old provider" => self.set_old_provider(begins),
             "new provider" if begins => {
-                self.new_provider.insert(node.connect("provider").await).register("new", 2).await;
+                self.new_provider
+                    .insert(node.connect("provider").await)
+                    .register("new", 2)
+                    .await;
             }
             "new provider" => self.new_provider = None,
-            "subscriber" if begins => _ = self.subscriber.insert(node.connect("gateway").await).subscribe("old").await,
+            "subscriber" if begins => {
+                _ = self
+                    .subscriber
+                    .insert(node.connect("gateway").await)
+                    .subscribe("old")
+                    .await
+            }
             "subscriber" => self.subscriber = None,
             step => return self.step(step).await.is_ok() && ["finish", "abort"].contains(&step),
         }
         false
     }
 
-    /// Runs a step. The error is the refusal, with its blockers. If the step has ended the migration, nothing may be
-    /// lost.
+    /// Runs a step. The error is the refusal, with its blockers. If the step has ended the
+    /// migration, nothing may be lost.
     async fn step(&self, step: &str) -> Result<(), String> {
-        let Sides { nacos, node, cli, .. } = self.sides;
+        let Sides {
+            nacos, node, cli, ..
+        } = self.sides;
         let uses_old = match &self.subscriber {
             Some(client) => self.has_old_provider && !client.subscribe("old").await.is_empty(),
             None => false,
@@ -135,19 +181,38 @@ impl<'a> Walk<'a> {
         let (survivor, betas) = match step {
             "finish" => {
                 assert!(!self.has_old_provider, "{context}");
-                (Side::Roster, node.call("GET", &format!("{CONFIG}shared&beta=true"), "").await.1)
+                (
+                    Side::Roster,
+                    node.call("GET", &format!("{CONFIG}shared&beta=true"), "")
+                        .await
+                        .1,
+                )
             }
             "abort" => {
                 assert!(!uses_old && self.new_provider.is_none(), "{context}");
-                (Side::Nacos, nacos.state().betas.values().map(Value::to_string).collect::<String>())
+                (
+                    Side::Nacos,
+                    nacos
+                        .state()
+                        .betas
+                        .values()
+                        .map(Value::to_string)
+                        .collect::<String>(),
+                )
             }
             _ => return Ok(()),
         };
-        assert!(self.beta.as_deref().is_none_or(|beta| betas.contains(beta)), "the beta is {betas}; {context}");
+        assert!(
+            self.beta.as_deref().is_none_or(|beta| betas.contains(beta)),
+            "the beta is {betas}; {context}"
+        );
         // If both sides wrote a config, timing decides which of their last writes stays.
         for (name, last) in &self.written {
             let found = self.read(survivor, name).await;
-            assert!(last.values().any(|content| *content == found), "{name} is {found:?}; {context}");
+            assert!(
+                last.values().any(|content| *content == found),
+                "{name} is {found:?}; {context}"
+            );
         }
         Ok(())
     }
@@ -194,10 +259,15 @@ impl<'a> Walk<'a> {
 #[tokio::test]
 async fn a_step_that_succeeds_loses_no_value_and_empties_no_list() {
     with_both_versions(&[], async |sides| {
-        let seed =
-            std::env::var("MIGRATION_SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().expect("a number"));
+        let seed = std::env::var("MIGRATION_SEED").map_or_else(
+            |_| fastrand::u64(..),
+            |seed| seed.parse().expect("a number"),
+        );
         let mut random = fastrand::Rng::with_seed(seed);
-        for (migration, last_step) in ["finish", "abort", "abort", "finish"].into_iter().enumerate() {
+        for (migration, last_step) in ["finish", "abort", "abort", "finish"]
+            .into_iter()
+            .enumerate()
+        {
             let mut walk = Walk::start(sides, format!("seed {seed}, migration {migration}")).await;
             let mut has_ended = false;
             for round in 0..ACTIONS {

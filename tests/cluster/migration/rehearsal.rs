@@ -1,4 +1,5 @@
-//! Applications with the official Rust client move one by one, and back, while they call each other and things fail.
+//! Applications with the official Rust client move one by one, and back, while they call each other
+//! and things fail.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -16,7 +17,8 @@ use tokio::{
 
 use super::{Operator, nacos::ScriptedNacos};
 use crate::support::{
-    Cluster, DEADLINE, Listener, MACHINE, Node, PATIENT, Ports, client, eventually, subscribe, until,
+    Cluster, DEADLINE, Listener, MACHINE, Node, PATIENT, Ports, client, eventually, subscribe,
+    until,
 };
 
 const SERVICE: &str = "orders";
@@ -56,14 +58,24 @@ impl Source {
 pub(super) async fn link(from: u16, to: u16) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for offset in [0, GRPC_OFFSET] {
-        // A process that another test is just starting has a copy of the former listener, until it runs its program.
-        eventually("the port is free", async || roster_process::is_free_port(from + offset)).await;
-        let listener = TcpListener::bind(("127.0.0.1", from + offset)).await.expect("listens");
+        // A process that another test is just starting has a copy of the former listener, until it
+        // runs its program.
+        eventually("the port is free", async || {
+            roster_process::is_free_port(from + offset)
+        })
+        .await;
+        let listener = TcpListener::bind(("127.0.0.1", from + offset))
+            .await
+            .expect("listens");
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((mut near, _)) = listener.accept().await {
                 connections.spawn(async move {
-                    copy_bidirectional(&mut near, &mut TcpStream::connect(("127.0.0.1", to + offset)).await?).await
+                    copy_bidirectional(
+                        &mut near,
+                        &mut TcpStream::connect(("127.0.0.1", to + offset)).await?,
+                    )
+                    .await
                 });
             }
         });
@@ -88,13 +100,24 @@ impl Provider {
                 let _ = caller.write_u16(port).await;
             }
         };
-        let this = Self { port, sdk: client(registry).await, _server: JoinSet::from_iter([serve]) };
-        this.sdk.register_instance(SERVICE.into(), None, this.instance()).await.expect("registers");
+        let this = Self {
+            port,
+            sdk: client(registry).await,
+            _server: JoinSet::from_iter([serve]),
+        };
+        this.sdk
+            .register_instance(SERVICE.into(), None, this.instance())
+            .await
+            .expect("registers");
         this
     }
 
     fn instance(&self) -> ServiceInstance {
-        ServiceInstance { ip: "127.0.0.1".into(), port: self.port.into(), ..ServiceInstance::default() }
+        ServiceInstance {
+            ip: "127.0.0.1".into(),
+            port: self.port.into(),
+            ..ServiceInstance::default()
+        }
     }
 }
 
@@ -106,11 +129,13 @@ struct Calls {
     failures: Vec<String>,
 }
 
-/// Calls all providers of its list, again and again. A list that is too short, or has an address twice, is a failure too.
+/// Calls all providers of its list, again and again. A list that is too short, or has an address
+/// twice, is a failure too.
 struct Consumer {
     sdk: NamingService,
     calls: Arc<Mutex<Calls>>,
-    /// Records each list that the SDK receives, including lists that are replaced before the consumer calls them.
+    /// Records each list that the SDK receives, including lists that are replaced before the
+    /// consumer calls them.
     listener: Arc<Listener>,
     task: JoinSet<()>,
 }
@@ -118,40 +143,70 @@ struct Consumer {
 impl Consumer {
     async fn start(registry: &str) -> Self {
         let (sdk, calls) = (client(registry).await, Arc::<Mutex<Calls>>::default());
-        let (listener, noted, caller) = (subscribe(&sdk, SERVICE).await, calls.clone(), sdk.clone());
+        let (listener, noted, caller) =
+            (subscribe(&sdk, SERVICE).await, calls.clone(), sdk.clone());
         let call = async move {
             loop {
-                let list =
-                    caller.select_instances(SERVICE.into(), None, Vec::new(), true, true).await.unwrap_or_default();
+                let list = caller
+                    .select_instances(SERVICE.into(), None, Vec::new(), true, true)
+                    .await
+                    .unwrap_or_default();
                 let mut answered = Ports::new();
                 for one in &list {
-                    answered.extend(async { TcpStream::connect(one.ip_and_port()).await?.read_u16().await }.await);
+                    answered.extend(
+                        async {
+                            TcpStream::connect(one.ip_and_port())
+                                .await?
+                                .read_u16()
+                                .await
+                        }
+                        .await,
+                    );
                 }
                 {
                     let mut calls = noted.lock();
                     if answered.len() < list.len().max(PROVIDERS) {
-                        calls.failures.push(format!("{answered:?} have answered, of {} listed", list.len()));
+                        calls.failures.push(format!(
+                            "{answered:?} have answered, of {} listed",
+                            list.len()
+                        ));
                     }
                     (calls.count, calls.last) = (calls.count + list.len(), answered);
                 }
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        Self { sdk, calls, listener, task: JoinSet::from_iter([call]) }
+        Self {
+            sdk,
+            calls,
+            listener,
+            task: JoinSet::from_iter([call]),
+        }
     }
 
-    /// Ends the calls and the subscription. Dropping the consumer is not enough: the Rust SDK keeps its connection
-    /// open, and `migrate abort` refuses while a subscriber would lose all its instances.
+    /// Ends the calls and the subscription. Dropping the consumer is not enough: the Rust SDK keeps
+    /// its connection open, and `migrate abort` refuses while a subscriber would lose all its
+    /// instances.
     async fn stop(mut self) {
         self.task.shutdown().await;
         self.never_failed();
-        self.sdk.unsubscribe(SERVICE.into(), None, Vec::new(), self.listener).await.expect("unsubscribes");
+        self.sdk
+            .unsubscribe(SERVICE.into(), None, Vec::new(), self.listener)
+            .await
+            .expect("unsubscribes");
     }
 
     fn never_failed(&self) {
         let (calls, lists) = (self.calls.lock(), self.listener.lists());
-        assert!(calls.count > 0 && calls.failures.is_empty(), "{:?}", calls.failures.first());
-        assert!(lists.iter().all(|list| list.len() >= PROVIDERS), "{lists:?}");
+        assert!(
+            calls.count > 0 && calls.failures.is_empty(),
+            "{:?}",
+            calls.failures.first()
+        );
+        assert!(
+            lists.iter().all(|list| list.len() >= PROVIDERS),
+            "{lists:?}"
+        );
     }
 }
 
@@ -167,7 +222,10 @@ impl Applications {
         let ports: Ports = self.providers.iter().map(|one| one.port).collect();
         for consumer in &self.consumers {
             consumer.calls.lock().last.clear();
-            eventually("a consumer calls all providers", async || consumer.calls.lock().last == ports).await;
+            eventually("a consumer calls all providers", async || {
+                consumer.calls.lock().last == ports
+            })
+            .await;
         }
     }
 
@@ -176,7 +234,10 @@ impl Applications {
         self.providers.push(Provider::start(to).await);
         self.settle().await;
         let old = self.providers.remove(0);
-        old.sdk.deregister_instance(SERVICE.into(), None, old.instance()).await.expect("deregisters");
+        old.sdk
+            .deregister_instance(SERVICE.into(), None, old.instance())
+            .await
+            .expect("deregisters");
         self.settle().await;
     }
 
@@ -187,28 +248,45 @@ impl Applications {
     }
 }
 
-/// Waits until the source lists so many providers of its own, and two nodes register the others there.
+/// Waits until the source lists so many providers of its own, and two nodes register the others
+/// there.
 async fn follows(cli: &Operator, imported: usize) {
     // The client needs long to connect again.
     until("both sides are equal", 3 * DEADLINE, async || {
         sleep(Duration::from_millis(200)).await;
         let status = cli.status().await;
         let has_all = status["imported"] == imported && status["exported"] == PROVIDERS - imported;
-        (has_all && status["state"] == "following" && status["exporters"][1].is_string()).then_some(())
+        (has_all && status["state"] == "following" && status["exporters"][1].is_string())
+            .then_some(())
     })
     .await;
 }
 
 /// Waits until a registry lists all providers.
 async fn lists_all(registry: &str, apps: &Applications) {
-    let (sdk, ports) = (client(registry).await, apps.providers.iter().map(|one| one.port).collect());
-    subscribe(&sdk, SERVICE).await.wait_for(&ports, DEADLINE).await;
+    let (sdk, ports) = (
+        client(registry).await,
+        apps.providers.iter().map(|one| one.port).collect(),
+    );
+    subscribe(&sdk, SERVICE)
+        .await
+        .wait_for(&ports, DEADLINE)
+        .await;
 }
 
 async fn rehearse(mut source: Source) {
-    let (mut cluster, port) = (Cluster::start_with(PATIENT).await, free_ports(1).expect("a free port")[0]);
-    let (mut line, old) = (link(port, source.port()).await, format!("127.0.0.1:{}", source.port()));
-    let (mut cli, mut apps) = (Operator::new(&cluster.nodes[0], port), Applications::default());
+    let (mut cluster, port) = (
+        Cluster::start_with(PATIENT).await,
+        free_ports(1).expect("a free port")[0],
+    );
+    let (mut line, old) = (
+        link(port, source.port()).await,
+        format!("127.0.0.1:{}", source.port()),
+    );
+    let (mut cli, mut apps) = (
+        Operator::new(&cluster.nodes[0], port),
+        Applications::default(),
+    );
     if matches!(source, Source::Roster(..)) {
         cli.source_login.clear();
     }
@@ -217,9 +295,14 @@ async fn rehearse(mut source: Source) {
     }
     lists_all(&old, &apps).await;
     apps.consumers = vec![Consumer::start(&old).await, Consumer::start(&old).await];
-    cli.ok("migrate start URL --hold 2m", &["imported: 3"]).await;
+    cli.ok("migrate start URL --hold 2m", &["imported: 3"])
+        .await;
     let mirror = cli.status().await["node"].take();
-    let mirror = cluster.nodes.iter().position(|node| mirror == node.address).expect("a node mirrors");
+    let mirror = cluster
+        .nodes
+        .iter()
+        .position(|node| mirror == node.address)
+        .expect("a node mirrors");
     let new = cluster.nodes[(mirror + 1) % 3].address.clone();
     cli.server.clone_from(&new);
     apps.move_provider(&new).await;
@@ -232,7 +315,8 @@ async fn rehearse(mut source: Source) {
     apps.move_provider(&new).await;
     cluster.nodes[mirror].start_again();
     cluster.wait_until_whole().await;
-    cli.status_says(&format!("read by {}", cluster.nodes[mirror].address)).await;
+    cli.status_says(&format!("read by {}", cluster.nodes[mirror].address))
+        .await;
     follows(&cli, 1).await;
     apps.move_consumer(1, &new).await;
 
@@ -275,5 +359,9 @@ async fn applications_move_and_return_without_a_failed_call() {
         rehearse(Source::Roster(Box::new(node), data)).await;
     };
     // Each mostly waits.
-    tokio::join!(Box::pin(scripted("2.5.1")), Box::pin(scripted("3.0.3")), Box::pin(second_roster));
+    tokio::join!(
+        Box::pin(scripted("2.5.1")),
+        Box::pin(scripted("3.0.3")),
+        Box::pin(second_roster)
+    );
 }

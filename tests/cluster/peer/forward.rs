@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use roster_cluster::peer::{FORWARD_DEADLINE, ForwardError};
 use roster_engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation};
 use roster_model::{
-    ClientId, CommittedChange, CommittedValue, Incarnation, Instance, NodeId, RegistryError, ServiceKey,
-    ServiceMetadata,
+    ClientId, CommittedChange, CommittedValue, Incarnation, Instance, NodeId, RegistryError,
+    ServiceKey, ServiceMetadata,
 };
 
 use super::{
@@ -23,8 +23,17 @@ fn client() -> ClientId {
 }
 
 fn register() -> Write {
-    let instance = Instance { ip: "10.0.0.1".into(), port: 80, ..Instance::default() };
-    Write { client: client(), service: service(), what: WriteOperation::RegisterBeating(Box::new(instance)), by: None }
+    let instance = Instance {
+        ip: "10.0.0.1".into(),
+        port: 80,
+        ..Instance::default()
+    };
+    Write {
+        client: client(),
+        service: service(),
+        what: WriteOperation::RegisterBeating(Box::new(instance)),
+        by: None,
+    }
 }
 
 #[tokio::test]
@@ -33,41 +42,95 @@ async fn the_responsible_node_does_the_write_and_answers() {
     let to = two.life().node;
     let forward = |write: Write| {
         let peers = one.peers.clone();
-        async move { peers.forward(to, &write, DEADLINE).await.expect("answered").result.expect("done") }
+        async move {
+            peers
+                .forward(to, &write, DEADLINE)
+                .await
+                .expect("answered")
+                .result
+                .expect("done")
+        }
     };
     assert!(matches!(forward(register()).await, Reply::Done));
-    let beat = Write { client: client(), service: service(), what: WriteOperation::Beat(None), by: None };
-    assert!(matches!(forward(beat).await, Reply::Beat(Beat::Alive { interval: 5_000 })));
+    let beat = Write {
+        client: client(),
+        service: service(),
+        what: WriteOperation::Beat(None),
+        by: None,
+    };
+    assert!(matches!(
+        forward(beat).await,
+        Reply::Beat(Beat::Alive { interval: 5_000 })
+    ));
     let published = |member: &Member| {
-        let found = member.runtime.reader().service(&service()).expect("complete");
+        let found = member
+            .runtime
+            .reader()
+            .service(&service())
+            .expect("complete");
         found.map_or(0, |(_, view)| view.instances)
     };
     assert_eq!((published(&one), published(&two)), (0, 1));
 
-    let deregister = || Write { client: client(), service: service(), what: WriteOperation::Deregister, by: None };
-    assert!(matches!(forward(deregister()).await, Reply::Deregistered(true)));
-    assert!(matches!(forward(deregister()).await, Reply::Deregistered(false)));
+    let deregister = || Write {
+        client: client(),
+        service: service(),
+        what: WriteOperation::Deregister,
+        by: None,
+    };
+    assert!(matches!(
+        forward(deregister()).await,
+        Reply::Deregistered(true)
+    ));
+    assert!(matches!(
+        forward(deregister()).await,
+        Reply::Deregistered(false)
+    ));
     assert_eq!(published(&two), 0);
 }
 
 #[tokio::test]
 async fn the_answer_contains_the_new_publication() {
     let ((listener, address), (other, at_other)) = (bind().await, bind().await);
-    let state = empty_state(client(), Incarnation { node: NodeId(2), since: 3 }, 7);
+    let state = empty_state(
+        client(),
+        Incarnation {
+            node: NodeId(2),
+            since: 3,
+        },
+        7,
+    );
     let mut one = Member::start(MemberSetup::new(1, &[(2, at_other)]), listener);
-    let setup = MemberSetup { state: Some(Arc::new(state.clone())), ..MemberSetup::new(2, &[(1, address)]) };
+    let setup = MemberSetup {
+        state: Some(Arc::new(state.clone())),
+        ..MemberSetup::new(2, &[(1, address)])
+    };
     let _two = Member::start(setup, other);
     one.linked().await;
-    let forwarded = one.peers.forward(NodeId(2), &register(), DEADLINE).await.expect("answered");
+    let forwarded = one
+        .peers
+        .forward(NodeId(2), &register(), DEADLINE)
+        .await
+        .expect("answered");
     assert_eq!(forwarded.state, Some(state));
 }
 
 #[tokio::test]
 async fn an_error_is_the_same_as_on_the_responsible_node() {
     let [one, two] = pair().await;
-    let set = CommittedValue::Service { service: service(), ephemeral: false, metadata: ServiceMetadata::default() };
-    two.runtime.handle(Input::Committed(vec![CommittedChange::Put(set)])).expect("made");
-    let forwarded = one.peers.forward(two.life().node, &register(), DEADLINE).await.expect("answered");
+    let set = CommittedValue::Service {
+        service: service(),
+        ephemeral: false,
+        metadata: ServiceMetadata::default(),
+    };
+    two.runtime
+        .handle(Input::Committed(vec![CommittedChange::Put(set)]))
+        .expect("made");
+    let forwarded = one
+        .peers
+        .forward(two.life().node, &register(), DEADLINE)
+        .await
+        .expect("answered");
     let expected = NodeError::from(RegistryError::IsPersistent(service()));
     assert_eq!(forwarded.result.expect_err("refused"), expected);
     assert!(forwarded.state.is_none());
@@ -79,16 +142,28 @@ async fn a_forwarded_write_has_a_timeout() {
     let mut node = Member::first(&[(2, silent)]).await;
     node.linked().await;
     let deadline = Duration::from_millis(30);
-    let late = node.peers.forward(NodeId(2), &register(), deadline).await.expect_err("late");
+    let late = node
+        .peers
+        .forward(NodeId(2), &register(), deadline)
+        .await
+        .expect_err("late");
     assert_eq!(late, ForwardError::Late(deadline));
 }
 
 #[tokio::test]
 async fn nothing_is_forwarded_to_a_node_without_a_stream() {
     let [mut one, two] = pair().await;
-    let refused = one.peers.forward(NodeId(3), &register(), FORWARD_DEADLINE).await.expect_err("unknown");
+    let refused = one
+        .peers
+        .forward(NodeId(3), &register(), FORWARD_DEADLINE)
+        .await
+        .expect_err("unknown");
     assert_eq!(refused, ForwardError::NotLinked(NodeId(3)));
     one.stop_dialling().await;
-    let refused = one.peers.forward(two.life().node, &register(), FORWARD_DEADLINE).await.expect_err("gone");
+    let refused = one
+        .peers
+        .forward(two.life().node, &register(), FORWARD_DEADLINE)
+        .await
+        .expect_err("gone");
     assert_eq!(refused, ForwardError::NotLinked(NodeId(2)));
 }

@@ -16,7 +16,9 @@ use tonic_prost::ProstCodec;
 
 use super::{
     raw::{self, Identity, SilentMember},
-    support::{DEADLINE, Member, MemberSetup, NOBODY, bind, empty_state, main_address, numbered, pair},
+    support::{
+        DEADLINE, Member, MemberSetup, NOBODY, bind, empty_state, main_address, numbered, pair,
+    },
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,7 +31,10 @@ async fn messages_arrive_in_order_in_both_directions() {
         }
         for number in 0..60 {
             let said = both[to].said().await;
-            assert_eq!(said, (main_address(sender.node.0), sender, numbered(number)));
+            assert_eq!(
+                said,
+                (main_address(sender.node.0), sender, numbered(number))
+            );
         }
     }
 }
@@ -38,11 +43,18 @@ async fn messages_arrive_in_order_in_both_directions() {
 async fn a_very_large_message_arrives() {
     let [one, mut two] = pair().await;
     let state = |number: u32| {
-        let mut state = empty_state(format!("10.0.0.1:{number}#true").as_str().into(), one.life(), number.into());
+        let mut state = empty_state(
+            format!("10.0.0.1:{number}#true").as_str().into(),
+            one.life(),
+            number.into(),
+        );
         state.attributes.agent = "a".repeat(20_000).into();
         Arc::new(state)
     };
-    let sync = Message::Sync { number: 1, states: (0..512).map(state).collect() };
+    let sync = Message::Sync {
+        number: 1,
+        states: (0..512).map(state).collect(),
+    };
     one.peers.deliver(two.life().node, sync.clone());
     assert_eq!(two.said().await.2, sync);
 }
@@ -53,24 +65,40 @@ async fn a_node_reconnects_to_a_member_that_was_down() {
     two.stop_serving().await;
     assert_eq!(one.unlinked().await, main_address(2));
     one.peers.deliver(two.life().node, numbered(1));
-    assert_eq!(one.unlinked().await, main_address(2), "the node connects again");
+    assert_eq!(
+        one.unlinked().await,
+        main_address(2),
+        "the node connects again"
+    );
 
-    let listener = TcpListener::bind(two.address).await.expect("the port is still free");
+    let listener = TcpListener::bind(two.address)
+        .await
+        .expect("the port is still free");
     two.serve(listener);
     assert_eq!(one.linked().await, (main_address(2), two.life()));
     one.peers.deliver(two.life().node, numbered(2));
-    assert_eq!(two.said().await.2, numbered(2), "messages in the meantime are lost");
+    assert_eq!(
+        two.said().await.2,
+        numbered(2),
+        "messages in the meantime are lost"
+    );
 }
 
 #[tokio::test]
 async fn a_refused_connection_is_reported_differently_from_a_missing_answer() {
     let ((listener, _), (silent, at_silent)) = (bind().await, bind().await);
-    let mut node = Member::start(MemberSetup::new(1, &[(2, NOBODY), (3, at_silent)]), listener);
+    let mut node = Member::start(
+        MemberSetup::new(1, &[(2, NOBODY), (3, at_silent)]),
+        listener,
+    );
     let mut vacant = BTreeMap::new();
     while vacant.len() < 2 {
         vacant.extend([node.not_reached().await]);
     }
-    assert_eq!(vacant, BTreeMap::from([(main_address(2), true), (main_address(3), false)]));
+    assert_eq!(
+        vacant,
+        BTreeMap::from([(main_address(2), true), (main_address(3), false)])
+    );
     drop(silent);
 }
 
@@ -86,14 +114,22 @@ async fn a_new_stream_ends_the_old_one() {
     newer.send(encode(&numbered(2))).await.expect("open");
     assert_eq!(node.said().await.2, numbered(2));
     let status = ended.await.expect("no panic").expect_err("ended");
-    assert_eq!((status.code(), status.message()), (Code::Aborted, "the same node has opened a newer stream"));
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::Aborted, "the same node has opened a newer stream")
+    );
 
     let (later, _later) = raw::link(node.address, &Identity::of_run(2, 9)).await;
     later.send(encode(&numbered(3))).await.expect("open");
     assert_eq!(node.said().await.2, numbered(3));
     let (_earlier, refused) = raw::link(node.address, &member).await;
     let status = refused.await.expect("no panic").expect_err("refused");
-    assert!(status.message().contains("is connected already after a later start"), "{status}");
+    assert!(
+        status
+            .message()
+            .contains("is connected already after a later start"),
+        "{status}"
+    );
 }
 
 #[tokio::test]
@@ -104,7 +140,10 @@ async fn a_stopping_node_tells_the_others() {
     node.said().await;
     node.stop_serving().await;
     let status = ended.await.expect("no panic").expect_err("ended");
-    assert_eq!((status.code(), status.message()), (Code::Unavailable, "this node is stopping"));
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::Unavailable, "this node is stopping")
+    );
 }
 
 #[tokio::test]
@@ -114,15 +153,25 @@ async fn the_stream_to_a_member_that_does_not_read_is_closed() {
     assert_eq!(node.linked().await.1.node, NodeId(2));
     node.flood(NodeId(2));
     assert_eq!(node.unlinked().await, main_address(2));
-    assert_eq!(node.linked().await.1.node, NodeId(2), "the node connects again");
+    assert_eq!(
+        node.linked().await.1.node,
+        NodeId(2),
+        "the node connects again"
+    );
 }
 
 #[tokio::test]
 async fn a_known_member_can_have_its_own_route() {
     let there = Identity::new(2);
     let elsewhere = Identity::of_run(2, 9);
-    let (at_first, later) = (SilentMember::start(there).await, SilentMember::start(elsewhere).await);
-    let setup = MemberSetup { by_id: vec![(2, later)], ..MemberSetup::new(1, &[(2, at_first)]) };
+    let (at_first, later) = (
+        SilentMember::start(there).await,
+        SilentMember::start(elsewhere).await,
+    );
+    let setup = MemberSetup {
+        by_id: vec![(2, later)],
+        ..MemberSetup::new(1, &[(2, at_first)])
+    };
     let mut node = Member::start(setup, bind().await.0);
     assert_eq!(node.linked().await.1.since, 1);
     node.flood(NodeId(2));
@@ -134,9 +183,20 @@ async fn invalid_messages_do_not_disturb_a_node() {
     let mut node = Member::first(&[(2, NOBODY)]).await;
     let member = Identity::new(2);
     let (frames, _ended) = raw::link(node.address, &member).await;
-    let short = proto::Digest { number: 1, buckets: vec![0; 11].into() };
-    frames.send(proto::Frame { message: None }).await.expect("open");
-    frames.send(proto::Frame { message: Some(proto::frame::Message::Digest(short)) }).await.expect("open");
+    let short = proto::Digest {
+        number: 1,
+        buckets: vec![0; 11].into(),
+    };
+    frames
+        .send(proto::Frame { message: None })
+        .await
+        .expect("open");
+    frames
+        .send(proto::Frame {
+            message: Some(proto::frame::Message::Digest(short)),
+        })
+        .await
+        .expect("open");
     frames.send(encode(&numbered(1))).await.expect("open");
     assert_eq!(node.said().await.2, numbered(1), "the stream continues");
 

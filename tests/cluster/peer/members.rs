@@ -20,19 +20,34 @@ const QUIET: Duration = Duration::from_millis(300);
 /// Two nodes. The second one connects to the first, which does not know it.
 async fn strangers() -> [Member; 2] {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
-    let setup = MemberSetup { strangers: vec![(2, at_two)], ..MemberSetup::new(1, &[]) };
-    [Member::start(setup, one), Member::start(MemberSetup::new(2, &[(1, at_one)]), two)]
+    let setup = MemberSetup {
+        strangers: vec![(2, at_two)],
+        ..MemberSetup::new(1, &[])
+    };
+    [
+        Member::start(setup, one),
+        Member::start(MemberSetup::new(2, &[(1, at_one)]), two),
+    ]
 }
 
 fn peers(member: &Member) -> Vec<String> {
-    member.runtime.cluster().peers.iter().map(|peer| peer.listed_address.to_string()).collect()
+    member
+        .runtime
+        .cluster()
+        .peers
+        .iter()
+        .map(|peer| peer.listed_address.to_string())
+        .collect()
 }
 
 async fn speak(both: &mut [Member; 2], number: u64) {
     for (from, to) in [(0, 1), (1, 0)] {
         let (sender, receiver) = (both[from].life(), both[to].life().node);
         both[from].peers.deliver(receiver, numbered(number));
-        assert_eq!(both[to].said().await, (main_address(sender.node.0), sender, numbered(number)));
+        assert_eq!(
+            both[to].said().await,
+            (main_address(sender.node.0), sender, numbered(number))
+        );
     }
 }
 
@@ -44,14 +59,28 @@ async fn only_current_members_have_streams() {
         both[0].set_members(&[2]);
         assert_eq!(peers(&both[0]), [main_address(2)], "the node knows");
         assert_eq!(both[0].linked().await, (main_address(2), both[1].life()));
-        assert_eq!(both[1].linked().await, (main_address(1), both[0].life()), "let in");
+        assert_eq!(
+            both[1].linked().await,
+            (main_address(1), both[0].life()),
+            "let in"
+        );
         speak(&mut both, round).await;
 
         both[0].set_members(&[]);
         assert!(peers(&both[0]).is_empty());
-        assert_eq!(both[1].unlinked().await, main_address(1), "the stream of the removed member ends");
-        assert_eq!(both[1].unlinked().await, main_address(1), "a new stream of the removed member is refused");
-        let status = raw::ask(both[0].address, &Identity::new(2)).await.expect_err("refused");
+        assert_eq!(
+            both[1].unlinked().await,
+            main_address(1),
+            "the stream of the removed member ends"
+        );
+        assert_eq!(
+            both[1].unlinked().await,
+            main_address(1),
+            "a new stream of the removed member is refused"
+        );
+        let status = raw::ask(both[0].address, &Identity::new(2))
+            .await
+            .expect_err("refused");
         assert_eq!(status.code(), Code::PermissionDenied);
         both[0].peers.deliver(both[1].life().node, numbered(99));
     }
@@ -62,7 +91,10 @@ async fn only_current_members_have_streams() {
             }
         }
     };
-    assert!(timeout(QUIET, said).await.is_err(), "nothing is sent to a removed member");
+    assert!(
+        timeout(QUIET, said).await.is_err(),
+        "nothing is sent to a removed member"
+    );
 }
 
 #[tokio::test]
@@ -76,7 +108,11 @@ async fn an_incoming_stream_ends_when_its_sender_is_removed() {
     let status = ended.await.expect("no panic").expect_err("ended");
     assert_eq!(status.code(), Code::PermissionDenied, "{status}");
     stays.send(encode(&numbered(2))).await.expect("open");
-    assert_eq!(node.said().await.2, numbered(2), "the stream of the other member continues");
+    assert_eq!(
+        node.said().await.2,
+        numbered(2),
+        "the stream of the other member continues"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,12 +120,21 @@ async fn unchanged_and_invalid_member_lists_have_no_effect() {
     let mut both = pair().await;
     both[0].set_members(&[2]);
     both[0].set_members(&[2, 1, 2]);
-    let illegal = [(main_address(3).into(), Suffrage::Voter), ("nowhere".into(), Suffrage::Voter)];
-    assert_eq!(both[0].peers.set_members(illegal.into()), Err(AddressError("nowhere".into())));
+    let illegal = [
+        (main_address(3).into(), Suffrage::Voter),
+        ("nowhere".into(), Suffrage::Voter),
+    ];
+    assert_eq!(
+        both[0].peers.set_members(illegal.into()),
+        Err(AddressError("nowhere".into()))
+    );
     assert_eq!(peers(&both[0]), [main_address(2)]);
     speak(&mut both, 1).await;
     for member in &mut both {
-        assert!(timeout(QUIET, member.next()).await.is_err(), "no stream ended or started");
+        assert!(
+            timeout(QUIET, member.next()).await.is_err(),
+            "no stream ended or started"
+        );
     }
 }
 
@@ -109,20 +154,31 @@ async fn after_fast_changes_the_last_member_list_counts() {
         let arrives = async {
             loop {
                 both[from].peers.deliver(life.node, numbered(7));
-                if let Ok((.., Message::SyncTaken { number: 7 })) = timeout(QUIET, both[to].said()).await {
+                if let Ok((.., Message::SyncTaken { number: 7 })) =
+                    timeout(QUIET, both[to].said()).await
+                {
                     return;
                 }
             }
         };
-        timeout(super::support::DEADLINE, arrives).await.expect("the stream is open again");
+        timeout(super::support::DEADLINE, arrives)
+            .await
+            .expect("the stream is open again");
     }
 }
 
 #[tokio::test]
 async fn an_added_member_can_have_its_own_route() {
     let elsewhere = Identity::of_run(2, 9);
-    let (at_first, later) = (SilentMember::start(Identity::new(2)).await, SilentMember::start(elsewhere).await);
-    let setup = MemberSetup { strangers: vec![(2, at_first)], by_id: vec![(2, later)], ..MemberSetup::new(1, &[]) };
+    let (at_first, later) = (
+        SilentMember::start(Identity::new(2)).await,
+        SilentMember::start(elsewhere).await,
+    );
+    let setup = MemberSetup {
+        strangers: vec![(2, at_first)],
+        by_id: vec![(2, later)],
+        ..MemberSetup::new(1, &[])
+    };
     let mut node = Member::start(setup, bind().await.0);
     node.set_members(&[2]);
     assert_eq!(node.linked().await.1.since, 1);

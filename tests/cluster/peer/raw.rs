@@ -39,8 +39,16 @@ impl Identity {
 
     /// Another run of that node.
     pub fn of_run(id: u128, since: u64) -> Self {
-        let life = Incarnation { node: NodeId(id), since };
-        Self { life, address: main_address(id), cluster: "test", secret: SECRET }
+        let life = Incarnation {
+            node: NodeId(id),
+            since,
+        };
+        Self {
+            life,
+            address: main_address(id),
+            cluster: "test",
+            secret: SECRET,
+        }
     }
 
     /// The connections of this node. It finds each other node at `target`.
@@ -87,24 +95,36 @@ pub fn request<T>(message: T) -> Request<T> {
 
 /// A channel to a node. It connects with its first call.
 pub fn channel(address: SocketAddr, caller: &Identity) -> Channel {
-    caller.peers(address).channel(&main_address(0)).expect("legal")
+    caller
+        .peers(address)
+        .channel(&main_address(0))
+        .expect("legal")
 }
 
 /// Asks a node whether the caller may open a stream.
 pub async fn ask(address: SocketAddr, caller: &Identity) -> Result<(), Status> {
     let mut client = PeerClient::new(channel(address, caller));
-    client.authorize(request(proto::AuthorizeRequest {})).await.map(|_| ())
+    client
+        .authorize(request(proto::AuthorizeRequest {}))
+        .await
+        .map(|_| ())
 }
 
 /// Opens a stream to a node. Returns its sending half, and how it ends.
 pub async fn link(
     address: SocketAddr,
     caller: &Identity,
-) -> (mpsc::Sender<proto::Frame>, tokio::task::JoinHandle<Result<(), Status>>) {
+) -> (
+    mpsc::Sender<proto::Frame>,
+    tokio::task::JoinHandle<Result<(), Status>>,
+) {
     let (frames, body) = mpsc::channel(16);
     let call = request(ReceiverStream::new(body));
     let mut client = PeerClient::new(channel(address, caller));
-    (frames, tokio::spawn(async move { client.link(call).await.map(|_| ()) }))
+    (
+        frames,
+        tokio::spawn(async move { client.link(call).await.map(|_| ()) }),
+    )
 }
 
 /// A member that lets everybody open a stream, and then neither reads nor answers anything.
@@ -112,16 +132,25 @@ pub struct SilentMember;
 
 #[tonic::async_trait]
 impl Peer for SilentMember {
-    async fn authorize(&self, _: Request<proto::AuthorizeRequest>) -> Result<Response<proto::AuthorizeAnswer>, Status> {
+    async fn authorize(
+        &self,
+        _: Request<proto::AuthorizeRequest>,
+    ) -> Result<Response<proto::AuthorizeAnswer>, Status> {
         Ok(Response::new(proto::AuthorizeAnswer {}))
     }
 
-    async fn link(&self, unread: Request<Streaming<proto::Frame>>) -> Result<Response<proto::LinkEnd>, Status> {
+    async fn link(
+        &self,
+        unread: Request<Streaming<proto::Frame>>,
+    ) -> Result<Response<proto::LinkEnd>, Status> {
         let _unread = unread;
         std::future::pending().await
     }
 
-    async fn forward(&self, _: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
+    async fn forward(
+        &self,
+        _: Request<proto::ForwardRequest>,
+    ) -> Result<Response<proto::ForwardAnswer>, Status> {
         std::future::pending().await
     }
 }
@@ -129,9 +158,14 @@ impl Peer for SilentMember {
 impl SilentMember {
     pub async fn start(identity: Identity) -> SocketAddr {
         let (listener, address) = bind().await;
-        let accepted = TcpIncoming::from(listener).map(|socket| socket.map(|socket| (socket, None)));
+        let accepted =
+            TcpIncoming::from(listener).map(|socket| socket.map(|socket| (socket, None)));
         let authenticated = peer::authenticate(identity.peers(address), accepted);
-        tokio::spawn(Server::builder().add_service(PeerServer::new(Self)).serve_with_incoming(authenticated));
+        tokio::spawn(
+            Server::builder()
+                .add_service(PeerServer::new(Self))
+                .serve_with_incoming(authenticated),
+        );
         address
     }
 }

@@ -18,10 +18,15 @@ pub struct Recording {
 /// Passes connections on to `target`.
 pub fn record(listener: TcpListener, target: SocketAddr) -> Recording {
     let recording = Recording::default();
-    let Recording { to_target, from_target } = recording.clone();
+    let Recording {
+        to_target,
+        from_target,
+    } = recording.clone();
     tokio::spawn(async move {
         while let Ok((caller, _)) = listener.accept().await {
-            let Ok(target) = TcpStream::connect(target).await else { continue };
+            let Ok(target) = TcpStream::connect(target).await else {
+                continue;
+            };
             let ((from_caller, to_caller), (from, to)) = (caller.into_split(), target.into_split());
             tokio::spawn(pass_on(from_caller, to, to_target.clone()));
             tokio::spawn(pass_on(from, to_caller, from_target.clone()));
@@ -30,7 +35,11 @@ pub fn record(listener: TcpListener, target: SocketAddr) -> Recording {
     recording
 }
 
-async fn pass_on(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, record: Arc<Mutex<Vec<u8>>>) {
+async fn pass_on(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    record: Arc<Mutex<Vec<u8>>>,
+) {
     let mut bytes = [0; 8_192];
     while let Ok(count @ 1..) = from.read(&mut bytes).await {
         // Before the bytes arrive, so that a test that has seen their effect finds them.

@@ -18,29 +18,49 @@ async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
     let other_secret = "the secret of the cluster (peer_secret) differs from that of this node";
     let cases = [
         (
-            Identity { cluster: "other", ..member.clone() },
-            (Code::Unavailable, r#"this node is of cluster "test", not of "other""#),
+            Identity {
+                cluster: "other",
+                ..member.clone()
+            },
+            (
+                Code::Unavailable,
+                r#"this node is of cluster "test", not of "other""#,
+            ),
         ),
-        (Identity { secret: "guess", ..member.clone() }, (Code::Unavailable, other_secret)),
-        (Identity { secret: "", ..member.clone() }, (Code::Unavailable, other_secret)),
+        (
+            Identity {
+                secret: "guess",
+                ..member.clone()
+            },
+            (Code::Unavailable, other_secret),
+        ),
+        (
+            Identity {
+                secret: "",
+                ..member.clone()
+            },
+            (Code::Unavailable, other_secret),
+        ),
         (
             Identity::new(1),
             (
                 Code::Unavailable,
-                "00000000000000000000000000000001 is this node's own id: either the node dialled itself, or a data \
-                 directory was copied",
+                "00000000000000000000000000000001 is this node's own id: either the node dialled \
+                 itself, or a data directory was copied",
             ),
         ),
         (
             Identity::new(3),
             (
                 Code::PermissionDenied,
-                "node 00000000000000000000000000000003 at \"n3:8848\" is not a member: neither its address nor its id is \
-                 known here",
+                "node 00000000000000000000000000000003 at \"n3:8848\" is not a member: neither \
+                 its address nor its id is known here",
             ),
         ),
     ];
-    raw::ask(node.address, &member).await.expect("a member is accepted");
+    raw::ask(node.address, &member)
+        .await
+        .expect("a member is accepted");
     for (caller, expected) in cases {
         let status = raw::ask(node.address, &caller).await.expect_err("refused");
         assert_eq!((status.code(), status.message()), expected);
@@ -52,20 +72,38 @@ async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
 
 #[tokio::test]
 async fn a_member_is_recognized_by_its_id_under_another_address() {
-    let elsewhere = Identity { address: "elsewhere:8848".into(), ..Identity::new(2) };
+    let elsewhere = Identity {
+        address: "elsewhere:8848".into(),
+        ..Identity::new(2)
+    };
     let silent = SilentMember::start(elsewhere.clone()).await;
     let mut node = Member::first(&[(2, silent)]).await;
-    assert_eq!(node.linked().await.0, main_address(2), "reported with the configured address");
-    raw::ask(node.address, &elsewhere).await.expect("accepted under another address");
+    assert_eq!(
+        node.linked().await.0,
+        main_address(2),
+        "reported with the configured address"
+    );
+    raw::ask(node.address, &elsewhere)
+        .await
+        .expect("accepted under another address");
 }
 
 #[tokio::test]
 async fn nodes_that_do_not_belong_are_not_called() {
     let member = Identity::new(2);
     let answering = [
-        Identity { cluster: "other", ..member.clone() },
-        Identity { secret: "guess", ..member.clone() },
-        Identity { secret: "", ..member },
+        Identity {
+            cluster: "other",
+            ..member.clone()
+        },
+        Identity {
+            secret: "guess",
+            ..member.clone()
+        },
+        Identity {
+            secret: "",
+            ..member
+        },
         Identity::new(1),
     ];
     for identity in answering {
@@ -81,20 +119,43 @@ async fn nodes_that_do_not_belong_are_not_called() {
 async fn members_with_different_secrets_refuse_each_other() {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let mut one = Member::start(MemberSetup::new(1, &[(2, at_two)]), one);
-    let mut two = Member::start(MemberSetup { secret: "", ..MemberSetup::new(2, &[(1, at_one)]) }, two);
-    assert_eq!((one.unlinked().await, two.unlinked().await), (main_address(2), main_address(1)));
-    assert_eq!((one.unlinked().await, two.unlinked().await), (main_address(2), main_address(1)));
+    let mut two = Member::start(
+        MemberSetup {
+            secret: "",
+            ..MemberSetup::new(2, &[(1, at_one)])
+        },
+        two,
+    );
+    assert_eq!(
+        (one.unlinked().await, two.unlinked().await),
+        (main_address(2), main_address(1))
+    );
+    assert_eq!(
+        (one.unlinked().await, two.unlinked().await),
+        (main_address(2), main_address(1))
+    );
 }
 
 #[tokio::test]
 async fn a_channel_recovers_when_the_other_node_is_back() {
     let [one, mut two] = pair().await;
     let mut client = PeerClient::new(one.peers.channel(&main_address(2)).expect("legal"));
-    client.authorize(raw::request(AuthorizeRequest {})).await.expect("a member");
+    client
+        .authorize(raw::request(AuthorizeRequest {}))
+        .await
+        .expect("a member");
     two.stop_serving().await;
-    let status = client.authorize(raw::request(AuthorizeRequest {})).await.expect_err("gone");
+    let status = client
+        .authorize(raw::request(AuthorizeRequest {}))
+        .await
+        .expect_err("gone");
     assert_eq!(status.code(), Code::Unavailable, "{status}");
-    let listener = TcpListener::bind(two.address).await.expect("the port is still free");
+    let listener = TcpListener::bind(two.address)
+        .await
+        .expect("the port is still free");
     two.serve(listener);
-    client.authorize(raw::request(AuthorizeRequest {})).await.expect("a member again");
+    client
+        .authorize(raw::request(AuthorizeRequest {}))
+        .await
+        .expect("a member again");
 }

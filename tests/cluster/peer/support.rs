@@ -13,8 +13,8 @@ use roster_engine::{
     node::{self, Input, Membership, NodeError, Reply},
 };
 use roster_model::{
-    Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime,
-    Suffrage, Version,
+    Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState,
+    ServiceKey, SteadyTime, Suffrage, Version,
 };
 use roster_runtime::{DataDir, Runtime};
 use roster_wire::peer::Message;
@@ -25,7 +25,8 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// How long anything may take. Most things take milliseconds, but there are pauses between attempts to connect.
+/// How long anything may take. Most things take milliseconds, but there are pauses between attempts
+/// to connect.
 pub const DEADLINE: Duration = Duration::from_secs(20);
 /// An address at which nobody listens, so that only the test connects.
 pub const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -57,8 +58,9 @@ impl Core for RecordingRuntime {
     }
 
     fn steady_time(&self) -> SteadyTime {
-        // These nodes exchange no heartbeats, so each has a steady clock of its own, and a later start puts it far ahead. With a
-        // year more, no forwarded write has expired for its receiver.
+        // These nodes exchange no heartbeats, so each has a steady clock of its own, and a later
+        // start puts it far ahead. With a year more, no forwarded write has expired for its
+        // receiver.
         self.runtime.steady_time(self.runtime.clock().tick()) + 365 * 86_400_000
     }
 }
@@ -90,7 +92,15 @@ pub struct MemberSetup {
 impl MemberSetup {
     pub fn new(id: u128, others: &[(u128, SocketAddr)]) -> Self {
         let (others, strangers, by_id) = (others.to_vec(), Vec::new(), Vec::new());
-        Self { id, secret: SECRET, tls: None, others, strangers, by_id, state: None }
+        Self {
+            id,
+            secret: SECRET,
+            tls: None,
+            others,
+            strangers,
+            by_id,
+            state: None,
+        }
     }
 }
 
@@ -118,10 +128,20 @@ impl Member {
         let membership = Membership::alone(NodeId(setup.id), main_address(setup.id));
         let runtime = Runtime::start(settings, membership, &data).expect("starts");
         let (inputs, seen) = mpsc::channel(1_000);
-        let core = Arc::new(RecordingRuntime { runtime: runtime.clone(), inputs, state: setup.state });
-        let by_address =
-            setup.others.iter().chain(&setup.strangers).map(|(id, at)| (main_address(*id), at.to_string()));
-        let by_id = setup.by_id.iter().map(|(id, at)| (NodeId(*id).to_string(), at.to_string()));
+        let core = Arc::new(RecordingRuntime {
+            runtime: runtime.clone(),
+            inputs,
+            state: setup.state,
+        });
+        let by_address = setup
+            .others
+            .iter()
+            .chain(&setup.strangers)
+            .map(|(id, at)| (main_address(*id), at.to_string()));
+        let by_id = setup
+            .by_id
+            .iter()
+            .map(|(id, at)| (NodeId(*id).to_string(), at.to_string()));
         let routes: BTreeMap<String, String> = by_address.chain(by_id).collect();
         let settings = PeerSettings {
             cluster: "test".into(),
@@ -130,7 +150,11 @@ impl Member {
             unprotected: false,
             previous_secret: None,
             is_tls_optional: false,
-            members: setup.others.iter().map(|(id, _)| main_address(*id).into()).collect(),
+            members: setup
+                .others
+                .iter()
+                .map(|(id, _)| main_address(*id).into())
+                .collect(),
             offset: 1_001,
             routes,
         };
@@ -138,7 +162,15 @@ impl Member {
         let address = listener.local_addr().expect("bound");
         let mut tasks = JoinSet::new();
         tasks.spawn(peers.clone().dial());
-        let mut member = Self { runtime, peers, address, inputs: seen, serving: None, tasks, _data: directory };
+        let mut member = Self {
+            runtime,
+            peers,
+            address,
+            inputs: seen,
+            serving: None,
+            tasks,
+            _data: directory,
+        };
         member.serve(listener);
         member
     }
@@ -148,7 +180,9 @@ impl Member {
         let peers = self.peers.clone();
         let serving = tokio::spawn(async move {
             let stopped = Box::pin(async { drop(stopped.await) });
-            peer::serve(peers, listener, tonic::service::Routes::default(), stopped).await.expect("serves");
+            peer::serve(peers, listener, tonic::service::Routes::default(), stopped)
+                .await
+                .expect("serves");
         });
         self.serving = Some((stop, serving));
     }
@@ -157,7 +191,10 @@ impl Member {
     pub async fn stop_serving(&mut self) {
         let (stop, serving) = self.serving.take().expect("serves");
         stop.send(()).expect("runs");
-        tokio::time::timeout(DEADLINE, serving).await.expect("in time").expect("no panic");
+        tokio::time::timeout(DEADLINE, serving)
+            .await
+            .expect("in time")
+            .expect("no panic");
     }
 
     /// Stops connecting to other members.
@@ -167,14 +204,23 @@ impl Member {
 
     /// Replaces the list of other members.
     pub fn set_members(&self, ids: &[u128]) {
-        let members = ids.iter().map(|id| (main_address(*id).into(), Suffrage::Voter)).collect();
+        let members = ids
+            .iter()
+            .map(|id| (main_address(*id).into(), Suffrage::Voter))
+            .collect();
         self.peers.set_members(members).expect("legal addresses");
     }
 
     /// Sends a member more than its queue and its stream can hold.
     pub fn flood(&self, to: NodeId) {
         for number in 0..2_000 {
-            self.peers.deliver(to, Message::Compared { number, differ: vec![0; 10_000] });
+            self.peers.deliver(
+                to,
+                Message::Compared {
+                    number,
+                    differ: vec![0; 10_000],
+                },
+            );
         }
     }
 
@@ -183,7 +229,10 @@ impl Member {
     }
 
     pub async fn next(&mut self) -> Input {
-        tokio::time::timeout(DEADLINE, self.inputs.recv()).await.expect("in time").expect("the node lives")
+        tokio::time::timeout(DEADLINE, self.inputs.recv())
+            .await
+            .expect("in time")
+            .expect("the node lives")
     }
 
     /// Waits for a stream to another member.
@@ -213,7 +262,12 @@ impl Member {
     /// Waits for the next message of another member.
     pub async fn said(&mut self) -> (String, Incarnation, Message) {
         loop {
-            if let Input::Peer { address, from, message } = self.next().await {
+            if let Input::Peer {
+                address,
+                from,
+                message,
+            } = self.next().await
+            {
                 return (address.into(), from, message);
             }
         }
@@ -240,8 +294,15 @@ pub fn numbered(number: u64) -> Message {
 /// The state of a client that publishes nothing for the service `orders`.
 pub fn empty_state(client: ClientId, owner: Incarnation, time: u64) -> PublicationState {
     PublicationState {
-        id: PublicationId { client, service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")) },
-        version: Version { time: SteadyTime(time), heard: HybridTime(time), node: owner.node },
+        id: PublicationId {
+            client,
+            service: Arc::new(ServiceKey::new("", "", "orders").expect("legal")),
+        },
+        version: Version {
+            time: SteadyTime(time),
+            heard: HybridTime(time),
+            node: owner.node,
+        },
         owner,
         lease: None,
         attributes: Attributes::default(),

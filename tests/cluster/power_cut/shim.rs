@@ -1,7 +1,8 @@
-//! A library that is preloaded into the writer. It records all changes of files below one directory, in order.
+//! A library that is preloaded into the writer. It records all changes of files below one
+//! directory, in order.
 //!
-//! The test builds it with `rustc`, because it replaces functions of the C library. Syncs are recorded but not done.
-//! `sync_file_range` does not count as a sync.
+//! The test builds it with `rustc`, because it replaces functions of the C library. Syncs are
+//! recorded but not done. `sync_file_range` does not count as a sync.
 
 #[macro_use]
 #[path = "../../../src/chaos/shim/real.rs"]
@@ -43,8 +44,15 @@ fn notes() -> MutexGuard<'static, Notes> {
     let notes = NOTES.get_or_init(|| {
         let root = std::env::var("SHIM_ROOT").unwrap_or_else(|_| "\0".into());
         let path = std::env::var("SHIM_TRACE").unwrap_or_else(|_| "/dev/null".into()) + "\0";
-        let out = unsafe { real!(c"open64", Open)(path.as_ptr().cast(), WRITE_ONLY_CREATE_APPEND, 0o600) };
-        Mutex::new(Notes { root, out, open: BTreeMap::new(), opened: 0 })
+        let out = unsafe {
+            real!(c"open64", Open)(path.as_ptr().cast(), WRITE_ONLY_CREATE_APPEND, 0o600)
+        };
+        Mutex::new(Notes {
+            root,
+            out,
+            open: BTreeMap::new(),
+            opened: 0,
+        })
     });
     notes.lock().expect("nothing here panics")
 }
@@ -56,7 +64,8 @@ impl Notes {
         bytes.extend(b.to_le_bytes());
         bytes.extend((data.len() as u32).to_le_bytes());
         bytes.extend(data);
-        let written = unsafe { real!(c"write", Write)(self.out, bytes.as_ptr().cast(), bytes.len()) };
+        let written =
+            unsafe { real!(c"write", Write)(self.out, bytes.as_ptr().cast(), bytes.len()) };
         assert_eq!(written, bytes.len() as isize, "the trace is written");
     }
 
@@ -109,14 +118,23 @@ pub unsafe extern "C" fn close(file: c_int) -> c_int {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> isize {
     let notes = notes();
-    let at = if notes.open.contains_key(&file) { unsafe { lseek64(file, 0, 1) } } else { 0 };
+    let at = if notes.open.contains_key(&file) {
+        unsafe { lseek64(file, 0, 1) }
+    } else {
+        0
+    };
     let written = unsafe { real!(c"write", Write)(file, bytes, length) };
     notes.wrote(file, at, bytes, written);
     written
 }
 
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn pwrite64(file: c_int, bytes: *const c_void, length: usize, at: c_long) -> isize {
+pub unsafe extern "C" fn pwrite64(
+    file: c_int,
+    bytes: *const c_void,
+    length: usize,
+    at: c_long,
+) -> isize {
     let notes = notes();
     type Real = unsafe extern "C" fn(c_int, *const c_void, usize, c_long) -> isize;
     let written = unsafe { real!(c"pwrite64", Real)(file, bytes, length, at) };
@@ -154,7 +172,12 @@ pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
     let notes = notes();
-    let done = unsafe { real!(c"rename", unsafe extern "C" fn(*const c_char, *const c_char) -> c_int)(from, to) };
+    let done = unsafe {
+        real!(
+            c"rename",
+            unsafe extern "C" fn(*const c_char, *const c_char) -> c_int
+        )(from, to)
+    };
     if let (0, Some(from), Some(to)) = (done, notes.path(from), notes.path(to)) {
         notes.note(RENAME, from.len() as u64, 0, (from + &to).as_bytes());
     }

@@ -1,8 +1,9 @@
-//! The writer: a child process that works with a real store. It notes each operation before it starts, and again when it is
-//! acknowledged.
+//! The writer: a child process that works with a real store. It notes each operation before it
+//! starts, and again when it is acknowledged.
 //!
-//! The notes are lines: `op N ...` when operation N starts, `ack N` when it is acknowledged, `state INDEX HASH` for the state
-//! after a log entry, `shown INDEX` for an applied entry that clients could see, and `snapshot INDEX` for a finished snapshot.
+//! The notes are lines: `op N ...` when operation N starts, `ack N` when it is acknowledged,
+//! `state INDEX HASH` for the state after a log entry, `shown INDEX` for an applied entry that
+//! clients could see, and `snapshot INDEX` for a finished snapshot.
 
 use std::{fs::File, io::Write, path::Path, sync::Arc};
 
@@ -20,7 +21,9 @@ use roster_cluster::raft::{
     types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
 };
 use roster_engine::state_machine::State;
-use roster_model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey};
+use roster_model::{
+    Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
+};
 use roster_wire::raft::{decode_command, encode_command};
 use tokio::task::JoinHandle;
 
@@ -31,14 +34,26 @@ const TURNS: u64 = 70;
 
 fn proposal(number: u64, chance: &mut Chance) -> (ProposalId, Proposal) {
     // Some proposals are removed again, and so are some origins.
-    let id = ProposalId { origin: chance.below(40).into(), number, oldest: number.saturating_sub(20) };
+    let id = ProposalId {
+        origin: chance.below(40).into(),
+        number,
+        oldest: number.saturating_sub(20),
+    };
     let text = |length: u64| Some("x".repeat(usize::try_from(length).expect("short")).into());
     let proposal = match chance.below(8) {
         0 => {
             let description = text(chance.below(20_000));
-            let name = Namespace { id: format!("n{}", chance.below(4)).into(), name: "long".into(), description };
+            let name = Namespace {
+                id: format!("n{}", chance.below(4)).into(),
+                name: "long".into(),
+                description,
+            };
             let make = NamespaceOperation::Create(name.clone());
-            Proposal::Namespace(if chance.percent(50) { make } else { NamespaceOperation::Update(name) })
+            Proposal::Namespace(if chance.percent(50) {
+                make
+            } else {
+                NamespaceOperation::Update(name)
+            })
         }
         _ => Proposal::Instance(PersistentOperation::Register {
             service: ServiceKey::new("", "", &format!("s{}", chance.below(20))).expect("legal"),
@@ -79,20 +94,29 @@ struct Progress {
 }
 
 fn note(notes: &Mutex<File>, line: &str) {
-    notes.lock().write_all(format!("{line}\n").as_bytes()).expect("is noted");
+    notes
+        .lock()
+        .write_all(format!("{line}\n").as_bytes())
+        .expect("is noted");
 }
 
 impl Writer {
     fn begin(&mut self, what: &str) -> u64 {
         self.progress.operations += 1;
-        note(&self.notes, &format!("op {} {what}", self.progress.operations));
+        note(
+            &self.notes,
+            &format!("op {} {what}", self.progress.operations),
+        );
         self.progress.operations
     }
 
     async fn vote(&mut self) {
         self.progress.term += 1;
         let number = self.begin(&format!("vote {}", self.progress.term));
-        let vote = Vote { leader_id: LeaderId::new(self.progress.term, 1), committed: self.chance.percent(50) };
+        let vote = Vote {
+            leader_id: LeaderId::new(self.progress.term, 1),
+            committed: self.chance.percent(50),
+        };
         self.log.save_vote(&vote).await.expect("votes");
         note(&self.notes, &format!("ack {number}"));
     }
@@ -102,14 +126,26 @@ impl Writer {
             let (id, proposal) = proposal(index, chance);
             let blank = chance.percent(5);
             let command = RaftCommand(encode_command(&id, &proposal));
-            let payload = if blank { EntryPayload::Blank } else { EntryPayload::Normal(command) };
-            Entry { log_id: log_id(term, index), payload }
+            let payload = if blank {
+                EntryPayload::Blank
+            } else {
+                EntryPayload::Normal(command)
+            };
+            Entry {
+                log_id: log_id(term, index),
+                payload,
+            }
         };
         let (first, term) = (self.progress.next, self.progress.term);
-        let entries: Vec<Entry> = (first..first + count).map(|index| entry(index, &mut self.chance, term)).collect();
+        let entries: Vec<Entry> = (first..first + count)
+            .map(|index| entry(index, &mut self.chance, term))
+            .collect();
         let number = self.begin(&format!("append {first} {count} {term}"));
         let (told, hears) = TypeConfig::oneshot();
-        self.log.append(entries, IOFlushed::signal(told)).await.expect("appends");
+        self.log
+            .append(entries, IOFlushed::signal(told))
+            .await
+            .expect("appends");
         self.progress.next += count;
         let notes = self.notes.clone();
         self.under_way.push(tokio::spawn(async move {
@@ -124,21 +160,42 @@ impl Writer {
         if last < first {
             return;
         }
-        let entries = self.log.try_get_log_entries(first..=last).await.expect("reads");
-        assert_eq!(entries.len() as u64, last + 1 - first, "the appended entries");
+        let entries = self
+            .log
+            .try_get_log_entries(first..=last)
+            .await
+            .expect("reads");
+        assert_eq!(
+            entries.len() as u64,
+            last + 1 - first,
+            "the appended entries"
+        );
         for entry in &entries {
             if let EntryPayload::Normal(command) = &entry.payload {
                 let (id, proposal) = decode_command(&command.0).expect("is legal");
                 self.progress.state.apply(&id, proposal);
             }
-            note(&self.notes, &format!("state {} {}", entry.log_id.index, self.progress.state.hash()));
+            note(
+                &self.notes,
+                &format!(
+                    "state {} {}",
+                    entry.log_id.index,
+                    self.progress.state.hash()
+                ),
+            );
         }
         self.progress.applied = entries.last().map(|entry| entry.log_id);
-        self.log.save_committed(self.progress.applied).await.expect("is kept");
+        self.log
+            .save_committed(self.progress.applied)
+            .await
+            .expect("is kept");
         let entries = tokio_stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
         self.machine.apply(entries).await.expect("applies");
         note(&self.notes, &format!("shown {last}"));
-        assert_eq!(self.store.shared().current().state.hash(), self.progress.state.hash());
+        assert_eq!(
+            self.store.shared().current().state.hash(),
+            self.progress.state.hash()
+        );
     }
 
     async fn cut(&mut self) {
@@ -149,7 +206,13 @@ impl Writer {
         }
         let end = self.chance.within(end, end + count - 1);
         let kept = match end.checked_sub(1) {
-            Some(last) => self.log.try_get_log_entries(last..=last).await.expect("reads").first().map(|e| e.log_id),
+            Some(last) => self
+                .log
+                .try_get_log_entries(last..=last)
+                .await
+                .expect("reads")
+                .first()
+                .map(|e| e.log_id),
             None => None,
         };
         // openraft never truncates purged entries.
@@ -164,16 +227,27 @@ impl Writer {
     }
 
     async fn snapshot(&mut self) {
-        let Some(applied) = self.progress.applied.filter(|applied| self.progress.snapshot != Some(applied.index))
+        let Some(applied) = self
+            .progress
+            .applied
+            .filter(|applied| self.progress.snapshot != Some(applied.index))
         else {
             return;
         };
-        let mut builder = self.machine.try_create_snapshot_builder(true).await.expect("builds");
+        let mut builder = self
+            .machine
+            .try_create_snapshot_builder(true)
+            .await
+            .expect("builds");
         builder.build_snapshot().await.expect("is written");
         note(&self.notes, &format!("snapshot {}", applied.index));
         self.progress.snapshot = Some(applied.index);
         let upto = applied.index.saturating_sub(self.chance.below(30));
-        let found = self.log.try_get_log_entries(upto..=upto).await.expect("reads");
+        let found = self
+            .log
+            .try_get_log_entries(upto..=upto)
+            .await
+            .expect("reads");
         if let Some(entry) = found.first() {
             self.begin(&format!("purge {upto} {}", entry.log_id.leader_id.term));
             self.log.purge(entry.log_id).await.expect("purges");
@@ -182,20 +256,41 @@ impl Writer {
 
     /// Installs a snapshot that is ahead of the log, as a leader would send it.
     async fn install(&mut self) {
-        let (last, mut state) = (log_id(self.progress.term, self.progress.next + 50), State::default());
+        let (last, mut state) = (
+            log_id(self.progress.term, self.progress.next + 50),
+            State::default(),
+        );
         for number in 0..300 {
             let (id, proposal) = proposal(self.progress.next + number, &mut self.chance);
             state.apply(&id, proposal);
         }
-        let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
+        let meta = SnapshotMeta {
+            last_log_id: Some(last),
+            ..SnapshotMeta::default()
+        };
         let mut bytes = Vec::new();
         encode_snapshot(&mut bytes, &state, &meta).expect("writes");
         let mut receiving = self.store.snapshots().receive().expect("begins");
-        bytes.chunks(10_000).for_each(|chunk| receiving.write(chunk).expect("takes"));
-        note(&self.notes, &format!("state {} {}", last.index, state.hash()));
-        self.machine.install_snapshot(&meta, receiving.finish().expect("is complete")).await.expect("installs");
-        note(&self.notes, &format!("shown {}\nsnapshot {}", last.index, last.index));
-        (self.progress.state, self.progress.applied, self.progress.snapshot) = (state, Some(last), Some(last.index));
+        bytes
+            .chunks(10_000)
+            .for_each(|chunk| receiving.write(chunk).expect("takes"));
+        note(
+            &self.notes,
+            &format!("state {} {}", last.index, state.hash()),
+        );
+        self.machine
+            .install_snapshot(&meta, receiving.finish().expect("is complete"))
+            .await
+            .expect("installs");
+        note(
+            &self.notes,
+            &format!("shown {}\nsnapshot {}", last.index, last.index),
+        );
+        (
+            self.progress.state,
+            self.progress.applied,
+            self.progress.snapshot,
+        ) = (state, Some(last), Some(last.index));
         self.begin(&format!("purge {} {}", last.index, last.leader_id.term));
         self.log.purge(last).await.expect("purges");
         self.progress.next = last.index + 1;
@@ -208,7 +303,10 @@ impl Writer {
             2 => self.snapshot().await,
             3 => {
                 let name = format!("note{}", self.chance.below(3));
-                self.store.put_value(&name, Bytes::from(vec![1; 9_000])).await.expect("is kept");
+                self.store
+                    .put_value(&name, Bytes::from(vec![1; 9_000]))
+                    .await
+                    .expect("is kept");
             }
             4..7 if self.progress.next > 0 => self.apply(self.progress.next - 1).await,
             _ => {
@@ -231,15 +329,32 @@ impl Writer {
 
 /// Works with a store below `root`.
 pub async fn work(root: &Path, seed: u64) {
-    let notes = Arc::new(Mutex::new(File::create(root.join("notes")).expect("is made")));
+    let notes = Arc::new(Mutex::new(
+        File::create(root.join("notes")).expect("is made"),
+    ));
     let (mut progress, mut chance) = (Progress::default(), Chance::new(seed, 0));
     for life in 0..LIVES {
         let store = Store::open(&root.join("raft"), &KeyRing::default()).expect("opens");
         let (log, machine) = (store.log(), store.state_machine(Arc::new(drop)));
-        let seen = (store.shared().current().meta.last_log_id, store.shared().current().state.hash());
-        assert_eq!(seen, (progress.applied, progress.state.hash()), "the store opens without a power cut");
+        let seen = (
+            store.shared().current().meta.last_log_id,
+            store.shared().current().state.hash(),
+        );
+        assert_eq!(
+            seen,
+            (progress.applied, progress.state.hash()),
+            "the store opens without a power cut"
+        );
         let (chance, notes) = (Chance::new(chance.next(), 0), notes.clone());
-        let mut writer = Writer { chance, notes, log, machine, store, under_way: Vec::new(), progress };
+        let mut writer = Writer {
+            chance,
+            notes,
+            log,
+            machine,
+            store,
+            under_way: Vec::new(),
+            progress,
+        };
         if life == 0 {
             writer.vote().await;
         }

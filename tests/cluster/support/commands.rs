@@ -10,25 +10,37 @@ use super::{DEADLINE, Node, roster, until};
 pub fn run_command(command: &mut Command) -> Result<String, String> {
     let output = command.output().expect("runs");
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(printed) } else { Err(printed) }
+    if output.status.success() {
+        Ok(printed)
+    } else {
+        Err(printed)
+    }
 }
 
 /// The exit code and the findings of the command.
 pub async fn doctor(node: &Node) -> (Option<i32>, Value) {
     let mut command = roster();
     command.args(["doctor", "--json", "--server", &node.address]);
-    let output = tokio::task::spawn_blocking(move || command.output()).await.expect("runs").expect("starts");
+    let output = tokio::task::spawn_blocking(move || command.output())
+        .await
+        .expect("runs")
+        .expect("starts");
     let answer = serde_json::from_slice::<Value>(&output.stdout);
-    let mut answer = answer.unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
+    let mut answer =
+        answer.unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
     (output.status.code(), answer["findings"].take())
 }
 
 /// Waits until `roster doctor` names a finding of this kind first, and returns it as JSON text.
 pub async fn first_finding(node: &Node, kind: &str) -> String {
-    until(&format!("doctor names {kind} first"), DEADLINE, async || {
-        let answer = node.get("/roster/v1/doctor").await?;
-        let first = &answer["findings"][0];
-        (first["kind"] == kind).then(|| first.to_string())
-    })
+    until(
+        &format!("doctor names {kind} first"),
+        DEADLINE,
+        async || {
+            let answer = node.get("/roster/v1/doctor").await?;
+            let first = &answer["findings"][0];
+            (first["kind"] == kind).then(|| first.to_string())
+        },
+    )
     .await
 }

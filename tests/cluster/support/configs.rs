@@ -4,12 +4,16 @@ use super::{DEADLINE, Node, call_within, eventually};
 
 /// Random letters and digits, which compress only by a quarter.
 pub fn random_text(bytes: usize) -> String {
-    std::iter::repeat_with(fastrand::alphanumeric).take(bytes).collect()
+    std::iter::repeat_with(fastrand::alphanumeric)
+        .take(bytes)
+        .collect()
 }
 
 async fn request(node: &Node, method: &str, name: &str, body: &str) -> (u16, String) {
     let target = format!("/nacos/v1/cs/configs?group=g&dataId={name}");
-    call_within(DEADLINE, &node.address, method, &target, body).await.unwrap_or_else(|error| (0, error.to_string()))
+    call_within(DEADLINE, &node.address, method, &target, body)
+        .await
+        .unwrap_or_else(|error| (0, error.to_string()))
 }
 
 /// Publishes a config once. Returns the status, which is 0 without a response, and the body.
@@ -19,7 +23,10 @@ pub async fn publish(node: &Node, name: &str, content: &str) -> (u16, String) {
 
 /// Publishes a config, again until that is acknowledged.
 pub async fn publish_patiently(node: &Node, name: &str, content: &str) {
-    eventually(&format!("{} takes {name}", node.address), async || publish(node, name, content).await.0 == 200).await;
+    eventually(&format!("{} takes {name}", node.address), async || {
+        publish(node, name, content).await.0 == 200
+    })
+    .await;
 }
 
 /// Reads a config. Returns the status, which is 0 without a response, and the body.
@@ -29,6 +36,8 @@ pub async fn config(node: &Node, name: &str) -> (u16, String) {
 
 /// Waits until a node answers with this content.
 pub async fn has_config(node: &Node, name: &str, content: &str) {
-    eventually(&format!("{} has {name}", node.address), async || config(node, name).await == (200, content.to_owned()))
-        .await;
+    eventually(&format!("{} has {name}", node.address), async || {
+        config(node, name).await == (200, content.to_owned())
+    })
+    .await;
 }

@@ -1,4 +1,5 @@
-//! HTTP requests. Each has its own connection, so that a killed node does not disturb later requests.
+//! HTTP requests. Each has its own connection, so that a killed node does not disturb later
+//! requests.
 
 use std::time::Duration;
 
@@ -11,7 +12,12 @@ use super::Ports;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Sends a request and returns the status and body. Fails if there is no response within 5 s.
-pub async fn call(address: &str, method: &str, target: &str, body: &str) -> reqwest::Result<(u16, String)> {
+pub async fn call(
+    address: &str,
+    method: &str,
+    target: &str,
+    body: &str,
+) -> reqwest::Result<(u16, String)> {
     call_within(PATIENCE, address, method, target, body).await
 }
 
@@ -23,10 +29,21 @@ pub async fn call_within(
     target: &str,
     body: &str,
 ) -> reqwest::Result<(u16, String)> {
-    let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
+    let kind = if body.starts_with('{') {
+        "application/json"
+    } else {
+        "application/x-www-form-urlencoded"
+    };
     let client = plaintext_client_builder().timeout(within).build()?;
-    let request = client.request(method.parse().expect("a method"), format!("http://{address}{target}"));
-    let response = request.header("content-type", kind).body(body.to_owned()).send().await?;
+    let request = client.request(
+        method.parse().expect("a method"),
+        format!("http://{address}{target}"),
+    );
+    let response = request
+        .header("content-type", kind)
+        .body(body.to_owned())
+        .send()
+        .await?;
     Ok((response.status().as_u16(), response.text().await?))
 }
 
@@ -34,7 +51,9 @@ pub async fn call_within(
 pub fn metric(page: &str, name: &str, label: &str) -> f64 {
     let lines = page.lines().filter_map(|line| line.strip_prefix(name));
     let of_it = lines.filter(|rest| rest.starts_with(['{', ' ']) && rest.contains(label));
-    of_it.filter_map(|rest| rest.rsplit_once(' ')?.1.parse::<f64>().ok()).sum()
+    of_it
+        .filter_map(|rest| rest.rsplit_once(' ')?.1.parse::<f64>().ok())
+        .sum()
 }
 
 /// The ports of all instances in a response, at any depth.
@@ -42,7 +61,10 @@ pub fn shown(answer: &Value) -> Ports {
     match answer {
         Value::Array(all) => all.iter().flat_map(shown).collect(),
         Value::Object(fields) => {
-            let own = fields.get("port").and_then(Value::as_u64).and_then(|port| port.try_into().ok());
+            let own = fields
+                .get("port")
+                .and_then(Value::as_u64)
+                .and_then(|port| port.try_into().ok());
             fields.values().flat_map(shown).chain(own).collect()
         }
         _ => Ports::new(),

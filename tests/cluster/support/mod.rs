@@ -20,12 +20,16 @@ pub use commands::{doctor, first_finding, run_command};
 pub use configs::{config, has_config, publish, publish_patiently, random_text};
 pub use http::{call, call_within, metric, shown};
 pub use nodes::{Cluster, Launch, Node, PATIENT};
-pub use persistent::{WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters};
+pub use persistent::{
+    WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters,
+};
 pub use poller::Poller;
 pub use raw::RawClient;
 pub use roster_command::roster;
 pub use running_node::{RunningNode, send_lines};
-pub use sdk::{Listener, client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all};
+pub use sdk::{
+    Listener, client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all,
+};
 use serde_json::Value;
 pub use service_watch::Watch;
 use tokio::{
@@ -75,7 +79,11 @@ pub async fn all_show(nodes: &[&Node], service: &str, ports: &Ports, within: Dur
                 break;
             }
             last = now.or(last);
-            assert!(Instant::now() < end, "{} shows {last:?} of {service}, not {ports:?}", node.address);
+            assert!(
+                Instant::now() < end,
+                "{} shows {last:?} of {service}, not {ports:?}",
+                node.address
+            );
             sleep(POLL_PAUSE).await;
         }
     }

@@ -1,4 +1,5 @@
-//! Nodes as processes, and clusters of three. Nodes are killed when dropped. If the test fails, they print the end of their logs.
+//! Nodes as processes, and clusters of three. Nodes are killed when dropped. If the test fails,
+//! they print the end of their logs.
 
 use std::{
     fs::{self},
@@ -48,17 +49,33 @@ pub struct Node {
 impl Node {
     pub fn start(launch: Launch) -> Self {
         let (page, root) = (launch.data.with_extension("page"), launch.data.join("raft"));
-        let shim = launch.preloaded.as_ref().map(|library| Shim::new(library, page, root).expect("a page"));
+        let shim = launch
+            .preloaded
+            .as_ref()
+            .map(|library| Shim::new(library, page, root).expect("a page"));
         let child = spawn(&launch, shim.as_ref());
-        Self { address: format!("127.0.0.1:{}", launch.port), launch, shim, child }
+        Self {
+            address: format!("127.0.0.1:{}", launch.port),
+            launch,
+            shim,
+            child,
+        }
     }
 
-    /// Starts a node with its data in `data`. It joins the cluster of these members, or bootstraps one alone.
+    /// Starts a node with its data in `data`. It joins the cluster of these members, or bootstraps
+    /// one alone.
     pub fn start_in(data: PathBuf, members: Option<&str>) -> Self {
         let port = free_ports(1).expect("a free port")[0];
         let address = format!("127.0.0.1:{port}");
-        let more = members.into_iter().flat_map(|members| ["--join", members, "--advertise", &address]);
-        Self::start(Launch { port, data, more: more.map(str::to_owned).collect(), ..Launch::default() })
+        let more = members
+            .into_iter()
+            .flat_map(|members| ["--join", members, "--advertise", &address]);
+        Self::start(Launch {
+            port,
+            data,
+            more: more.map(str::to_owned).collect(),
+            ..Launch::default()
+        })
     }
 
     /// Starts the process again with the same settings and data.
@@ -92,7 +109,9 @@ impl Node {
 
     /// Sends a request that must be answered. Returns the status and the body.
     pub async fn call(&self, method: &str, target: &str, body: &str) -> (u16, String) {
-        call(&self.address, method, target, body).await.expect("answered")
+        call(&self.address, method, target, body)
+            .await
+            .expect("answered")
     }
 
     /// Sends a request that must succeed. Returns the body.
@@ -104,7 +123,9 @@ impl Node {
 
     /// Connects a gRPC client with the name and version of an SDK.
     pub async fn connect(&self, agent: &str) -> RawClient {
-        RawClient::connect(self.launch.port, agent).await.expect("connects")
+        RawClient::connect(self.launch.port, agent)
+            .await
+            .expect("connects")
     }
 
     pub async fn get(&self, target: &str) -> Option<Value> {
@@ -127,11 +148,16 @@ impl Node {
     }
 
     pub async fn is_ready(&self) -> bool {
-        self.get("/nacos/v3/admin/core/state/readiness").await.is_some()
+        self.get("/nacos/v3/admin/core/state/readiness")
+            .await
+            .is_some()
     }
 
     pub async fn wait_until_ready(&self) {
-        eventually(&format!("{} is ready", self.address), async || self.is_ready().await).await;
+        eventually(&format!("{} is ready", self.address), async || {
+            self.is_ready().await
+        })
+        .await;
     }
 
     /// The ports of the instances of a service. `None` if the node does not answer.
@@ -141,7 +167,9 @@ impl Node {
 
     /// All instances of a service, sorted by address.
     pub async fn hosts(&self, service: &str) -> Option<Value> {
-        let mut view = self.get(&format!("/roster/v1/instances?service={service}")).await?;
+        let mut view = self
+            .get(&format!("/roster/v1/instances?service={service}"))
+            .await?;
         let hosts = view["hosts"].as_array_mut()?;
         hosts.sort_by_key(|host| (host["ip"].to_string(), host["port"].as_u64()));
         Some(Value::Array(std::mem::take(hosts)))
@@ -149,7 +177,11 @@ impl Node {
 
     /// Starts a fault of the disk or the clock.
     pub fn start_fault(&self, wrong: ShimFault) {
-        self.shim.as_ref().expect("a preloaded library").set(wrong).expect("writes");
+        self.shim
+            .as_ref()
+            .expect("a preloaded library")
+            .set(wrong)
+            .expect("writes");
     }
 
     pub fn log(&self) -> String {
@@ -162,9 +194,13 @@ fn log_file(data: &Path) -> PathBuf {
 }
 
 fn spawn(launch: &Launch, shim: Option<&Shim>) -> ChildProcess {
-    let mut launcher =
-        NodeLauncher::new(roster(), launch.port, &launch.data).log_to(&log_file(&launch.data)).expect("a file");
-    launcher.command.args(["--peers", &launch.peers]).args(&launch.more);
+    let mut launcher = NodeLauncher::new(roster(), launch.port, &launch.data)
+        .log_to(&log_file(&launch.data))
+        .expect("a file");
+    launcher
+        .command
+        .args(["--peers", &launch.peers])
+        .args(&launch.more);
     if let Some(shim) = shim {
         shim.preload_into(&mut launcher.command);
     }
@@ -177,7 +213,9 @@ impl Drop for Node {
             let log = self.log();
             let from = log.lines().count().saturating_sub(SHOWN_LINES);
             eprintln!("-- log of {}:", self.address);
-            log.lines().skip(from).for_each(|line| eprintln!("   {line}"));
+            log.lines()
+                .skip(from)
+                .for_each(|line| eprintln!("   {line}"));
         }
     }
 }
@@ -214,12 +252,18 @@ impl Cluster {
     pub fn launch_with(more: &[&[&str]; 3], preloaded: Option<&Path>) -> Self {
         let data = tempfile::tempdir().expect("a directory");
         let ports = free_ports(3).expect("free ports");
-        let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let addresses: Vec<String> = ports
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}"))
+            .collect();
         let launch = |number: usize| Launch {
             port: ports[number],
             peers: addresses.join(","),
             data: data.path().join(format!("node{number}")),
-            more: more[number].iter().map(|argument| (*argument).to_owned()).collect(),
+            more: more[number]
+                .iter()
+                .map(|argument| (*argument).to_owned())
+                .collect(),
             preloaded: preloaded.map(Path::to_owned),
         };
         let nodes = (0..3).map(|number| Node::start(launch(number))).collect();
@@ -228,15 +272,22 @@ impl Cluster {
 
     /// Three nodes that reach each other only over links that can be cut.
     pub async fn start_linked() -> (Self, Arc<ProxyLinks>) {
-        let (data, links) = (tempfile::tempdir().expect("a directory"), ProxyLinks::new(3));
+        let (data, links) = (
+            tempfile::tempdir().expect("a directory"),
+            ProxyLinks::new(3),
+        );
         let ports = free_ports(3).expect("free ports");
-        let known: Vec<String> =
-            (0..3).map(|number| format!("{}:{}", ProxyLinks::host(number), ports[number])).collect();
+        let known: Vec<String> = (0..3)
+            .map(|number| format!("{}:{}", ProxyLinks::host(number), ports[number]))
+            .collect();
         let mut nodes = Vec::new();
         for (number, port) in ports.into_iter().enumerate() {
             let peer_port = port + PEER_OFFSET;
             let real = SocketAddr::from((Ipv4Addr::LOCALHOST, peer_port));
-            links.serve(number, peer_port, real).await.expect("listens between the nodes");
+            links
+                .serve(number, peer_port, real)
+                .await
+                .expect("listens between the nodes");
             let node = Node::start(Launch {
                 port,
                 peers: known.join(","),
@@ -256,7 +307,10 @@ impl Cluster {
         let end = Instant::now() + DEADLINE;
         while !self.is_whole().await {
             if self.nodes.iter_mut().any(|node| node.has_ended().is_some()) {
-                let taken = self.nodes.iter().any(|node| node.log().contains("cannot listen on"));
+                let taken = self
+                    .nodes
+                    .iter()
+                    .any(|node| node.log().contains("cannot listen on"));
                 assert!(taken, "a node ended: {}", self.nodes[0].log());
                 return None;
             }
@@ -268,10 +322,13 @@ impl Cluster {
     /// Whether all nodes are ready and connected to each other.
     pub async fn is_whole(&self) -> bool {
         for node in &self.nodes {
-            let Some(cluster) = node.cluster().await else { return false };
+            let Some(cluster) = node.cluster().await else {
+                return false;
+            };
             let members = cluster["members"].as_array().expect("members");
-            let is_there =
-                |member: &Value| member["linked"] == true && member["state"] == "up" && member["phase"] == "serving";
+            let is_there = |member: &Value| {
+                member["linked"] == true && member["state"] == "up" && member["phase"] == "serving"
+            };
             if !members.iter().all(is_there) || !node.is_ready().await {
                 return false;
             }
@@ -289,7 +346,11 @@ impl Cluster {
 
     /// The addresses of all nodes, separated by commas.
     pub fn addresses(&self) -> String {
-        let addresses: Vec<&str> = self.nodes.iter().map(|node| node.address.as_str()).collect();
+        let addresses: Vec<&str> = self
+            .nodes
+            .iter()
+            .map(|node| node.address.as_str())
+            .collect();
         addresses.join(",")
     }
 }

@@ -23,8 +23,16 @@ pub struct Gap {
 
 impl fmt::Display for Gap {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Gap { node, missing, since, lasted } = self;
-        write!(out, "{node} did not show {missing:?} from {since:.1?} on for {lasted:.1?}")
+        let Gap {
+            node,
+            missing,
+            since,
+            lasted,
+        } = self;
+        write!(
+            out,
+            "{node} did not show {missing:?} from {since:.1?} on for {lasted:.1?}"
+        )
     }
 }
 
@@ -42,9 +50,19 @@ impl Poller {
         let mut tasks = JoinSet::new();
         for node in &cluster.nodes {
             let target = format!("/roster/v1/instances?service={service}");
-            tasks.spawn(poll(node.address.clone(), target, expected.clone(), Arc::clone(&gaps), Arc::clone(&queries)));
+            tasks.spawn(poll(
+                node.address.clone(),
+                target,
+                expected.clone(),
+                Arc::clone(&gaps),
+                Arc::clone(&queries),
+            ));
         }
-        Self { gaps, queries, _tasks: tasks }
+        Self {
+            gaps,
+            queries,
+            _tasks: tasks,
+        }
     }
 
     pub fn gaps(&self) -> Vec<Gap> {
@@ -54,12 +72,22 @@ impl Poller {
     /// Panics if an instance was ever missing.
     pub fn never_lost(&self) {
         let gaps = self.gaps();
-        assert!(gaps.is_empty(), "missing: {:?}", gaps.iter().map(ToString::to_string).collect::<Vec<_>>());
+        assert!(
+            gaps.is_empty(),
+            "missing: {:?}",
+            gaps.iter().map(ToString::to_string).collect::<Vec<_>>()
+        );
         assert!(*self.queries.lock() > 20, "there were enough queries");
     }
 }
 
-async fn poll(node: String, target: String, expected: Ports, gaps: Arc<Mutex<Vec<Gap>>>, queries: Arc<Mutex<usize>>) {
+async fn poll(
+    node: String,
+    target: String,
+    expected: Ports,
+    gaps: Arc<Mutex<Vec<Gap>>>,
+    queries: Arc<Mutex<usize>>,
+) {
     // What the last response lacked.
     let (began, mut before) = (Instant::now(), Ports::new());
     loop {
@@ -67,11 +95,20 @@ async fn poll(node: String, target: String, expected: Ports, gaps: Arc<Mutex<Vec
             *queries.lock() += 1;
             let missing = &expected - &shown(&serde_json::from_str(&body).expect("JSON"));
             let (mut gaps, now) = (gaps.lock(), began.elapsed());
-            if let Some(open) = gaps.iter_mut().rfind(|gap| gap.node == node).filter(|_| !before.is_empty()) {
+            if let Some(open) = gaps
+                .iter_mut()
+                .rfind(|gap| gap.node == node)
+                .filter(|_| !before.is_empty())
+            {
                 open.lasted = now - open.since;
             }
             if missing != before && !missing.is_empty() {
-                gaps.push(Gap { node: node.clone(), missing: missing.clone(), since: now, lasted: Duration::ZERO });
+                gaps.push(Gap {
+                    node: node.clone(),
+                    missing: missing.clone(),
+                    since: now,
+                    lasted: Duration::ZERO,
+                });
             }
             before = missing;
         }

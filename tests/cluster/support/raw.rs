@@ -31,8 +31,14 @@ impl RawClient {
     /// Connects to the node with this main port. `agent` is the name and version of an SDK.
     pub async fn connect(main_port: u16, agent: &str) -> Result<Self, NacosClientError> {
         let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", main_port + 1_000));
-        let endpoint = endpoint.expect("an address").connect_timeout(DEADLINE).timeout(DEADLINE);
-        let channel = endpoint.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let endpoint = endpoint
+            .expect("an address")
+            .connect_timeout(DEADLINE)
+            .timeout(DEADLINE);
+        let channel = endpoint
+            .connect()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         let calls = RequestClient::new(channel.clone());
         let pushed = Arc::new(Mutex::new(Vec::new()));
         let redirected = Arc::new(AtomicBool::new(false));
@@ -41,25 +47,49 @@ impl RawClient {
             let redirected = Arc::clone(&redirected);
             move |request: ServerRequest| match request.kind {
                 "NotifySubscriberRequest" => {
-                    pushed.lock().push(shown(&serde_json::from_slice(&request.body).expect("JSON")));
+                    pushed
+                        .lock()
+                        .push(shown(&serde_json::from_slice(&request.body).expect("JSON")));
                 }
                 "ConnectResetRequest" => redirected.store(true, Relaxed),
                 _ => {}
             }
         };
-        let options = HandshakeOptions { client_version: agent.to_owned(), token: None, poll_interval: POLL_PAUSE };
-        let channel = NacosChannel { channel, timeout: DEADLINE, max_message_bytes: usize::MAX, accepts_gzip: true };
-        Ok(Self { calls, pushed, redirected, _stream: channel.handshake(options, on_request, drop).await? })
+        let options = HandshakeOptions {
+            client_version: agent.to_owned(),
+            token: None,
+            poll_interval: POLL_PAUSE,
+        };
+        let channel = NacosChannel {
+            channel,
+            timeout: DEADLINE,
+            max_message_bytes: usize::MAX,
+            accepts_gzip: true,
+        };
+        Ok(Self {
+            calls,
+            pushed,
+            redirected,
+            _stream: channel.handshake(options, on_request, drop).await?,
+        })
     }
 
     pub async fn call(&self, kind: &str, body: Value) -> Result<Value, Status> {
-        let answer = self.calls.clone().request(envelope::payload(kind, body.to_string())).await?;
+        let answer = self
+            .calls
+            .clone()
+            .request(envelope::payload(kind, body.to_string()))
+            .await?;
         Ok(serde_json::from_slice(&envelope::open(answer.into_inner()).1).expect("JSON"))
     }
 
     /// Sends a request about a service, which must succeed.
     async fn ask(&self, kind: &str, service: &str, mut body: Value) -> Value {
-        for (name, value) in [("namespace", ""), ("groupName", "DEFAULT_GROUP"), ("serviceName", service)] {
+        for (name, value) in [
+            ("namespace", ""),
+            ("groupName", "DEFAULT_GROUP"),
+            ("serviceName", service),
+        ] {
             body[name] = value.into();
         }
         let answer = self.call(kind, body).await.expect("answered");
@@ -70,12 +100,25 @@ impl RawClient {
     pub async fn register(&self, service: &str, port: u16) {
         let instance = json!({"ip": "10.0.0.1", "port": port, "weight": 1.0, "healthy": true, "enabled": true,
             "ephemeral": true, "clusterName": "DEFAULT", "serviceName": service, "metadata": {}});
-        self.ask("InstanceRequest", service, json!({"type": "registerInstance", "instance": instance})).await;
+        self.ask(
+            "InstanceRequest",
+            service,
+            json!({"type": "registerInstance", "instance": instance}),
+        )
+        .await;
     }
 
     /// Subscribes and returns the first list. [`RawClient::lists`] has the later ones.
     pub async fn subscribe(&self, service: &str) -> Ports {
-        shown(&self.ask("SubscribeServiceRequest", service, json!({"clusters": "", "subscribe": true})).await)
+        shown(
+            &self
+                .ask(
+                    "SubscribeServiceRequest",
+                    service,
+                    json!({"clusters": "", "subscribe": true}),
+                )
+                .await,
+        )
     }
 
     /// Whether the node pushed this client to connect to another node.

@@ -14,7 +14,11 @@ use super::{DEADLINE, call_within, roster};
 /// Sends the lines of a process's output to a channel.
 pub fn send_lines(from: impl Read + Send + 'static, into: SyncSender<String>) {
     let lines = BufReader::new(from).lines();
-    std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| into.send(line)));
+    std::thread::spawn(move || {
+        lines
+            .map_while(Result::ok)
+            .try_for_each(|line| into.send(line))
+    });
 }
 
 /// A node that is killed when dropped.
@@ -32,9 +36,16 @@ impl RunningNode {
         let mut child = launcher.start().expect("starts");
         let (send, log) = sync_channel(1_000);
         send_lines(child.0.stderr.take().expect("piped"), send);
-        let mut node = Self { child, log, address: String::new() };
+        let mut node = Self {
+            child,
+            log,
+            address: String::new(),
+        };
         let ready = node.wait_for_log("is ready: ");
-        let address = ready.split("is ready: ").nth(1).and_then(|rest| rest.split(' ').next());
+        let address = ready
+            .split("is ready: ")
+            .nth(1)
+            .and_then(|rest| rest.split(' ').next());
         node.address = address.expect("an address").to_owned();
         node
     }
@@ -42,7 +53,10 @@ impl RunningNode {
     /// Waits for a log line that contains this text.
     pub fn wait_for_log(&self, text: &str) -> String {
         loop {
-            let line = self.log.recv_timeout(DEADLINE).unwrap_or_else(|_| panic!("no log line with `{text}`"));
+            let line = self
+                .log
+                .recv_timeout(DEADLINE)
+                .unwrap_or_else(|_| panic!("no log line with `{text}`"));
             if line.contains(text) {
                 return line;
             }
@@ -51,7 +65,12 @@ impl RunningNode {
 
     /// Sends an HTTP request without a body. Returns the status and the body of the response.
     pub fn ask(&self, method: &str, target: &str) -> (u16, String) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(call_within(DEADLINE, &self.address, method, target, "")).expect("answered")
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        runtime
+            .block_on(call_within(DEADLINE, &self.address, method, target, ""))
+            .expect("answered")
     }
 }

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use nacos_sdk::api::{
-    naming::{NamingChangeEvent, NamingEventListener, NamingService, NamingServiceBuilder, ServiceInstance},
+    naming::{
+        NamingChangeEvent, NamingEventListener, NamingService, NamingServiceBuilder,
+        ServiceInstance,
+    },
     props::ClientProps,
 };
 use parking_lot::Mutex;
@@ -17,7 +20,10 @@ pub async fn client(addresses: &str) -> NamingService {
         .namespace("")
         .app_name("roster-tests")
         .naming_push_empty_protection(false);
-    NamingServiceBuilder::new(props).build().await.expect("connects")
+    NamingServiceBuilder::new(props)
+        .build()
+        .await
+        .expect("connects")
 }
 
 /// Connects at least `each` clients to each node. Returns them by node.
@@ -43,12 +49,19 @@ pub async fn connect_to_all(cluster: &Cluster, each: usize) -> Vec<Vec<NamingSer
 }
 
 pub fn instance(port: u16) -> ServiceInstance {
-    ServiceInstance { ip: "10.0.0.1".to_owned(), port: port.into(), ..Default::default() }
+    ServiceInstance {
+        ip: "10.0.0.1".to_owned(),
+        port: port.into(),
+        ..Default::default()
+    }
 }
 
 pub async fn register(client: &NamingService, service: &str, port: u16) {
     let registered = client.register_instance(service.to_owned(), None, instance(port));
-    tokio::time::timeout(DEADLINE, registered).await.expect("in time").expect("registers");
+    tokio::time::timeout(DEADLINE, registered)
+        .await
+        .expect("in time")
+        .expect("registers");
 }
 
 /// Registers one instance of a service with each client. Returns the ports by node.
@@ -73,7 +86,10 @@ pub struct Listener {
 impl NamingEventListener for Listener {
     fn event(&self, event: Arc<NamingChangeEvent>) {
         let told = event.instances.as_deref().unwrap_or_default();
-        let ports = told.iter().filter_map(|instance| instance.port.try_into().ok()).collect();
+        let ports = told
+            .iter()
+            .filter_map(|instance| instance.port.try_into().ok())
+            .collect();
         self.lists.lock().push(ports);
     }
 }
@@ -86,14 +102,25 @@ impl Listener {
     /// Waits for a list with at least these instances.
     pub async fn wait_for(&self, ports: &Ports, within: Duration) {
         let what = format!("a subscriber gets {ports:?}");
-        until(&what, within, async || self.lists().iter().any(|list| list.is_superset(ports)).then_some(())).await;
+        until(&what, within, async || {
+            self.lists()
+                .iter()
+                .any(|list| list.is_superset(ports))
+                .then_some(())
+        })
+        .await;
     }
 
     /// Panics if an instance was missing in a list after the first complete one.
     pub fn never_lost(&self, ports: &Ports) {
         let lists = self.lists();
-        let first = lists.iter().position(|list| list.is_superset(ports)).expect("a complete list");
-        let lost = lists[first..].iter().map(|list| ports.difference(list).collect::<Vec<_>>());
+        let first = lists
+            .iter()
+            .position(|list| list.is_superset(ports))
+            .expect("a complete list");
+        let lost = lists[first..]
+            .iter()
+            .map(|list| ports.difference(list).collect::<Vec<_>>());
         let lost: Vec<_> = lost.filter(|lost| !lost.is_empty()).collect();
         assert!(lost.is_empty(), "a subscriber lost {lost:?}");
     }
@@ -101,12 +128,19 @@ impl Listener {
 
 pub async fn subscribe(client: &NamingService, service: &str) -> Arc<Listener> {
     let listener = Arc::new(Listener::default());
-    client.subscribe(service.to_owned(), None, Vec::new(), listener.clone()).await.expect("subscribes");
+    client
+        .subscribe(service.to_owned(), None, Vec::new(), listener.clone())
+        .await
+        .expect("subscribes");
     listener
 }
 
 /// Subscribes the first client of each node, and waits until each has these instances.
-pub async fn subscribe_to_all(clients: &[Vec<NamingService>], service: &str, ports: &Ports) -> Vec<Arc<Listener>> {
+pub async fn subscribe_to_all(
+    clients: &[Vec<NamingService>],
+    service: &str,
+    ports: &Ports,
+) -> Vec<Arc<Listener>> {
     let mut listeners = Vec::new();
     for clients in clients {
         let listener = subscribe(&clients[0], service).await;

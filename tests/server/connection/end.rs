@@ -44,18 +44,28 @@ async fn only_clients_that_do_not_answer_probes_are_disconnected() {
     })
     .await;
     let observer = Session::connect(&node).await;
-    let Session { client, stream } = Session::open_acking(&node, |_| None).await.set_up(SETUP).await;
+    let Session { client, stream } = Session::open_acking(&node, |_| None)
+        .await
+        .set_up(SETUP)
+        .await;
     client.register("mute", instance(1)).await;
     observer.client.subscribe("mute", "").await;
     wait_for_push(&observer, "mute", 1).await;
     wait_for_push(&observer, "mute", 0).await;
     assert_eq!(stream.wait_end().await, Some(Code::Unavailable));
     let probes = observer.stream.wait(|all| {
-        let probes = all.iter().filter(|message| message.kind == "ClientDetectionRequest").count();
+        let probes = all
+            .iter()
+            .filter(|message| message.kind == "ClientDetectionRequest")
+            .count();
         (probes > 3).then_some(())
     });
     assert!(probes.await.is_some(), "the observer gets several probes");
-    assert_eq!(count(&observer.client, "mute").await, 0, "the observer is still connected");
+    assert_eq!(
+        count(&observer.client, "mute").await,
+        0,
+        "the observer is still connected"
+    );
     node.stop().await;
 }
 
@@ -65,21 +75,40 @@ async fn an_operator_can_send_a_client_to_another_node() {
     let session = Session::connect(&node).await;
     let id = session.client.id().await;
 
-    let path = format!("/nacos/v2/core/loader/reloadClient?connectionId={id}&redirectAddress=10.1.1.1:8848");
+    let path = format!(
+        "/nacos/v2/core/loader/reloadClient?connectionId={id}&redirectAddress=10.1.1.1:8848"
+    );
     assert_eq!(node.http("GET", &path).await, (200, "success".to_owned()));
     let path = format!("/nacos/v3/admin/core/loader/reloadClient?connectionId={id}");
     let (status, body) = node.http("POST", &path).await;
-    assert_eq!((status, body.contains(r#""code":0"#)), (200, true), "{body}");
+    assert_eq!(
+        (status, body.contains(r#""code":0"#)),
+        (200, true),
+        "{body}"
+    );
 
     let resets = session.stream.wait(|all| {
-        let resets: Vec<_> = all.iter().filter(|message| message.kind == "ConnectResetRequest").cloned().collect();
+        let resets: Vec<_> = all
+            .iter()
+            .filter(|message| message.kind == "ConnectResetRequest")
+            .cloned()
+            .collect();
         (resets.len() == 2).then_some(resets)
     });
     let resets = resets.await.expect("both messages arrive");
-    let target = |n: usize| (resets[n].body["serverIp"].clone(), resets[n].body["serverPort"].clone());
+    let target = |n: usize| {
+        (
+            resets[n].body["serverIp"].clone(),
+            resets[n].body["serverPort"].clone(),
+        )
+    };
     assert_eq!(target(0), (json!("10.1.1.1"), json!("8848")));
     assert_ne!(target(1).0, json!("10.1.1.1"), "anywhere");
-    node.ok("GET", "/nacos/v2/core/loader/reloadClient?connectionId=none").await;
+    node.ok(
+        "GET",
+        "/nacos/v2/core/loader/reloadClient?connectionId=none",
+    )
+    .await;
     node.stop().await;
 }
 
@@ -89,7 +118,8 @@ async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
     let java = Session::connect(&node).await;
     let csharp = Session::of_sdk(&node, "Nacos-CSharp-Client:v1").await;
     let stopped = tokio::time::timeout(DEADLINE, node.stop());
-    let (java, csharp, stopped) = tokio::join!(java.stream.wait_end(), csharp.stream.wait_end(), stopped);
+    let (java, csharp, stopped) =
+        tokio::join!(java.stream.wait_end(), csharp.stream.wait_end(), stopped);
     assert_eq!((java, csharp), (Some(Code::Unavailable), Some(Code::Ok)));
     stopped.expect("in time");
 }
@@ -103,15 +133,36 @@ async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_co
     .await;
     let observer = Session::connect(&node).await;
     let moved = publisher(&node, &observer, "moves").await;
-    node.ok("GET", &format!("/nacos/v2/core/loader/reloadClient?connectionId={}", moved.client.id().await)).await;
+    node.ok(
+        "GET",
+        &format!(
+            "/nacos/v2/core/loader/reloadClient?connectionId={}",
+            moved.client.id().await
+        ),
+    )
+    .await;
     drop(moved);
-    let answer = wait_for_text(&node, "/roster/v1/explain?service=moves", "of moves is held since").await;
-    assert!(answer.contains("asked to move to another node. It stays in the lists"), "{answer}");
+    let answer = wait_for_text(
+        &node,
+        "/roster/v1/explain?service=moves",
+        "of moves is held since",
+    )
+    .await;
+    assert!(
+        answer.contains("asked to move to another node. It stays in the lists"),
+        "{answer}"
+    );
     assert_eq!(count(&observer.client, "moves").await, 1);
 
     let next = Session::connect(&node).await;
-    let body = named("moves", json!({"type": "deregisterInstance", "instance": instance(1)}));
-    next.client.call("InstanceRequest", body).await.expect("answered");
+    let body = named(
+        "moves",
+        json!({"type": "deregisterInstance", "instance": instance(1)}),
+    );
+    next.client
+        .call("InstanceRequest", body)
+        .await
+        .expect("answered");
     assert_eq!(count(&observer.client, "moves").await, 0);
     node.stop().await;
 }
@@ -122,7 +173,12 @@ async fn doctor_names_a_client_that_never_acknowledges_a_push() {
     let (polite, quiet) = (Session::connect(&node).await, Session::quiet(&node).await);
     let _provider = publisher(&node, &polite, "orders").await;
     quiet.client.subscribe("orders", "").await;
-    let findings = wait_for_text(&node, "/roster/v1/doctor", "quiet:v1) has never acknowledged a push").await;
+    let findings = wait_for_text(
+        &node,
+        "/roster/v1/doctor",
+        "quiet:v1) has never acknowledged a push",
+    )
+    .await;
     assert_eq!(findings.matches("pushes_ignored").count(), 1, "{findings}");
     node.stop().await;
 }

@@ -7,7 +7,9 @@ use crate::support::{Node, RawClient, SETUP, Session, instance};
 
 #[tokio::test]
 async fn a_request_that_arrives_before_the_setup_waits_for_it() {
-    let node = Node::start_with(|settings| settings.setup_hold = Some("8s".parse().expect("a span"))).await;
+    let node =
+        Node::start_with(|settings| settings.setup_hold = Some("8s".parse().expect("a span")))
+            .await;
     let client = RawClient::open(node.grpc_port()).await;
     let (answer, stream) = tokio::join!(client.register("raced", instance(1)), async {
         let stream = client.stream().await;
@@ -21,20 +23,31 @@ async fn a_request_that_arrives_before_the_setup_waits_for_it() {
 
 #[tokio::test]
 async fn a_request_without_a_setup_is_refused_after_a_while() {
-    let node = Node::start_with(|settings| settings.setup_hold = Some("30ms".parse().expect("a span"))).await;
+    let node =
+        Node::start_with(|settings| settings.setup_hold = Some("30ms".parse().expect("a span")))
+            .await;
     let client = RawClient::open(node.grpc_port()).await;
     let answer = client.register("early", instance(1)).await;
-    assert_eq!((&answer["resultCode"], &answer["errorCode"]), (&json!(500), &json!(301)));
+    assert_eq!(
+        (&answer["resultCode"], &answer["errorCode"]),
+        (&json!(500), &json!(301))
+    );
     assert_eq!(node.stats().size.services, 0, "nothing was changed");
     node.stop().await;
 }
 
 #[tokio::test]
 async fn a_connection_without_a_setup_is_closed() {
-    let node = Node::start_with(|settings| settings.setup_deadline = Some("50ms".parse().expect("a span"))).await;
+    let node = Node::start_with(|settings| {
+        settings.setup_deadline = Some("50ms".parse().expect("a span"))
+    })
+    .await;
     let Session { client, stream } = Session::open(&node).await;
     assert!(stream.wait_end().await.is_some(), "closed");
-    client.call("ServerCheckRequest", "{}").await.expect_err("there is no transport any more");
+    client
+        .call("ServerCheckRequest", "{}")
+        .await
+        .expect_err("there is no transport any more");
     node.stop().await;
 }
 
@@ -42,17 +55,29 @@ async fn a_connection_without_a_setup_is_closed() {
 async fn a_full_node_refuses_new_connections_until_one_ends() {
     for per_ip in [false, true] {
         let node = Node::start_with(|settings| {
-            let limit = if per_ip { &mut settings.max_connections_per_ip } else { &mut settings.max_connections };
+            let limit = if per_ip {
+                &mut settings.max_connections_per_ip
+            } else {
+                &mut settings.max_connections
+            };
             *limit = Some(2);
         })
         .await;
         let mut held = vec![Session::connect(&node).await, Session::connect(&node).await];
-        let Session { client: _refused, stream } = Session::open(&node).await;
+        let Session {
+            client: _refused,
+            stream,
+        } = Session::open(&node).await;
         stream.send("ConnectionSetupRequest", SETUP);
-        assert_eq!(stream.wait_end().await, Some(Code::Ok), "the stream ends without an error, as with Nacos");
+        assert_eq!(
+            stream.wait_end().await,
+            Some(Code::Ok),
+            "the stream ends without an error, as with Nacos"
+        );
         assert_eq!(stream.count(), 0, "no ack");
         held.pop();
-        node.until(|node| node.server().connections().len() == 1).await;
+        node.until(|node| node.server().connections().len() == 1)
+            .await;
         held.push(Session::connect(&node).await);
         node.stop().await;
     }

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde_json::{Value, json};
 
 use super::wait_for_push;
-use crate::support::{Message, Node, RawClient, SETUP, Session, acknowledge, instance, named, payload};
+use crate::support::{
+    Message, Node, RawClient, SETUP, Session, acknowledge, instance, named, payload,
+};
 
 async fn quick_to_retry() -> Node {
     Node::start_with(|settings| {
@@ -16,22 +18,46 @@ async fn quick_to_retry() -> Node {
     .await
 }
 
-/// A push is repeated until the client acknowledges it. `answer` is its answer to the first two attempts.
+/// A push is repeated until the client acknowledges it. `answer` is its answer to the first two
+/// attempts.
 async fn pushed_until_acknowledged(answer: fn(&Message) -> Option<roster_wire::proto::Payload>) {
     let node = quick_to_retry().await;
     let refused = AtomicUsize::new(0);
     let ack = move |message: &Message| {
         let push = message.kind == "NotifySubscriberRequest";
-        if push && refused.fetch_add(1, Ordering::Relaxed) < 2 { answer(message) } else { acknowledge(message) }
+        if push && refused.fetch_add(1, Ordering::Relaxed) < 2 {
+            answer(message)
+        } else {
+            acknowledge(message)
+        }
     };
     let session = Session::open_acking(&node, ack).await.set_up(SETUP).await;
     session.client.subscribe("stubborn", "").await;
-    let pushes = |all: &[Message]| all.iter().filter(|it| it.kind == "NotifySubscriberRequest").count();
-    session.stream.wait(|all| (pushes(all) == 3).then_some(())).await.expect("two retries");
+    let pushes = |all: &[Message]| {
+        all.iter()
+            .filter(|it| it.kind == "NotifySubscriberRequest")
+            .count()
+    };
+    session
+        .stream
+        .wait(|all| (pushes(all) == 3).then_some(()))
+        .await
+        .expect("two retries");
     node.until(|node| node.stats().pushes.acked == 1).await;
     assert_eq!(pushes(&session.stream.received()), 3, "no further retries");
-    let ids: Vec<Value> = session.stream.received().iter().map(|push| push.body["requestId"].clone()).collect();
-    assert_eq!(ids.len(), ids.iter().map(Value::to_string).collect::<std::collections::BTreeSet<_>>().len());
+    let ids: Vec<Value> = session
+        .stream
+        .received()
+        .iter()
+        .map(|push| push.body["requestId"].clone())
+        .collect();
+    assert_eq!(
+        ids.len(),
+        ids.iter()
+            .map(Value::to_string)
+            .collect::<std::collections::BTreeSet<_>>()
+            .len()
+    );
     node.stop().await;
 }
 
@@ -58,21 +84,33 @@ async fn a_client_that_does_not_read_is_disconnected_without_an_effect_on_others
     })
     .await;
     let stuck = RawClient::open(node.grpc_port()).await;
-    let unread = stuck.unread_stream(payload("ConnectionSetupRequest", SETUP)).await;
+    let unread = stuck
+        .unread_stream(payload("ConnectionSetupRequest", SETUP))
+        .await;
     let publisher = Session::connect(&node).await;
     let observer = Session::connect(&node).await;
-    // Each list has a few KiB. The transport buffers some tens of KiB before the node has to store anything.
+    // Each list has a few KiB. The transport buffers some tens of KiB before the node has to store
+    // anything.
     let services: Vec<String> = (0..64).map(|n| format!("wide{n}")).collect();
     for service in &services {
         stuck.subscribe(service, "").await;
     }
     for service in &services {
-        let wide = |port| json!({"ip": "10.7.7.7", "port": port, "metadata": {"text": "x".repeat(1_000)}});
+        let wide =
+            |port| json!({"ip": "10.7.7.7", "port": port, "metadata": {"text": "x".repeat(1_000)}});
         let all: Vec<Value> = (1..5).map(wide).collect();
-        let body = named(service, json!({"type": "batchRegisterInstance", "instances": all}));
-        publisher.client.call("BatchInstanceRequest", body).await.expect("answered");
+        let body = named(
+            service,
+            json!({"type": "batchRegisterInstance", "instances": all}),
+        );
+        publisher
+            .client
+            .call("BatchInstanceRequest", body)
+            .await
+            .expect("answered");
     }
-    node.until(|node| node.server().connections().len() == 2).await;
+    node.until(|node| node.server().connections().len() == 2)
+        .await;
     let last = services.last().expect("many");
     observer.client.subscribe(last, "").await;
     wait_for_push(&observer, last, 4).await;

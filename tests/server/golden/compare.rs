@@ -22,7 +22,11 @@ impl Differences {
     pub fn check(&mut self, what: &str, recorded: impl Into<String>, ours: impl Into<String>) {
         let (recorded, ours) = (recorded.into(), ours.into());
         if recorded != ours {
-            self.0.push(Difference { what: what.to_owned(), recorded, ours });
+            self.0.push(Difference {
+                what: what.to_owned(),
+                recorded,
+                ours,
+            });
         }
     }
 
@@ -32,14 +36,22 @@ impl Differences {
 
     /// The texts of Roster, without what differs between runs.
     pub fn ours(&self) -> String {
-        let parts: Vec<String> = self.0.iter().map(|it| format!("{}: {}", it.what, it.ours)).collect();
+        let parts: Vec<String> = self
+            .0
+            .iter()
+            .map(|it| format!("{}: {}", it.what, it.ours))
+            .collect();
         without_numbers(&parts.join("; "))
     }
 
     /// The texts of both servers.
     pub fn report(&self) -> String {
         self.0.iter().fold(String::new(), |mut out, it| {
-            let _ = write!(out, "\n      {}\n        recorded {}\n        ours     {}", it.what, it.recorded, it.ours);
+            let _ = write!(
+                out,
+                "\n      {}\n        recorded {}\n        ours     {}",
+                it.what, it.recorded, it.ours
+            );
             out
         })
     }
@@ -48,9 +60,16 @@ impl Differences {
     pub fn answer(&mut self, what: &str, recorded: &Value, ours: &Outcome) {
         let with_message = !is_accident(recorded);
         let our_body = ours.as_ref().map_or(&Value::Null, |answer| &answer.body);
-        self.check(what, recorded_head(recorded, with_message), our_head(ours, with_message));
+        self.check(
+            what,
+            recorded_head(recorded, with_message),
+            our_head(ours, with_message),
+        );
         let body = &recorded["body"];
-        if recorded.get("grpcStatus").is_none() && ours.is_ok() && body["resultCode"] == our_body["resultCode"] {
+        if recorded.get("grpcStatus").is_none()
+            && ours.is_ok()
+            && body["resultCode"] == our_body["resultCode"]
+        {
             self.keys(what, body, our_body, with_message);
         }
         if body.get("serviceInfo").is_some() && our_body.get("serviceInfo").is_some() {
@@ -61,12 +80,18 @@ impl Differences {
         }
     }
 
-    /// Sends a health check, and compares its response with the one that was recorded after the case.
+    /// Sends a health check, and compares its response with the one that was recorded after the
+    /// case.
     pub async fn health_check(&mut self, case: &Case, client: &RawClient) {
-        self.answer("health check", &case.line["thenHealthCheck"], &client.call("HealthCheckRequest", "{}").await);
+        self.answer(
+            "health check",
+            &case.line["thenHealthCheck"],
+            &client.call("HealthCheckRequest", "{}").await,
+        );
     }
 
-    /// Compares the member names of two bodies. Roster may only have additional members that are known.
+    /// Compares the member names of two bodies. Roster may only have additional members that are
+    /// known.
     pub fn keys(&mut self, what: &str, recorded: &Value, ours: &Value, with_message: bool) {
         let (mut theirs, mut found) = (BTreeSet::new(), BTreeSet::new());
         keys(recorded, "", &mut theirs);
@@ -76,13 +101,19 @@ impl Differences {
             found.remove(".message");
         }
         // The list is compared separately.
-        if [&theirs, &found].into_iter().any(|keys| !keys.contains(".serviceInfo.hosts[].port")) {
+        if [&theirs, &found]
+            .into_iter()
+            .any(|keys| !keys.contains(".serviceInfo.hosts[].port"))
+        {
             [&mut theirs, &mut found]
                 .into_iter()
                 .for_each(|keys| keys.retain(|key| !key.starts_with(".serviceInfo.hosts[]")));
         }
         let missing: Vec<&String> = theirs.difference(&found).collect();
-        let added: Vec<&String> = found.difference(&theirs).filter(|key| !ADDED.contains(&key.as_str())).collect();
+        let added: Vec<&String> = found
+            .difference(&theirs)
+            .filter(|key| !ADDED.contains(&key.as_str()))
+            .collect();
         self.check(
             &format!("{what} keys"),
             "",
@@ -92,8 +123,16 @@ impl Differences {
 
     /// Compares the type, filter and hosts of all pushes.
     pub fn pushes(&mut self, what: &str, recorded: &Value, ours: &[Message]) {
-        let recorded: Vec<String> = recorded.as_array().expect("a list of pushes").iter().map(recorded_push).collect();
-        let ours: Vec<String> = ours.iter().map(|push| pushed(&push.kind, &push.body)).collect();
+        let recorded: Vec<String> = recorded
+            .as_array()
+            .expect("a list of pushes")
+            .iter()
+            .map(recorded_push)
+            .collect();
+        let ours: Vec<String> = ours
+            .iter()
+            .map(|push| pushed(&push.kind, &push.body))
+            .collect();
         self.check(what, recorded.join(", "), ours.join(", "));
     }
 }
@@ -103,9 +142,15 @@ pub fn without_numbers(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
     while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
-        let digits = rest[start..].find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len() - start);
+        let digits = rest[start..]
+            .find(|c: char| !c.is_ascii_digit())
+            .unwrap_or(rest.len() - start);
         out.push_str(&rest[..start]);
-        out.push_str(if digits >= 5 { "N" } else { &rest[start..start + digits] });
+        out.push_str(if digits >= 5 {
+            "N"
+        } else {
+            &rest[start..start + digits]
+        });
         rest = &rest[start + digits..];
     }
     out + rest
@@ -118,8 +163,9 @@ fn is_accident(recorded: &Value) -> bool {
     nameless || message.contains("Cannot invoke ") || message.starts_with("fromIndex(")
 }
 
-/// Members that Roster adds on purpose. The Python and Rust SDKs cannot read a list of services without names, not even in an
-/// error. Java omits the other texts if the request did not have them. Here they are empty.
+/// Members that Roster adds on purpose. The Python and Rust SDKs cannot read a list of services
+/// without names, not even in an error. Java omits the other texts if the request did not have
+/// them. Here they are empty.
 const ADDED: [&str; 5] = [
     ".serviceInfo.name",
     ".serviceInfo.groupName",
@@ -142,20 +188,37 @@ fn keys(value: &Value, path: &str, out: &mut BTreeSet<String>) {
                 out.insert(path);
             }
         }
-        Value::Array(members) => members.iter().for_each(|member| keys(member, &format!("{path}[]"), out)),
+        Value::Array(members) => members
+            .iter()
+            .for_each(|member| keys(member, &format!("{path}[]"), out)),
         _ => {}
     }
 }
 
 fn named(how: &str, keys: &[&String]) -> String {
-    if keys.is_empty() { String::new() } else { format!("{how} {keys:?} ") }
+    if keys.is_empty() {
+        String::new()
+    } else {
+        format!("{how} {keys:?} ")
+    }
 }
 
 fn head(kind: &str, body: &Value, with_message: bool) -> String {
-    let message = if with_message { text(body, "/message") } else { "" };
-    let head = format!("{kind} {}/{} {message}", body["resultCode"], body["errorCode"]);
+    let message = if with_message {
+        text(body, "/message")
+    } else {
+        ""
+    };
+    let head = format!(
+        "{kind} {}/{} {message}",
+        body["resultCode"], body["errorCode"]
+    );
     // This message contains a connection id.
-    let head = if message.contains("Client [") { without_connection(&head) } else { head };
+    let head = if message.contains("Client [") {
+        without_connection(&head)
+    } else {
+        head
+    };
     head.trim_end().to_owned()
 }
 
@@ -167,7 +230,11 @@ fn without_connection(text: &str) -> String {
 /// The type, codes and message of a recorded response.
 pub fn recorded_head(recorded: &Value, with_message: bool) -> String {
     match recorded.get("grpcStatus") {
-        Some(_) => format!("{} {}", text(recorded, "/grpcStatus"), text(recorded, "/grpcMessage")),
+        Some(_) => format!(
+            "{} {}",
+            text(recorded, "/grpcStatus"),
+            text(recorded, "/grpcMessage")
+        ),
         None => head(text(recorded, "/type"), &recorded["body"], with_message),
     }
 }
@@ -179,7 +246,8 @@ pub fn our_head(ours: &Outcome, with_message: bool) -> String {
         Err(status) => {
             let code = format!("{:?}", status.code());
             let upper = code.char_indices().fold(String::new(), |out, (at, c)| {
-                out + if at > 0 && c.is_uppercase() { "_" } else { "" } + &c.to_uppercase().to_string()
+                out + if at > 0 && c.is_uppercase() { "_" } else { "" }
+                    + &c.to_uppercase().to_string()
             });
             format!("{upper} {}", status.message())
         }
@@ -189,7 +257,12 @@ pub fn our_head(ours: &Outcome, with_message: bool) -> String {
 /// The content of a list for readers: one line for each instance, sorted by address.
 pub fn hosts(info: &Value) -> Vec<String> {
     let empty = Vec::new();
-    let mut lines: Vec<String> = info["hosts"].as_array().unwrap_or(&empty).iter().map(host).collect();
+    let mut lines: Vec<String> = info["hosts"]
+        .as_array()
+        .unwrap_or(&empty)
+        .iter()
+        .map(host)
+        .collect();
     lines.sort();
     lines
 }
@@ -198,11 +271,23 @@ pub fn hosts(info: &Value) -> Vec<String> {
 fn host(host: &Value) -> String {
     let (ip, port, cluster) = (text(host, "/ip"), &host["port"], text(host, "/clusterName"));
     // serde_json sorts the members of objects, so equal metadata has equal text.
-    let mut line = format!("{ip}:{port}@{cluster} w{} {}", host["weight"], host["metadata"]);
-    for (key, no) in [("healthy", " sick"), ("enabled", " disabled"), ("ephemeral", " persistent")] {
+    let mut line = format!(
+        "{ip}:{port}@{cluster} w{} {}",
+        host["weight"], host["metadata"]
+    );
+    for (key, no) in [
+        ("healthy", " sick"),
+        ("enabled", " disabled"),
+        ("ephemeral", " persistent"),
+    ] {
         line += if host[key] == true { "" } else { no };
     }
-    let beat = ["instanceHeartBeatInterval", "instanceHeartBeatTimeOut", "ipDeleteTimeout"].map(|key| &host[key]);
+    let beat = [
+        "instanceHeartBeatInterval",
+        "instanceHeartBeatTimeOut",
+        "ipDeleteTimeout",
+    ]
+    .map(|key| &host[key]);
     if beat != [5_000, 15_000, 30_000] {
         let _ = write!(line, " beat {beat:?}");
     }
@@ -213,12 +298,19 @@ fn host(host: &Value) -> String {
     line
 }
 
-/// The id of an instance. Nacos computes it from what the client sent, even from `null`. Roster computes it from the published
-/// instance. Random numbers are replaced by `N`.
+/// The id of an instance. Nacos computes it from what the client sent, even from `null`. Roster
+/// computes it from the published instance. Random numbers are replaced by `N`.
 fn id(host: &Value) -> String {
-    let id = text(host, "/instanceId").replace("#null#", "#DEFAULT#").replace("##", "#DEFAULT#");
-    let id = id.strip_prefix("null#").map_or(id.clone(), |rest| format!("#{rest}"));
-    match (host.pointer("/metadata/preserved.instance.id.generator"), id.split_once('#')) {
+    let id = text(host, "/instanceId")
+        .replace("#null#", "#DEFAULT#")
+        .replace("##", "#DEFAULT#");
+    let id = id
+        .strip_prefix("null#")
+        .map_or(id.clone(), |rest| format!("#{rest}"));
+    match (
+        host.pointer("/metadata/preserved.instance.id.generator"),
+        id.split_once('#'),
+    ) {
         (Some(generator), Some((_, rest))) if generator == "snowflake" => format!("N#{rest}"),
         _ => id,
     }
@@ -227,27 +319,48 @@ fn id(host: &Value) -> String {
 /// The list in a body: name, group, filter, hosts, and whether the protection threshold is reached.
 pub fn list(body: &Value) -> String {
     let info = &body["serviceInfo"];
-    let (group, name, clusters) = (text(info, "/groupName"), text(info, "/name"), text(info, "/clusters"));
-    let protected = if info["reachProtectionThreshold"] == true { " protected" } else { "" };
+    let (group, name, clusters) = (
+        text(info, "/groupName"),
+        text(info, "/name"),
+        text(info, "/clusters"),
+    );
+    let protected = if info["reachProtectionThreshold"] == true {
+        " protected"
+    } else {
+        ""
+    };
     format!("{group}@@{name} [{clusters}] {:?}{protected}", hosts(info))
 }
 
-/// The number of services and the names on a page. If the page is not the whole list, its names depend on an undefined order. In
-/// the namespace that all scenarios share, only the number is compared.
+/// The number of services and the names on a page. If the page is not the whole list, its names
+/// depend on an undefined order. In the namespace that all scenarios share, only the number is
+/// compared.
 fn names(body: &Value) -> String {
     let count = body["count"].as_u64().expect("a count");
-    let mut names: Vec<&str> =
-        body["serviceNames"].as_array().expect("names").iter().map(|name| name.as_str().expect("a text")).collect();
+    let mut names: Vec<&str> = body["serviceNames"]
+        .as_array()
+        .expect("names")
+        .iter()
+        .map(|name| name.as_str().expect("a text"))
+        .collect();
     names.sort_unstable();
     if names.len() as u64 == count {
         return format!("{count} {names:?}");
     }
-    let count = if count > 20 { "many".to_owned() } else { count.to_string() };
+    let count = if count > 20 {
+        "many".to_owned()
+    } else {
+        count.to_string()
+    };
     format!("{} of {count}", names.len())
 }
 
 fn pushed(kind: &str, body: &Value) -> String {
-    if body.get("serviceInfo").is_some() { format!("{kind} {}", list(body)) } else { kind.to_owned() }
+    if body.get("serviceInfo").is_some() {
+        format!("{kind} {}", list(body))
+    } else {
+        kind.to_owned()
+    }
 }
 
 fn recorded_push(push: &Value) -> String {

@@ -10,11 +10,17 @@ use super::fixture::{body_text, lines, recordings, text};
 /// Decodes a message of a client like the server does. Returns the error if that fails.
 fn read(kind: &str, body: &str, refused: bool) -> Result<(), String> {
     if kind == "ConnectionSetupRequest" {
-        return decode_setup(body.as_bytes()).map(drop).ok_or("the set-up does not read".to_owned());
+        return decode_setup(body.as_bytes())
+            .map(drop)
+            .ok_or("the set-up does not read".to_owned());
     }
     if kind.ends_with("Response") {
         let (request_id, success) = ack(body.as_bytes()).ok_or("the ack does not read")?;
-        return if request_id.is_some() && success { Ok(()) } else { Err("the ack lost its meaning".to_owned()) };
+        return if request_id.is_some() && success {
+            Ok(())
+        } else {
+            Err("the ack lost its meaning".to_owned())
+        };
     }
     let request = RequestType::of(kind).ok_or("an unknown type")?;
     match decode(request, body.as_bytes()) {
@@ -32,17 +38,24 @@ fn raw_messages_of_all_clients_are_decoded_and_encoded() {
     let mut requests = 0;
     for message in messages {
         let title = format!("{} {}", text(&message, "/client"), text(&message, "/type"));
-        let raw = BASE64_STANDARD.decode(text(&message, "/raw")).expect("base64");
+        let raw = BASE64_STANDARD
+            .decode(text(&message, "/raw"))
+            .expect("base64");
         let payload = Payload::decode(&*raw).unwrap_or_else(|fault| panic!("{title}: {fault}"));
         let metadata = payload.metadata.as_ref().expect("metadata");
         let body = payload.body.as_ref().expect("a body");
         assert_eq!(metadata.r#type, text(&message, "/type"), "{title}");
         assert_eq!(metadata.client_ip, text(&message, "/clientIp"), "{title}");
-        assert_eq!(serde_json::to_value(&metadata.headers).expect("texts"), message["headers"], "{title}");
+        assert_eq!(
+            serde_json::to_value(&metadata.headers).expect("texts"),
+            message["headers"],
+            "{title}"
+        );
         assert_eq!(body.type_url, text(&message, "/typeUrl"), "{title}");
         let json: Value = serde_json::from_slice(&body.value).expect("a JSON body");
         assert_eq!(json, message["body"], "{title}");
-        let again = Payload::decode(&*payload.encode_to_vec()).expect("an encoded message can be decoded");
+        let again =
+            Payload::decode(&*payload.encode_to_vec()).expect("an encoded message can be decoded");
         assert_eq!(again, payload, "{title}");
         if message["dir"] == "c2s" {
             requests += 1;
@@ -59,16 +72,34 @@ fn all_recorded_requests_are_decoded() {
     for name in recordings() {
         let lines = lines(&name);
         let refused = |request: &Value| {
-            let answers = lines.iter().filter(|line| line["dir"] == "s2c" && line["conn"] == request["conn"]);
-            let mut answers = answers.filter(|line| line["stream"] == request["stream"] && line.get("body").is_some());
-            answers.any(|answer| answer["body"]["resultCode"].as_i64().is_some_and(|code| code != 200))
+            let answers = lines
+                .iter()
+                .filter(|line| line["dir"] == "s2c" && line["conn"] == request["conn"]);
+            let mut answers = answers
+                .filter(|line| line["stream"] == request["stream"] && line.get("body").is_some());
+            answers.any(|answer| {
+                answer["body"]["resultCode"]
+                    .as_i64()
+                    .is_some_and(|code| code != 200)
+            })
         };
-        for line in lines.iter().filter(|line| line["dir"] == "c2s" && line.get("body").is_some()) {
+        for line in lines
+            .iter()
+            .filter(|line| line["dir"] == "c2s" && line.get("body").is_some())
+        {
             let body = body_text(&line["body"]);
             let result = read(text(line, "/type"), &body, refused(line));
-            result.unwrap_or_else(|why| panic!("{name} at {} ms, {}: {why}\n{body}", line["t_ms"], line["type"]));
+            result.unwrap_or_else(|why| {
+                panic!(
+                    "{name} at {} ms, {}: {why}\n{body}",
+                    line["t_ms"], line["type"]
+                )
+            });
             read_in_all += 1;
         }
     }
-    assert!(read_in_all > 1_000, "only {read_in_all} messages of clients");
+    assert!(
+        read_in_all > 1_000,
+        "only {read_in_all} messages of clients"
+    );
 }

@@ -41,13 +41,27 @@ impl Case {
 pub fn cases(file: &str) -> Vec<Case> {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let cases = lines(file).into_iter().map(|line| {
-        let (group, name) = (text(&line, "/group").to_owned(), text(&line, "/case").to_owned());
+        let (group, name) = (
+            text(&line, "/group").to_owned(),
+            text(&line, "/case").to_owned(),
+        );
         // Numbers in names are removed, because they differ between the recordings.
-        let plain = format!("{group} / {name}").replace("52768", "N").replace("51871", "N");
+        let plain = format!("{group} / {name}")
+            .replace("52768", "N")
+            .replace("51871", "N");
         let times = seen.entry(plain.clone()).or_default();
         *times += 1;
-        let id = if *times > 1 { format!("{plain} ({times})") } else { plain };
-        Case { id, group, name, line }
+        let id = if *times > 1 {
+            format!("{plain} ({times})")
+        } else {
+            plain
+        };
+        Case {
+            id,
+            group,
+            name,
+            line,
+        }
     });
     cases.collect()
 }
@@ -80,10 +94,24 @@ impl Connections {
         })
         .await;
         let main = Session::connect(&node).await;
-        let normal = cases.iter().find(|case| case.id == "InstanceRequest / normal").expect("the first registration");
+        let normal = cases
+            .iter()
+            .find(|case| case.id == "InstanceRequest / normal")
+            .expect("the first registration");
         let name = text(&normal.line, "/request/body/serviceName");
-        let run = name.trim_start_matches("err").trim_end_matches("-1").to_owned();
-        Self { node, main, other: None, labelless: None, two_streams: None, run, markers: 0 }
+        let run = name
+            .trim_start_matches("err")
+            .trim_end_matches("-1")
+            .to_owned();
+        Self {
+            node,
+            main,
+            other: None,
+            labelless: None,
+            two_streams: None,
+            run,
+            markers: 0,
+        }
     }
 
     /// The second client. It is connected again if necessary.
@@ -94,7 +122,8 @@ impl Connections {
         self.other.as_ref().expect("just made")
     }
 
-    /// Waits until all pushes that are due have arrived at `session`. It subscribes to a new service, whose push arrives last.
+    /// Waits until all pushes that are due have arrived at `session`. It subscribes to a new
+    /// service, whose push arrives last.
     pub async fn settle(&mut self, session: &Session) {
         settle(session, &mut self.markers).await;
     }
@@ -111,14 +140,27 @@ async fn settle(session: &Session, markers: &mut usize) {
         let name = format!("{MARKER}{markers}");
         let mut body = json!({"namespace": MARKER, "serviceName": name, "groupName": "DEFAULT_GROUP",
             "subscribe": true, "clusters": ""});
-        session.client.call("SubscribeServiceRequest", body.to_string()).await.expect("subscribes");
+        session
+            .client
+            .call("SubscribeServiceRequest", body.to_string())
+            .await
+            .expect("subscribes");
         let pushed = session.stream.wait(|all| {
             let mut all = all.iter();
-            all.any(|push| push.body.pointer("/serviceInfo/name").is_some_and(|it| *it == name)).then_some(())
+            all.any(|push| {
+                push.body
+                    .pointer("/serviceInfo/name")
+                    .is_some_and(|it| *it == name)
+            })
+            .then_some(())
         });
         pushed.await.expect("the push of a first subscription");
         body["subscribe"] = false.into();
-        session.client.call("SubscribeServiceRequest", body.to_string()).await.expect("unsubscribes");
+        session
+            .client
+            .call("SubscribeServiceRequest", body.to_string())
+            .await
+            .expect("unsubscribes");
     }
 }
 
@@ -139,7 +181,9 @@ pub fn register(namespace: &str, service: &str, port: u16) -> String {
 
 /// The response to a query.
 pub async fn found(client: &RawClient, service: &str) -> Outcome {
-    client.call("ServiceQueryRequest", query("public", service)).await
+    client
+        .call("ServiceQueryRequest", query("public", service))
+        .await
 }
 
 async fn drive(connections: &mut Connections, case: &Case) -> Differences {
@@ -149,16 +193,22 @@ async fn drive(connections: &mut Connections, case: &Case) -> Differences {
         "size" => special::size(connections, case).await,
         "connection without naming label" => special::labelless(connections, case).await,
         "stream gone, transport alive" => setup::stream_gone(connections, case).await,
-        "push without ack" | "idle" | "detection" | "push burst" => timed::drive(connections, case).await,
+        "push without ack" | "idle" | "detection" | "push burst" => {
+            timed::drive(connections, case).await
+        }
         _ => registered::drive(connections, case).await,
     }
 }
 
 /// What both versions recorded, as far as it is compared. If they differ, the newer version counts.
 fn expectation(case: &Case) -> String {
-    let response = case.recorded("response").map(|response| recorded_head(response, true));
+    let response = case
+        .recorded("response")
+        .map(|response| recorded_head(response, true));
     let query = case.recorded("thenQuery").map(list);
-    let health = case.recorded("thenHealthCheck").map(|response| recorded_head(response, true));
+    let health = case
+        .recorded("thenHealthCheck")
+        .map(|response| recorded_head(response, true));
     without_numbers(&format!("{response:?} {query:?} {health:?}"))
 }
 
@@ -169,24 +219,38 @@ const OLDER: &str = "errors-2.5.1.jsonl";
 async fn compare(file: &str, count: usize) {
     let cases = cases(file);
     assert_eq!(cases.len(), count);
-    let newer: BTreeMap<String, String> =
-        self::cases(NEWER).into_iter().map(|case| (case.id.clone(), expectation(&case))).collect();
+    let newer: BTreeMap<String, String> = self::cases(NEWER)
+        .into_iter()
+        .map(|case| (case.id.clone(), expectation(&case)))
+        .collect();
     let mut connections = Connections::new(&cases).await;
     let mut failures = Vec::new();
     let mut superseded = Vec::new();
     for case in &cases {
         // These cases run too, because later cases need their effects.
         let differences = drive(&mut connections, case).await;
-        if newer.get(&case.id).is_some_and(|newer| *newer != expectation(case)) {
+        if newer
+            .get(&case.id)
+            .is_some_and(|newer| *newer != expectation(case))
+        {
             superseded.push(case.id.as_str());
         } else {
             failures.extend(verdict::judge(case, &differences, DEVIATIONS));
         }
     }
     connections.node.stop().await;
-    assert!(failures.is_empty(), "{file}: {} of {} cases\n{}", failures.len(), cases.len(), failures.join("\n"));
+    assert!(
+        failures.is_empty(),
+        "{file}: {} of {} cases\n{}",
+        failures.len(),
+        cases.len(),
+        failures.join("\n")
+    );
     let expected = if file == NEWER { &[] } else { SUPERSEDED };
-    assert_eq!(superseded, expected, "the cases in which the versions differ");
+    assert_eq!(
+        superseded, expected,
+        "the cases in which the versions differ"
+    );
 }
 
 /// All entries of the list are names of cases.
@@ -194,7 +258,10 @@ async fn compare(file: &str, count: usize) {
 fn deviations_name_their_cases() {
     let all: Vec<Case> = [OLDER, NEWER].into_iter().flat_map(cases).collect();
     for listed in DEVIATIONS.iter().map(|it| it.id) {
-        assert!(all.iter().any(|case| case.id == listed), "no case `{listed}`");
+        assert!(
+            all.iter().any(|case| case.id == listed),
+            "no case `{listed}`"
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! Compares the member names of messages with those of Nacos 2.5.1.
 //!
-//! Some clients pass each member to a constructor, and fail on one that they do not know. So messages must not have additional
-//! members.
+//! Some clients pass each member to a constructor, and fail on one that they do not know. So
+//! messages must not have additional members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,28 +27,46 @@ impl Fields {
     /// Reads the recordings.
     pub fn recorded() -> Self {
         let mut fields = Self(BTreeMap::new());
-        let clients = recordings().into_iter().filter(|name| name.starts_with(SERVER)).flat_map(|name| lines(&name));
+        let clients = recordings()
+            .into_iter()
+            .filter(|name| name.starts_with(SERVER))
+            .flat_map(|name| lines(&name));
         for line in clients.filter(|line| line["dir"] == "s2c" && line.get("body").is_some()) {
             fields.record(&line);
         }
         for case in lines(&format!("errors-{SERVER}.jsonl")) {
-            let parts = case.as_object().expect("a case").iter().filter(|(name, _)| *name != "request");
-            parts.filter(|(_, part)| part["body"].is_object()).for_each(|(_, part)| fields.record(part));
+            let parts = case
+                .as_object()
+                .expect("a case")
+                .iter()
+                .filter(|(name, _)| *name != "request");
+            parts
+                .filter(|(_, part)| part["body"].is_object())
+                .for_each(|(_, part)| fields.record(part));
         }
         fields
     }
 
     fn record(&mut self, message: &Value) {
-        visit(&message["body"], text(message, "/type"), &mut |path, members| {
-            let object = self.0.entry(path.to_owned()).or_default();
-            object.times += 1;
-            members.for_each(|member| *object.members.entry(member.to_owned()).or_default() += 1);
-        });
+        visit(
+            &message["body"],
+            text(message, "/type"),
+            &mut |path, members| {
+                let object = self.0.entry(path.to_owned()).or_default();
+                object.times += 1;
+                members
+                    .for_each(|member| *object.members.entry(member.to_owned()).or_default() += 1);
+            },
+        );
     }
 
     /// The types of all recorded messages.
     pub fn kinds(&self) -> BTreeSet<String> {
-        self.0.keys().filter(|path| !path.contains('.')).cloned().collect()
+        self.0
+            .keys()
+            .filter(|path| !path.contains('.'))
+            .cloned()
+            .collect()
     }
 
     /// The missing and additional members of a message.
@@ -60,23 +78,36 @@ impl Fields {
                 return;
             };
             let ours: BTreeSet<&str> = members.collect();
-            let added = ours.iter().filter(|member| !object.members.contains_key(**member));
-            faults.extend(added.map(|member| format!("{path} has {member}, which {SERVER} never sends")));
-            let always = object.members.iter().filter(|(_, times)| **times == object.times);
+            let added = ours
+                .iter()
+                .filter(|member| !object.members.contains_key(**member));
+            faults.extend(
+                added.map(|member| format!("{path} has {member}, which {SERVER} never sends")),
+            );
+            let always = object
+                .members
+                .iter()
+                .filter(|(_, times)| **times == object.times);
             let missing = always.filter(|(member, _)| !ours.contains(member.as_str()));
-            faults.extend(missing.map(|(member, _)| format!("{path} lacks {member}, which {SERVER} always sends")));
+            faults.extend(
+                missing.map(|(member, _)| {
+                    format!("{path} lacks {member}, which {SERVER} always sends")
+                }),
+            );
         });
         faults
     }
 }
 
-/// Calls `found` with the path and the member names of each object in a body, except objects whose names are content.
+/// Calls `found` with the path and the member names of each object in a body, except objects whose
+/// names are content.
 fn visit(value: &Value, path: &str, found: &mut impl FnMut(&str, &mut dyn Iterator<Item = &str>)) {
     match value {
         Value::Object(members) => {
             found(path, &mut members.keys().map(String::as_str));
-            let fixed =
-                members.iter().filter(|(name, _)| !["metadata", "headers", "abilityTable"].contains(&name.as_str()));
+            let fixed = members.iter().filter(|(name, _)| {
+                !["metadata", "headers", "abilityTable"].contains(&name.as_str())
+            });
             fixed.for_each(|(name, member)| visit(member, &format!("{path}.{name}"), found));
         }
         Value::Array(members) => members.iter().for_each(|member| visit(member, path, found)),

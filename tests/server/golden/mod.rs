@@ -1,4 +1,5 @@
-//! Replays recorded traffic between Nacos servers and clients against a node, and compares the responses.
+//! Replays recorded traffic between Nacos servers and clients against a node, and compares the
+//! responses.
 
 mod auth;
 mod compare;

@@ -24,17 +24,32 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
         (Some(body), name) => {
             if name.starts_with("twelve matches") {
                 for number in 7..=18 {
-                    write(connections, "InstanceRequest", service(&format!("z{number}"))).await;
+                    write(
+                        connections,
+                        "InstanceRequest",
+                        service(&format!("z{number}")),
+                    )
+                    .await;
                 }
             }
             let ours = connections.main.client.call(case.kind(), body).await;
             differences.answer("answer", &case.line["response"], &ours);
             let request = &case.line["request"]["body"];
-            let watches = request["watchType"] == "WATCH" && ours.is_ok_and(|answer| answer.body["resultCode"] == 200);
+            let watches = request["watchType"] == "WATCH"
+                && ours.is_ok_and(|answer| answer.body["resultCode"] == 200);
             if watches && request["initializing"] == true {
-                let ended =
-                    |all: &[Message]| all[before..].iter().any(|push| step(&push.body) == "FINISH").then_some(());
-                connections.main.stream.wait(ended).await.expect("the end of the answer");
+                let ended = |all: &[Message]| {
+                    all[before..]
+                        .iter()
+                        .any(|push| step(&push.body) == "FINISH")
+                        .then_some(())
+                };
+                connections
+                    .main
+                    .stream
+                    .wait(ended)
+                    .await
+                    .expect("the end of the answer");
             }
         }
         (None, name) if name.starts_with("service s6") => {
@@ -43,26 +58,55 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
             connections.settle_main().await;
             write(connections, "InstanceRequest", again).await;
             connections.settle_main().await;
-            write(connections, "InstanceRequest", body.replace("registerInstance", "deregisterInstance")).await;
+            write(
+                connections,
+                "InstanceRequest",
+                body.replace("registerInstance", "deregisterInstance"),
+            )
+            .await;
         }
         (None, name) if name.starts_with("service s8") => {
             for members in [&[json!({"ip": "10.9.9.9", "port": 1})][..], &[]] {
-                write(connections, "BatchInstanceRequest", batch(&namespace, "s8", members)).await;
+                write(
+                    connections,
+                    "BatchInstanceRequest",
+                    batch(&namespace, "s8", members),
+                )
+                .await;
                 connections.settle_main().await;
             }
         }
-        (None, name) if name.starts_with("many new patterns") => return many(connections, case).await,
+        (None, name) if name.starts_with("many new patterns") => {
+            return many(connections, case).await;
+        }
         (None, _) => panic!("no way to drive `{}`", case.id),
     }
     connections.settle_main().await;
-    let recorded = case.recorded("pushes").and_then(Value::as_array).expect("pushes");
+    let recorded = case
+        .recorded("pushes")
+        .and_then(Value::as_array)
+        .expect("pushes");
     let recorded = told(recorded.iter().map(|push| &push["body"]));
-    differences.check("pushes", recorded, told(connections.main.stream.received()[before..].iter().map(|it| &it.body)));
+    differences.check(
+        "pushes",
+        recorded,
+        told(
+            connections.main.stream.received()[before..]
+                .iter()
+                .map(|it| &it.body),
+        ),
+    );
     differences
 }
 
 async fn write(connections: &mut Connections, kind: &str, body: String) {
-    let answer = connections.other().await.client.call(kind, body).await.expect("a write is answered");
+    let answer = connections
+        .other()
+        .await
+        .client
+        .call(kind, body)
+        .await
+        .expect("a write is answered");
     assert_eq!(answer.body["resultCode"], 200);
 }
 
@@ -71,8 +115,14 @@ async fn many(connections: &Connections, case: &Case) -> Differences {
     let mut accepted = 0;
     for number in 0..codes.len() {
         let pattern = format!("many>>DEFAULT_GROUP>>{number}*");
-        let body = json!({"groupKeyPattern": pattern, "receivedGroupKeys": [], "watchType": "WATCH"});
-        let ours = connections.main.client.call(WATCH, body.to_string()).await.expect("an answer");
+        let body =
+            json!({"groupKeyPattern": pattern, "receivedGroupKeys": [], "watchType": "WATCH"});
+        let ours = connections
+            .main
+            .client
+            .call(WATCH, body.to_string())
+            .await
+            .expect("an answer");
         accepted += usize::from(ours.body["resultCode"] == 200);
     }
     let recorded = codes.iter().filter(|code| code[1] == 200).count();
@@ -92,23 +142,43 @@ pub fn step(body: &Value) -> &str {
     }
 }
 
-/// What a client is told. Messages of one kind in a row count as one, because Nacos sends them in any order.
+/// What a client is told. Messages of one kind in a row count as one, because Nacos sends them in
+/// any order.
 fn told<'a>(pushes: impl Iterator<Item = &'a Value>) -> String {
     let mut steps: Vec<(String, BTreeSet<String>)> = Vec::new();
     for body in pushes.filter(|body| !step(body).is_empty()) {
         let step = format!("{} {}", step(body), text(body, "/groupKeyPattern"));
         let changed = body.get("serviceKey").map(|_| body);
-        let services = body["contexts"].as_array().into_iter().flatten().chain(changed).map(|named| {
-            let name = text(named, "/serviceKey").rsplit("@@").next().unwrap_or_default();
-            format!("{name}{}", if named["changedType"] == "ADD_SERVICE" { "+" } else { "-" })
-        });
+        let services = body["contexts"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .chain(changed)
+            .map(|named| {
+                let name = text(named, "/serviceKey")
+                    .rsplit("@@")
+                    .next()
+                    .unwrap_or_default();
+                format!(
+                    "{name}{}",
+                    if named["changedType"] == "ADD_SERVICE" {
+                        "+"
+                    } else {
+                        "-"
+                    }
+                )
+            });
         match steps.last_mut() {
             Some((last, known)) if *last == step && changed.is_none() => known.extend(services),
             _ => steps.push((step, services.collect())),
         }
     }
     let steps = steps.into_iter().map(|(step, names)| {
-        let words = step.split(' ').map(str::to_owned).chain(names).filter(|word| !word.is_empty());
+        let words = step
+            .split(' ')
+            .map(str::to_owned)
+            .chain(names)
+            .filter(|word| !word.is_empty());
         words.collect::<Vec<_>>().join(" ")
     });
     steps.collect::<Vec<_>>().join(", ")

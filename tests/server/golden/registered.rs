@@ -43,7 +43,11 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
                 asked[key] = value.clone();
             }
         }
-        let answer = connections.main.client.call("ServiceQueryRequest", asked.to_string()).await;
+        let answer = connections
+            .main
+            .client
+            .call("ServiceQueryRequest", asked.to_string())
+            .await;
         let recorded = json!({"type": "QueryServiceResponse", "body": recorded});
         differences.answer("query", &recorded, &answer);
     }
@@ -52,7 +56,8 @@ pub async fn drive(connections: &mut Connections, case: &Case) -> Differences {
 
 async fn send(connections: &mut Connections, case: &Case) -> Outcome {
     let mut payload = crate::support::payload(case.kind(), case.body().expect("a body"));
-    payload.metadata.as_mut().expect("metadata").headers = headers(&case.line["request"]["headers"]).collect();
+    payload.metadata.as_mut().expect("metadata").headers =
+        headers(&case.line["request"]["headers"]).collect();
     if case.name.starts_with("another connection ") {
         return connections.other().await.client.unary(payload).await;
     }
@@ -60,14 +65,22 @@ async fn send(connections: &mut Connections, case: &Case) -> Outcome {
 }
 
 async fn prepare_query(connections: &mut Connections) {
-    let member = |port: u16, cluster: &str| json!({"ip": "10.9.9.9", "port": port, "clusterName": cluster});
-    let mut members = [member(1, "c1"), member(2, "c2"), member(3, "c2"), member(4, "c1"), member(5, "DEFAULT")];
+    let member =
+        |port: u16, cluster: &str| json!({"ip": "10.9.9.9", "port": port, "clusterName": cluster});
+    let mut members = [
+        member(1, "c1"),
+        member(2, "c2"),
+        member(3, "c2"),
+        member(4, "c1"),
+        member(5, "DEFAULT"),
+    ];
     members[2]["healthy"] = false.into();
     members[3]["enabled"] = false.into();
     members[4]["weight"] = 0.0.into();
     publish(connections, "q", &members).await;
     let mut sick = [member(1, "DEFAULT"), member(2, "DEFAULT")];
-    sick.iter_mut().for_each(|member| member["healthy"] = false.into());
+    sick.iter_mut()
+        .for_each(|member| member["healthy"] = false.into());
     publish(connections, "uh", &sick).await;
 }
 
@@ -76,17 +89,33 @@ async fn prepare_list(connections: &mut Connections) {
     let other = connections.other().await;
     for number in 1..=5 {
         let body = register(&namespace, &format!("s{number}"), number);
-        other.client.call("InstanceRequest", body).await.expect("registers");
+        other
+            .client
+            .call("InstanceRequest", body)
+            .await
+            .expect("registers");
     }
     let body = register(&namespace, "h1", 1).replace("DEFAULT_GROUP", "G2");
-    other.client.call("InstanceRequest", body).await.expect("registers");
+    other
+        .client
+        .call("InstanceRequest", body)
+        .await
+        .expect("registers");
 }
 
 /// Another client publishes a batch instead of its earlier one.
 async fn publish(connections: &mut Connections, service: &str, members: &[Value]) {
     let body = batch("public", &format!("{service}{}", connections.run), members);
-    let answer = connections.other().await.client.call("BatchInstanceRequest", body).await;
-    assert_eq!(answer.expect("a batch is answered").kind, "BatchInstanceResponse");
+    let answer = connections
+        .other()
+        .await
+        .client
+        .call("BatchInstanceRequest", body)
+        .await;
+    assert_eq!(
+        answer.expect("a batch is answered").kind,
+        "BatchInstanceResponse"
+    );
 }
 
 /// The body of a registration of several instances.
@@ -109,15 +138,33 @@ async fn by_name(connections: &mut Connections, case: &Case) -> Differences {
         _ if name.starts_with("two connections publish") => publish_twice(connections, case).await,
         _ if name.starts_with("... one of them closed") => close_one(connections, case).await,
         _ if name.starts_with("read your write") => read_your_write(connections, case).await,
-        _ if name.starts_with("deregister with a foreign address") => foreign_address(connections, case).await,
+        _ if name.starts_with("deregister with a foreign address") => {
+            foreign_address(connections, case).await
+        }
         "ServiceQueryRequest / all instances unhealthy, healthyOnly" => {
-            let body = query("public", recorded_service(case)).replace('}', r#","healthyOnly":true}"#);
-            let ours = connections.main.client.call("ServiceQueryRequest", body).await;
+            let body =
+                query("public", recorded_service(case)).replace('}', r#","healthyOnly":true}"#);
+            let ours = connections
+                .main
+                .client
+                .call("ServiceQueryRequest", body)
+                .await;
             answered(case, &ours)
         }
         "BatchInstanceRequest / into a persistent service" => {
-            let body = batch("public", &format!("per{}", connections.run), &[json!({"ip": "10.9.9.9", "port": 1})]);
-            answered(case, &connections.main.client.call("BatchInstanceRequest", body).await)
+            let body = batch(
+                "public",
+                &format!("per{}", connections.run),
+                &[json!({"ip": "10.9.9.9", "port": 1})],
+            );
+            answered(
+                case,
+                &connections
+                    .main
+                    .client
+                    .call("BatchInstanceRequest", body)
+                    .await,
+            )
         }
         _ if case.recorded("pushes").is_some() => change(connections, case).await,
         _ => {
@@ -146,9 +193,20 @@ async fn publish_twice(connections: &mut Connections, case: &Case) -> Difference
     let identical = case.name.contains("identical");
     let (port, weight) = if identical { (1, "1.0") } else { (8080, "3.0") };
     let body = register("public", service, port);
-    connections.main.client.call("InstanceRequest", body.clone()).await.expect("registers");
+    connections
+        .main
+        .client
+        .call("InstanceRequest", body.clone())
+        .await
+        .expect("registers");
     let body = body.replace(r#""port""#, &format!(r#""weight":{weight},"port""#));
-    connections.other().await.client.call("InstanceRequest", body).await.expect("registers");
+    connections
+        .other()
+        .await
+        .client
+        .call("InstanceRequest", body)
+        .await
+        .expect("registers");
     answered(case, &found(&connections.main.client, service).await)
 }
 
@@ -158,7 +216,10 @@ async fn close_one(connections: &mut Connections, case: &Case) -> Differences {
     let id = gone.client.id().await;
     drop(gone);
     connections.node.wait_for(&id, false).await;
-    answered(case, &found(&connections.main.client, recorded_service(case)).await)
+    answered(
+        case,
+        &found(&connections.main.client, recorded_service(case)).await,
+    )
 }
 
 /// Queries directly after a write, and after a while.
@@ -166,14 +227,27 @@ async fn read_your_write(connections: &mut Connections, case: &Case) -> Differen
     let service = format!("ryw{}", connections.run);
     let mut differences = Differences::default();
     let client = &connections.main.client;
-    client.call("InstanceRequest", register("public", &service, 8080)).await.expect("registers");
+    client
+        .call("InstanceRequest", register("public", &service, 8080))
+        .await
+        .expect("registers");
     let after = found(client, &service).await.expect("a query is answered");
     let count = hosts(&after.body["serviceInfo"]).len();
-    client.call("InstanceRequest", register("public", &service, 8081)).await.expect("registers");
+    client
+        .call("InstanceRequest", register("public", &service, 8081))
+        .await
+        .expect("registers");
     let after = found(client, &service).await.expect("a query is answered");
     let port = json!([after.body["serviceInfo"]["hosts"][0]["port"]]);
-    let recorded = (&case.line["afterRegister"][0][1], &case.line["afterReRegister"][0][1]);
-    differences.check("at once", said(recorded.0, recorded.1), said(&count.into(), &port));
+    let recorded = (
+        &case.line["afterRegister"][0][1],
+        &case.line["afterReRegister"][0][1],
+    );
+    differences.check(
+        "at once",
+        said(recorded.0, recorded.1),
+        said(&count.into(), &port),
+    );
     differences
 }
 
@@ -185,9 +259,14 @@ async fn foreign_address(connections: &mut Connections, case: &Case) -> Differen
     let ours = send(connections, case).await;
     let mut differences = answered(case, &ours);
     let service = text(&case.line, "/request/body/serviceName");
-    let after = found(&connections.main.client, service).await.expect("a query is answered");
+    let after = found(&connections.main.client, service)
+        .await
+        .expect("a query is answered");
     let ours = hosts(&after.body["serviceInfo"]);
-    for (what, key) in [("query at once", "queryAtOnce"), ("query later", "queryLater")] {
+    for (what, key) in [
+        ("query at once", "queryAtOnce"),
+        ("query later", "queryLater"),
+    ] {
         let recorded = hosts(&json!({"hosts": case.line[key]}));
         differences.check(what, format!("{recorded:?}"), format!("{ours:?}"));
     }
@@ -204,13 +283,19 @@ async fn change(connections: &mut Connections, case: &Case) -> Differences {
                 json!({"ip": "10.9.9.9", "port": port,
                 "clusterName": cluster, "weight": weight})
             };
-            publish(connections, "q", &[member(1, "c1", 2.0), member(2, "c2", 1.0)]).await;
+            publish(
+                connections,
+                "q",
+                &[member(1, "c1", 2.0), member(2, "c2", 1.0)],
+            )
+            .await;
         }
         "the unknown service appears: pushes" | "identical re-register: pushes" => {
             write(connections.other().await, register("public", &future, 8080)).await;
         }
         "last instance gone: pushes" => {
-            let body = register("public", &future, 8080).replace("registerInstance", "deregisterInstance");
+            let body =
+                register("public", &future, 8080).replace("registerInstance", "deregisterInstance");
             write(connections.other().await, body).await;
         }
         _ => panic!("no way to drive `{}`", case.id),
@@ -223,6 +308,10 @@ async fn change(connections: &mut Connections, case: &Case) -> Differences {
 }
 
 async fn write(session: &Session, body: String) {
-    let answer = session.client.call("InstanceRequest", body).await.expect("a write is answered");
+    let answer = session
+        .client
+        .call("InstanceRequest", body)
+        .await
+        .expect("a write is answered");
     assert_eq!(answer.kind, "InstanceResponse");
 }

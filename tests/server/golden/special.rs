@@ -12,17 +12,29 @@ use crate::support::{Session, payload};
 
 /// A health check with the number of bytes in the name of the case.
 pub async fn size(connections: &Connections, case: &Case) -> Differences {
-    let number = case.name.split_whitespace().find_map(|word| word.parse().ok());
-    let ours = connections.main.client.unary(health_check_of(number.expect("a size"))).await;
+    let number = case
+        .name
+        .split_whitespace()
+        .find_map(|word| word.parse().ok());
+    let ours = connections
+        .main
+        .client
+        .unary(health_check_of(number.expect("a size")))
+        .await;
     let mut differences = answered(case, &ours);
-    differences.health_check(case, &connections.main.client).await;
+    differences
+        .health_check(case, &connections.main.client)
+        .await;
     differences
 }
 
 fn health_check_of(size: usize) -> Payload {
     let mut filler = size - 100;
     loop {
-        let request = payload("HealthCheckRequest", format!(r#"{{"filler":"{}"}}"#, "x".repeat(filler)));
+        let request = payload(
+            "HealthCheckRequest",
+            format!(r#"{{"filler":"{}"}}"#, "x".repeat(filler)),
+        );
         match request.encoded_len() {
             encoded if encoded == size => return request,
             encoded => filler = filler + size - encoded,
@@ -37,6 +49,9 @@ pub async fn labelless(connections: &mut Connections, case: &Case) -> Difference
         connections.labelless = Some(Session::connect_as(&connections.node, setup).await);
     }
     let session = connections.labelless.as_ref().expect("just made");
-    let ours = session.client.call(case.kind(), case.body().expect("a body")).await;
+    let ours = session
+        .client
+        .call(case.kind(), case.body().expect("a body"))
+        .await;
     answered(case, &ours)
 }

@@ -5,11 +5,14 @@ use std::{borrow::Cow, collections::BTreeMap, fs, path::PathBuf};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// One recorded case: requests that prepare the state, the tested request and its response, reads of the result, and requests
-/// that clean up.
+/// One recorded case: requests that prepare the state, the tested request and its response, reads
+/// of the result, and requests that clean up.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(dead_code, reason = "`note` is for readers. Without it here, `deny_unknown_fields` would refuse it")]
+#[expect(
+    dead_code,
+    reason = "`note` is for readers. Without it here, `deny_unknown_fields` would refuse it"
+)]
 pub struct Case {
     pub id: String,
     pub area: String,
@@ -120,7 +123,12 @@ pub struct Answer {
 impl Answer {
     pub fn media_type(&self) -> String {
         let whole = self.headers.get("content-type").map_or("", String::as_str);
-        whole.split(';').next().unwrap_or_default().trim().to_lowercase()
+        whole
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .to_lowercase()
     }
 }
 
@@ -130,12 +138,14 @@ impl Case {
         self.requires.contains(&Feature::Auth)
     }
 
-    /// Whether the case takes long here, too. Nacos notices changed permissions after 15 s, and Roster at once.
+    /// Whether the case takes long here, too. Nacos notices changed permissions after 15 s, and
+    /// Roster at once.
     pub fn is_slow(&self) -> bool {
         self.slow && !self.needs_permissions()
     }
 
-    /// Whether it runs in simulated time: it is slow, or its requests must follow each other within 200 ms.
+    /// Whether it runs in simulated time: it is slow, or its requests must follow each other within
+    /// 200 ms.
     pub fn is_simulated(&self) -> bool {
         self.is_slow() || self.id.contains("beat-after-deregistration")
     }
@@ -148,16 +158,23 @@ impl Case {
 
 /// Returns the number of files for this version, and all their cases.
 pub fn read(version: &str) -> (usize, Vec<Case>) {
-    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/server/recordings-http").join(version);
-    let entries = fs::read_dir(&directory).unwrap_or_else(|fault| panic!("{}: {fault}", directory.display()));
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
+    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/server/recordings-http")
+        .join(version);
+    let entries =
+        fs::read_dir(&directory).unwrap_or_else(|fault| panic!("{}: {fault}", directory.display()));
+    let mut files: Vec<PathBuf> = entries
+        .map(|entry| entry.expect("a directory entry").path())
+        .collect();
     files.sort();
     let mut cases = Vec::new();
     for file in &files {
-        let text = fs::read_to_string(file).unwrap_or_else(|fault| panic!("{}: {fault}", file.display()));
+        let text =
+            fs::read_to_string(file).unwrap_or_else(|fault| panic!("{}: {fault}", file.display()));
         let lines = text.lines().filter(|line| !line.trim().is_empty());
         cases.extend(lines.map(|line| {
-            serde_json::from_str::<Case>(line).unwrap_or_else(|fault| panic!("{}: {fault}\n{line}", file.display()))
+            serde_json::from_str::<Case>(line)
+                .unwrap_or_else(|fault| panic!("{}: {fault}\n{line}", file.display()))
         }));
     }
     (files.len(), cases)
@@ -179,7 +196,10 @@ impl Placeholders {
             ("IP", format!("10.77.{high}.{low}")),
             ("IP2", format!("10.77.{}.{low}", high + 100)),
         ];
-        Self(values.map(|(name, value)| (name.to_owned(), value)).into(), BTreeMap::new())
+        Self(
+            values.map(|(name, value)| (name.to_owned(), value)).into(),
+            BTreeMap::new(),
+        )
     }
 
     /// Sets a value from a response.
@@ -198,29 +218,45 @@ impl Placeholders {
         self.0
             .iter()
             .chain(&self.1)
-            .fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
+            .fold(text.to_owned(), |text, (name, value)| {
+                text.replace(&format!("${{{name}}}"), value)
+            })
     }
 
     /// The same for JSON, including member names.
     pub fn fill_json(&self, value: &Value) -> Value {
         match value {
             Value::String(text) => Value::String(self.fill(text)),
-            Value::Array(members) => members.iter().map(|member| self.fill_json(member)).collect(),
-            Value::Object(members) => {
-                members.iter().map(|(name, member)| (self.fill(name), self.fill_json(member))).collect()
-            }
+            Value::Array(members) => members
+                .iter()
+                .map(|member| self.fill_json(member))
+                .collect(),
+            Value::Object(members) => members
+                .iter()
+                .map(|(name, member)| (self.fill(name), self.fill_json(member)))
+                .collect(),
             other => other.clone(),
         }
     }
 
-    /// Replaces the values by their placeholders. Starts with the longest, because a value may contain another one.
+    /// Replaces the values by their placeholders. Starts with the longest, because a value may
+    /// contain another one.
     pub fn unfill(&self, text: &str) -> String {
-        let mut values: Vec<(&String, &String)> = self.0.iter().filter(|(_, value)| !value.is_empty()).collect();
+        let mut values: Vec<(&String, &String)> = self
+            .0
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .collect();
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
         let mut text = Cow::Borrowed(text);
         for (name, value) in values {
             if text.contains(value.as_str()) {
-                text = Cow::Owned(replaced(&text, value, &format!("${{{name}}}"), name.starts_with("IP")));
+                text = Cow::Owned(replaced(
+                    &text,
+                    value,
+                    &format!("${{{name}}}"),
+                    name.starts_with("IP"),
+                ));
             }
         }
         text.into_owned()
@@ -233,10 +269,17 @@ fn replaced(text: &str, value: &str, by: &str, is_address: bool) -> String {
     let (mut out, mut at) = (String::new(), 0);
     while let Some(found) = text[at..].find(value) {
         let (start, end) = (at + found, at + found + value.len());
-        let before = text[..start].chars().next_back().is_some_and(|c| is_word(c) || c == '.');
+        let before = text[..start]
+            .chars()
+            .next_back()
+            .is_some_and(|c| is_word(c) || c == '.');
         let after = text[end..].chars().next().is_some_and(is_word);
         out.push_str(&text[at..start]);
-        out.push_str(if is_address && (before || after) { value } else { by });
+        out.push_str(if is_address && (before || after) {
+            value
+        } else {
+            by
+        });
         at = end;
     }
     out + &text[at..]
@@ -245,8 +288,15 @@ fn replaced(text: &str, value: &str, by: &str, is_address: bool) -> String {
 #[test]
 fn placeholders_are_replaced_by_values_and_back() {
     let mut values = Placeholders::new(251);
-    assert_eq!(values.fill("${IP}:${IP2} ${NS} ${TOKEN}"), "10.77.1.2:10.77.101.2 ns-again-0251 ${TOKEN}");
+    assert_eq!(
+        values.fill("${IP}:${IP2} ${NS} ${TOKEN}"),
+        "10.77.1.2:10.77.101.2 ns-again-0251 ${TOKEN}"
+    );
     values.set("TOKEN", "ns-again-0251-token");
-    let text = "10.77.1.2 10.77.1.23 1.10.77.1.2 10.77.1.2:80 10.77.1.2#80 ns-again-0251 ns-again-0251-token";
-    assert_eq!(values.unfill(text), "${IP} 10.77.1.23 1.10.77.1.2 ${IP}:80 ${IP}#80 ${NS} ${TOKEN}");
+    let text = "10.77.1.2 10.77.1.23 1.10.77.1.2 10.77.1.2:80 10.77.1.2#80 ns-again-0251 \
+                ns-again-0251-token";
+    assert_eq!(
+        values.unfill(text),
+        "${IP} 10.77.1.23 1.10.77.1.2 ${IP}:80 ${IP}#80 ${NS} ${TOKEN}"
+    );
 }

@@ -17,8 +17,11 @@ const RECORDINGS: [(&str, usize); 5] = [
     ("3.0.3-java-1.4.8/main", 22),
 ];
 /// Responses that differ on purpose: recording, time and reason.
-const DEVIATIONS: [(&str, u64, &str); 1] =
-    [("2.5.1-java-1.4.8/kill9", 43_524, "a silent instance is removed when it is due, not up to 5 s later")];
+const DEVIATIONS: [(&str, u64, &str); 1] = [(
+    "2.5.1-java-1.4.8/kill9",
+    43_524,
+    "a silent instance is removed when it is due, not up to 5 s later",
+)];
 /// Members whose values differ between servers, or that one version names differently.
 const VOLATILE: [&str; 4] = ["lastRefTime", "allIPs", "allIps", "instanceId"];
 
@@ -43,22 +46,42 @@ fn http_clients_get_the_recorded_responses() {
         let exchanges = read(name);
         assert_eq!(exchanges.len(), requests, "requests in {name}");
         let mut differences = on_node(|target| replay(target, exchanges));
-        for (_, at, why) in DEVIATIONS.into_iter().filter(|(recording, ..)| *recording == name) {
+        for (_, at, why) in DEVIATIONS
+            .into_iter()
+            .filter(|(recording, ..)| *recording == name)
+        {
             if differences.remove(&at).is_none() {
-                faults.push(format!("{name} at {at} ms is answered as recorded, so remove it from DEVIATIONS ({why})"));
+                faults.push(format!(
+                    "{name} at {at} ms is answered as recorded, so remove it from DEVIATIONS \
+                     ({why})"
+                ));
             }
         }
-        faults.extend(differences.into_iter().map(|(at, fault)| format!("{name} at {at} ms: {fault}")));
+        faults.extend(
+            differences
+                .into_iter()
+                .map(|(at, fault)| format!("{name} at {at} ms: {fault}")),
+        );
     }
-    assert!(faults.is_empty(), "{} faults\n{}", faults.len(), faults.join("\n"));
+    assert!(
+        faults.is_empty(),
+        "{} faults\n{}",
+        faults.len(),
+        faults.join("\n")
+    );
 }
 
 fn read(name: &str) -> Vec<Exchange> {
-    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/server/recordings-http-clients");
+    let directory =
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/server/recordings-http-clients");
     let text = fs::read_to_string(directory.join(format!("{name}.jsonl"))).expect("a recording");
-    let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let lines = text
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
     let exchanges = lines.filter(|line| line["ev"] == "http");
-    exchanges.map(|line| serde_json::from_value(line).expect("an exchange")).collect()
+    exchanges
+        .map(|line| serde_json::from_value(line).expect("an exchange"))
+        .collect()
 }
 
 /// Sends the requests at the recorded times. Returns the differences by time.
@@ -67,16 +90,32 @@ async fn replay(target: Target, exchanges: Vec<Exchange>) -> BTreeMap<u64, Strin
     for exchange in exchanges {
         tokio::time::sleep(Duration::from_millis(exchange.t_ms.saturating_sub(now))).await;
         now = now.max(exchange.t_ms);
-        let Exchange { t_ms, method, target: path, req_headers, req_body, status, resp_body } = exchange;
+        let Exchange {
+            t_ms,
+            method,
+            target: path,
+            req_headers,
+            req_body,
+            status,
+            resp_body,
+        } = exchange;
         let body = (!req_body.is_empty()).then(|| req_body.into_bytes());
         let headers = req_headers.into_iter().collect();
-        let request = HttpRequest { method: method.clone(), target: path.clone(), headers, body };
+        let request = HttpRequest {
+            method: method.clone(),
+            target: path.clone(),
+            headers,
+            body,
+        };
         let answer = target.send(&request).await.expect("an answer");
         let text = answer.text();
         let ours = serde_json::from_str(&text).unwrap_or(Value::String(text));
         if answer.status != status || !holds(&steady(&ours), &steady(&resp_body)) {
             let ours = format!("{} {ours}", answer.status);
-            faults.insert(t_ms, format!("{method} {path}\n  recorded {status} {resp_body}\n  ours     {ours}"));
+            faults.insert(
+                t_ms,
+                format!("{method} {path}\n  recorded {status} {resp_body}\n  ours     {ours}"),
+            );
         }
     }
     faults
@@ -99,14 +138,19 @@ fn steady(value: &Value) -> Value {
     }
 }
 
-/// Whether a response contains everything that was recorded. It may have additional members, because these clients ignore them.
+/// Whether a response contains everything that was recorded. It may have additional members,
+/// because these clients ignore them.
 fn holds(ours: &Value, recorded: &Value) -> bool {
     match (ours, recorded) {
-        (Value::Object(ours), Value::Object(recorded)) => {
-            recorded.iter().all(|(name, value)| ours.get(name).is_some_and(|ours| holds(ours, value)))
-        }
+        (Value::Object(ours), Value::Object(recorded)) => recorded
+            .iter()
+            .all(|(name, value)| ours.get(name).is_some_and(|ours| holds(ours, value))),
         (Value::Array(ours), Value::Array(recorded)) => {
-            ours.len() == recorded.len() && ours.iter().zip(recorded).all(|(ours, recorded)| holds(ours, recorded))
+            ours.len() == recorded.len()
+                && ours
+                    .iter()
+                    .zip(recorded)
+                    .all(|(ours, recorded)| holds(ours, recorded))
         }
         (Value::Number(ours), Value::Number(recorded)) => ours.as_f64() == recorded.as_f64(),
         (ours, recorded) => ours == recorded,

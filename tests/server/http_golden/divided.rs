@@ -26,8 +26,14 @@ impl Consensus for FailingGroup {
 
 /// The status and the text of a response by a node with such a group.
 async fn ask(target: &Target, method: &str, path: &str) -> (u16, String) {
-    let answer = target.send(&HttpRequest::new(method, path)).await.expect("an answer");
-    (answer.status, String::from_utf8_lossy(&answer.body).into_owned())
+    let answer = target
+        .send(&HttpRequest::new(method, path))
+        .await
+        .expect("an answer");
+    (
+        answer.status,
+        String::from_utf8_lossy(&answer.body).into_owned(),
+    )
 }
 
 #[test]
@@ -43,28 +49,63 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
             |target| async move {
                 let at = "serviceName=store&ip=10.7.7.7&port=1";
                 for (method, path) in [
-                    ("POST", format!("/nacos/v1/ns/instance?{at}&ephemeral=false")),
-                    ("DELETE", format!("/nacos/v3/client/ns/instance?{at}&ephemeral=false")),
-                    ("DELETE", "/roster/v1/instances?service=store&ip=10.7.7.7&port=1&ephemeral=false".to_owned()),
-                    ("GET", "/nacos/v1/ns/instance/list?serviceName=store&consistency=strong".to_owned()),
-                    ("GET", format!("/nacos/v2/ns/instance?{at}&consistency=strong")),
-                    ("GET", "/nacos/v3/admin/ns/instance/list?serviceName=store&consistency=strong".to_owned()),
-                    ("GET", "/roster/v1/instances?service=store&consistency=strong".to_owned()),
+                    (
+                        "POST",
+                        format!("/nacos/v1/ns/instance?{at}&ephemeral=false"),
+                    ),
+                    (
+                        "DELETE",
+                        format!("/nacos/v3/client/ns/instance?{at}&ephemeral=false"),
+                    ),
+                    (
+                        "DELETE",
+                        "/roster/v1/instances?service=store&ip=10.7.7.7&port=1&ephemeral=false"
+                            .to_owned(),
+                    ),
+                    (
+                        "GET",
+                        "/nacos/v1/ns/instance/list?serviceName=store&consistency=strong"
+                            .to_owned(),
+                    ),
+                    (
+                        "GET",
+                        format!("/nacos/v2/ns/instance?{at}&consistency=strong"),
+                    ),
+                    (
+                        "GET",
+                        "/nacos/v3/admin/ns/instance/list?serviceName=store&consistency=strong"
+                            .to_owned(),
+                    ),
+                    (
+                        "GET",
+                        "/roster/v1/instances?service=store&consistency=strong".to_owned(),
+                    ),
                 ] {
                     let (answered, text) = ask(&target, method, &path).await;
                     assert_eq!(answered, status, "{method} {path}: {text}");
                     assert!(text.contains(&why), "{method} {path}: {text}");
                 }
                 // Ephemeral instances and normal reads do not need the Raft group.
-                let (answered, text) = ask(&target, "POST", &format!("/nacos/v1/ns/instance?{at}")).await;
+                let (answered, text) =
+                    ask(&target, "POST", &format!("/nacos/v1/ns/instance?{at}")).await;
                 assert_eq!((answered, text.as_str()), (200, "ok"));
-                assert_eq!(ask(&target, "GET", "/nacos/v1/ns/instance/list?serviceName=store").await.0, 200);
+                assert_eq!(
+                    ask(
+                        &target,
+                        "GET",
+                        "/nacos/v1/ns/instance/list?serviceName=store"
+                    )
+                    .await
+                    .0,
+                    200
+                );
             },
         );
     }
 }
 
-/// Parts of paths that are always served. They are about the node itself or about ephemeral instances.
+/// Parts of paths that are always served. They are about the node itself or about ephemeral
+/// instances.
 const INDEPENDENT: [&str; 23] = [
     "/ai/capabilities",
     "/roster/v1/cluster",
@@ -104,7 +145,9 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
         let description = ask(&target, "GET", "/roster/v1/openapi.json").await.1;
         let description = serde_json::from_str(&description).expect("JSON");
         // A watch waits until the node has caught up. The Raft group of this test has no backups.
-        let all = readers(&description).into_iter().filter(|one| !one.is_stream && !one.key.ends_with("/backup"));
+        let all = readers(&description)
+            .into_iter()
+            .filter(|one| !one.is_stream && !one.key.ends_with("/backup"));
         let all: Vec<(String, String)> = all.map(|one| (one.key, one.target)).collect();
         node.handle(Input::Recovering(true)).expect("never refused");
         let mut answered = Vec::new();
@@ -114,11 +157,32 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
                 answered.push(format!("{key}: {status} {text}"));
             }
         }
-        assert!(answered.is_empty(), "{} of {}:\n{}", answered.len(), all.len(), answered.join("\n"));
+        assert!(
+            answered.is_empty(),
+            "{} of {}:\n{}",
+            answered.len(),
+            all.len(),
+            answered.join("\n")
+        );
         // The node knows this service. But APISIX asks another node only if all its reads fail.
-        assert_eq!(ask(&target, "POST", "/nacos/v1/ns/instance?serviceName=own&ip=10.7.7.7&port=1").await.0, 200);
-        assert_eq!(ask(&target, "GET", "/nacos/v1/ns/instance/list?serviceName=own").await.0, 503);
-        node.handle(Input::Recovering(false)).expect("never refused");
+        assert_eq!(
+            ask(
+                &target,
+                "POST",
+                "/nacos/v1/ns/instance?serviceName=own&ip=10.7.7.7&port=1"
+            )
+            .await
+            .0,
+            200
+        );
+        assert_eq!(
+            ask(&target, "GET", "/nacos/v1/ns/instance/list?serviceName=own")
+                .await
+                .0,
+            503
+        );
+        node.handle(Input::Recovering(false))
+            .expect("never refused");
         for (key, path) in &all {
             assert_ne!(ask(&target, "GET", path).await.0, 503, "{key}");
         }

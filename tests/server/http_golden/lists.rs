@@ -18,13 +18,35 @@ pub struct Fixtures {
 }
 
 pub const FIXTURES: [Fixtures; 4] = [
-    Fixtures { version: "config-2.5.1", files: 12, cases: 79, slow: 0 },
-    Fixtures { version: "config-3.0.3", files: 14, cases: 71, slow: 0 },
-    Fixtures { version: "2.5.1", files: 34, cases: 1_359, slow: 24 },
-    Fixtures { version: "3.0.3", files: 22, cases: 947, slow: 24 },
+    Fixtures {
+        version: "config-2.5.1",
+        files: 12,
+        cases: 79,
+        slow: 0,
+    },
+    Fixtures {
+        version: "config-3.0.3",
+        files: 14,
+        cases: 71,
+        slow: 0,
+    },
+    Fixtures {
+        version: "2.5.1",
+        files: 34,
+        cases: 1_359,
+        slow: 24,
+    },
+    Fixtures {
+        version: "3.0.3",
+        files: 22,
+        cases: 947,
+        slow: 24,
+    },
 ];
 
 /// The reason why the response to a case differs on purpose, if it does.
 pub fn deviation(id: &str) -> Option<&'static Deviation> {
-    super::deviations::DEVIATIONS.iter().find(|listed| listed.id == id)
+    super::deviations::DEVIATIONS
+        .iter()
+        .find(|listed| listed.id == id)
 }

@@ -14,13 +14,15 @@ use crate::{auth, support::Node};
 
 /// The number of cases that run at the same time.
 const AT_ONCE: usize = 16;
-/// The same with permissions. Most of these cases create a user, and a node hashes one password at a time.
+/// The same with permissions. Most of these cases create a user, and a node hashes one password at
+/// a time.
 const GUARDED_AT_ONCE: usize = 4;
 /// Pause between two reads while waiting for a result.
 const POLL: Duration = Duration::from_millis(5);
 /// How long a result may take, if the recorder waited for it too.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Shorter pauses of the recorder are skipped. It needed them because Nacos does not show its own writes at once.
+/// Shorter pauses of the recorder are skipped. It needed them because Nacos does not show its own
+/// writes at once.
 const REAL_WAIT: u64 = 1_000;
 
 /// The result of a case.
@@ -47,17 +49,29 @@ pub struct Recorded {
 
 pub fn recorded(version: &str) -> Recorded {
     let (files, cases) = read(version);
-    Recorded { files, cases: cases.into_iter().map(Arc::new).collect() }
+    Recorded {
+        files,
+        cases: cases.into_iter().map(Arc::new).collect(),
+    }
 }
 
-/// Runs cases against two nodes, of which one needs permissions. Slow cases are skipped, because they run in simulated time.
+/// Runs cases against two nodes, of which one needs permissions. Slow cases are skipped, because
+/// they run in simulated time.
 pub async fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
-    let numbered = cases.iter().cloned().enumerate().filter(|(_, case)| !case.is_simulated());
-    let (guarded, open): (Vec<_>, Vec<_>) = numbered.partition(|(_, case)| case.needs_permissions());
+    let numbered = cases
+        .iter()
+        .cloned()
+        .enumerate()
+        .filter(|(_, case)| !case.is_simulated());
+    let (guarded, open): (Vec<_>, Vec<_>) =
+        numbered.partition(|(_, case)| case.needs_permissions());
     // The servers had this limit when the cases were recorded.
     let node = Node::start_with(|settings| settings.metadata_bytes = Some(1_024)).await;
     let (guarding, _) = auth::start_as_recorded("nacos").await;
-    let (mut ran, guarded) = tokio::join!(run_on(node, open, AT_ONCE), run_on(guarding, guarded, GUARDED_AT_ONCE));
+    let (mut ran, guarded) = tokio::join!(
+        run_on(node, open, AT_ONCE),
+        run_on(guarding, guarded, GUARDED_AT_ONCE)
+    );
     ran.extend(guarded);
     ran
 }
@@ -88,7 +102,10 @@ pub async fn run_one(to: &Target, number: usize, case: Arc<Case>) -> Ran {
     let mut differences = Differences::default();
     let mut answers = String::new();
     let mut note = |request: &Request, ours: &Answer| {
-        answers += &format!("    {} {} → {} {}\n", request.method, request.path, ours.status, ours.body);
+        answers += &format!(
+            "    {} {} → {} {}\n",
+            request.method, request.path, ours.status, ours.body
+        );
     };
     let mut values = Placeholders::new(number);
     let mut polls = JoinSet::new();
@@ -102,8 +119,14 @@ pub async fn run_one(to: &Target, number: usize, case: Arc<Case>) -> Ran {
         note(request, &ours);
         differences.setup(at, request.expect_status, &ours);
     }
-    let ours =
-        read_settled(to, &case, (&case.request, case.request.after_ms), "/response", &case.response, &mut values);
+    let ours = read_settled(
+        to,
+        &case,
+        (&case.request, case.request.after_ms),
+        "/response",
+        &case.response,
+        &mut values,
+    );
     let ours = ours.await;
     note(&case.request, &ours);
     differences.answer(&case, "/response", &case.response, &ours);
@@ -117,10 +140,16 @@ pub async fn run_one(to: &Target, number: usize, case: Arc<Case>) -> Ran {
     for request in &case.teardown {
         send(to, request, &mut values).await;
     }
-    Ran { number, case, differences, answers }
+    Ran {
+        number,
+        case,
+        differences,
+        answers,
+    }
 }
 
-/// Sends a request. If the recorder waited before it, the read is repeated until the response is as expected.
+/// Sends a request. If the recorder waited before it, the read is repeated until the response is as
+/// expected.
 async fn read_settled(
     to: &Target,
     case: &Case,
@@ -139,7 +168,8 @@ async fn read_settled(
         let ours = send(to, request, values).await;
         let mut differences = Differences::default();
         differences.answer(case, place, recorded, &ours);
-        let has_waited = after_ms >= REAL_WAIT || case.setup.iter().any(|request| request.background);
+        let has_waited =
+            after_ms >= REAL_WAIT || case.setup.iter().any(|request| request.background);
         let is_due = request.method != "GET" || !has_waited || lists::deviation(&case.id).is_some();
         if is_due || differences.degree() >= Degree::wanted(case) || Instant::now() > deadline {
             return ours;

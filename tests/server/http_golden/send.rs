@@ -14,8 +14,14 @@ use crate::{
 };
 
 /// The headers that were recorded.
-const HEADERS: [&str; 6] =
-    ["content-type", "authorization", "location", "allow", "www-authenticate", "content-encoding"];
+const HEADERS: [&str; 6] = [
+    "content-type",
+    "authorization",
+    "location",
+    "allow",
+    "www-authenticate",
+    "content-encoding",
+];
 
 const BUSY_RETRIES: usize = 30;
 
@@ -45,23 +51,35 @@ impl Target {
     }
 }
 
-/// Sends a request, and captures values from the response. A failed connection also counts as a response.
+/// Sends a request, and captures values from the response. A failed connection also counts as a
+/// response.
 pub async fn send(to: &Target, request: &Request, values: &mut Placeholders) -> Answer {
     match send_when_admitted(to, &wire(request, values)).await {
         Ok(answer) => {
-            let text = String::from_utf8(answer.body.clone())
-                .unwrap_or_else(|fault| format!("base64:{}", BASE64_STANDARD.encode(fault.as_bytes())));
+            let text = String::from_utf8(answer.body.clone()).unwrap_or_else(|fault| {
+                format!("base64:{}", BASE64_STANDARD.encode(fault.as_bytes()))
+            });
             capture(request, &text, values);
-            let checked =
-                request.check_headers.iter().map(|name| (name.clone(), answer.header(name).map(str::to_owned)));
-            Answer { checked_headers: checked.collect(), ..normal(to, &answer, &text, values) }
+            let checked = request
+                .check_headers
+                .iter()
+                .map(|name| (name.clone(), answer.header(name).map(str::to_owned)));
+            Answer {
+                checked_headers: checked.collect(),
+                ..normal(to, &answer, &text, values)
+            }
         }
-        Err(fault) => Answer { body_kind: "error".into(), body: fault.to_string().into(), ..Answer::default() },
+        Err(fault) => Answer {
+            body_kind: "error".into(),
+            body: fault.to_string().into(),
+            ..Answer::default()
+        },
     }
 }
 
-/// Repeats a request that the node refused because other cases were hashing passwords. On a slow machine they can keep
-/// it waiting for too long. Such a refusal changes nothing, and comes only after the wait, so no pause is needed here.
+/// Repeats a request that the node refused because other cases were hashing passwords. On a slow
+/// machine they can keep it waiting for too long. Such a refusal changes nothing, and comes only
+/// after the wait, so no pause is needed here.
 async fn send_when_admitted(to: &Target, request: &HttpRequest) -> io::Result<HttpAnswer> {
     let busy = PasswordError::Busy.to_string();
     for _ in 0..BUSY_RETRIES {
@@ -78,15 +96,23 @@ pub fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
     let mut target = quoted(&values.fill(&request.path));
     match (&request.rawquery, &request.query) {
         (Some(raw), _) => target += &format!("?{}", values.fill(raw)),
-        (None, Some(pairs)) if pairs.iter().next().is_some() => target += &format!("?{}", encoded(pairs, values)),
+        (None, Some(pairs)) if pairs.iter().next().is_some() => {
+            target += &format!("?{}", encoded(pairs, values))
+        }
         _ => {}
     }
     if let Some(files) = &request.upload {
-        let fields =
-            request.form.iter().flat_map(Pairs::iter).map(|(name, value)| (name.to_owned(), values.fill(value)));
+        let fields = request
+            .form
+            .iter()
+            .flat_map(Pairs::iter)
+            .map(|(name, value)| (name.to_owned(), values.fill(value)));
         return upload(&target, &fields.collect::<Vec<_>>(), files);
     }
-    let mut headers = vec![("User-Agent".to_owned(), "conformance/1.0".to_owned()), ("Accept".into(), "*/*".into())];
+    let mut headers = vec![
+        ("User-Agent".to_owned(), "conformance/1.0".to_owned()),
+        ("Accept".into(), "*/*".into()),
+    ];
     let mut of_type = |media_type: &str| headers.push(("Content-Type".into(), media_type.into()));
     let body = if let Some(pairs) = &request.form {
         of_type("application/x-www-form-urlencoded");
@@ -101,13 +127,20 @@ pub fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
         headers.retain(|(known, _)| !known.eq_ignore_ascii_case(name));
         headers.extend(value.iter().map(|value| (name.clone(), values.fill(value))));
     }
-    HttpRequest { method: request.method.clone(), target, headers, body: body.map(String::into_bytes) }
+    HttpRequest {
+        method: request.method.clone(),
+        target,
+        headers,
+        body: body.map(String::into_bytes),
+    }
 }
 
 impl Pairs {
     fn iter(&self) -> Box<dyn Iterator<Item = (&str, &str)> + '_> {
         match self {
-            Self::Members(members) => Box::new(members.iter().map(|(name, value)| (&**name, of(value)))),
+            Self::Members(members) => {
+                Box::new(members.iter().map(|(name, value)| (&**name, of(value))))
+            }
             Self::List(pairs) => Box::new(pairs.iter().map(|(name, value)| (&**name, of(value)))),
         }
     }
@@ -119,8 +152,12 @@ fn of(value: &Option<String>) -> &str {
 }
 
 fn encoded(pairs: &Pairs, values: &Placeholders) -> String {
-    let pairs = pairs.iter().map(|(name, value)| (values.fill(name), values.fill(value)));
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+    let pairs = pairs
+        .iter()
+        .map(|(name, value)| (values.fill(name), values.fill(value)));
+    form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(pairs)
+        .finish()
 }
 
 /// Escapes characters that are not allowed in a path. Existing escapes are not changed.
@@ -136,14 +173,25 @@ fn quoted(path: &str) -> String {
 }
 
 fn capture(request: &Request, text: &str, values: &mut Placeholders) {
-    let Ok(json) = serde_json::from_str::<Value>(text) else { return };
+    let Ok(json) = serde_json::from_str::<Value>(text) else {
+        return;
+    };
     for (name, pointer) in &request.capture {
-        if let Some(value) = json.pointer(pointer).and_then(Value::as_str).filter(|value| !value.is_empty()) {
+        if let Some(value) = json
+            .pointer(pointer)
+            .and_then(Value::as_str)
+            .filter(|value| !value.is_empty())
+        {
             values.set(name, value);
         }
     }
     for (name, pointer) in &request.take {
-        values.take(name, json.pointer(pointer).and_then(Value::as_str).unwrap_or_default());
+        values.take(
+            name,
+            json.pointer(pointer)
+                .and_then(Value::as_str)
+                .unwrap_or_default(),
+        );
     }
 }
 
@@ -155,8 +203,12 @@ fn exported((name, text): (String, String)) -> (String, Value) {
             let mut index: BTreeMap<String, Vec<BTreeMap<String, Option<String>>>> =
                 serde_saphyr::from_str(&text).expect("YAML");
             let entries = index.remove("metadata").expect("a list").into_iter();
-            let given = |(name, text): (String, Option<String>)| Some((name, text.filter(|text| !text.is_empty())?));
-            entries.map(|entry| entry.into_iter().filter_map(given).collect()).collect()
+            let given = |(name, text): (String, Option<String>)| {
+                Some((name, text.filter(|text| !text.is_empty())?))
+            };
+            entries
+                .map(|entry| entry.into_iter().filter_map(given).collect())
+                .collect()
         }
         _ => return (name, text.into()),
     };
@@ -168,26 +220,55 @@ fn exported((name, text): (String, String)) -> (String, Value) {
 fn normal(to: &Target, answer: &HttpAnswer, text: &str, values: &Placeholders) -> Answer {
     let turned_back = |text: &str| values.unfill(&text.replace(&to.base(), "${BASE}"));
     let header = |name: &&str| Some(((*name).to_owned(), answer.header(name)?));
-    let headers = HEADERS.iter().filter_map(header).map(|(name, value)| (name, turned_back(value))).collect();
+    let headers = HEADERS
+        .iter()
+        .filter_map(header)
+        .map(|(name, value)| (name, turned_back(value)))
+        .collect();
     let text = turned_back(text);
-    let is_json = answer.header("content-type").is_some_and(|media_type| media_type.contains("json"));
+    let is_json = answer
+        .header("content-type")
+        .is_some_and(|media_type| media_type.contains("json"));
     let (kind, body) = match serde_json::from_str::<Value>(&text) {
-        _ if let Some(files) = unzipped(&answer.body) => ("zip", files.into_iter().map(exported).collect()),
+        _ if let Some(files) = unzipped(&answer.body) => {
+            ("zip", files.into_iter().map(exported).collect())
+        }
         _ if text.is_empty() => ("empty", Value::Null),
-        Ok(json) if json.is_object() || json.is_array() || json.is_boolean() || is_json => ("json", json),
+        Ok(json) if json.is_object() || json.is_array() || json.is_boolean() || is_json => {
+            ("json", json)
+        }
         _ => ("text", Value::String(text)),
     };
-    Answer { status: answer.status, headers, body_kind: kind.to_owned(), body, ..Answer::default() }
+    Answer {
+        status: answer.status,
+        headers,
+        body_kind: kind.to_owned(),
+        body,
+        ..Answer::default()
+    }
 }
 
 #[test]
 fn requests_are_like_those_of_the_recorder() {
     let request = r#"{"method": "PUT", "path": "/a b/${NS}%2f", "query": [["k", "x y@${IP}"], ["k", null]],
         "form": {"a": "{\"b\"}"}, "headers": {"accept": null, "X": "${SVC}"}}"#;
-    let request = wire(&serde_json::from_str(request).expect("a request"), &Placeholders::new(0));
-    assert_eq!(request.target, "/a%20b/ns-again-0000%2f?k=x+y%4010.77.0.1&k=None");
+    let request = wire(
+        &serde_json::from_str(request).expect("a request"),
+        &Placeholders::new(0),
+    );
+    assert_eq!(
+        request.target,
+        "/a%20b/ns-again-0000%2f?k=x+y%4010.77.0.1&k=None"
+    );
     assert_eq!(request.body.as_deref(), Some(&b"a=%7B%22b%22%7D"[..]));
-    let headers: Vec<String> = request.headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+    let headers: Vec<String> = request
+        .headers
+        .iter()
+        .map(|(name, value)| format!("{name}: {value}"))
+        .collect();
     let form = "Content-Type: application/x-www-form-urlencoded";
-    assert_eq!(headers, ["User-Agent: conformance/1.0", form, "X: svc-again-0000"]);
+    assert_eq!(
+        headers,
+        ["User-Agent: conformance/1.0", form, "X: svc-again-0000"]
+    );
 }

@@ -21,9 +21,15 @@ use super::{
     send::Target,
 };
 
-/// Runs all slow cases at the same time against one node. Minutes of simulated time pass in a moment. Blocks the thread.
+/// Runs all slow cases at the same time against one node. Minutes of simulated time pass in a
+/// moment. Blocks the thread.
 pub fn run(cases: &[Arc<Case>]) -> Vec<Ran> {
-    let slow: Vec<_> = cases.iter().cloned().enumerate().filter(|(_, case)| case.is_simulated()).collect();
+    let slow: Vec<_> = cases
+        .iter()
+        .cloned()
+        .enumerate()
+        .filter(|(_, case)| case.is_simulated())
+        .collect();
     on_node(|target| async move {
         let mut running = JoinSet::new();
         for (number, case) in slow {
@@ -53,7 +59,11 @@ pub fn on_node_of<T, F: Future<Output = T>>(
     group: impl FnOnce(&Arc<Runtime>) -> Arc<dyn Consensus>,
     act: impl FnOnce(Target) -> F,
 ) -> T {
-    let paused = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
+    let paused = Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
     paused.block_on(async {
         let (handlers, runtime) = Handlers::start(group);
         tokio::spawn(async move {

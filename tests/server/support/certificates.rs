@@ -23,8 +23,18 @@ impl Certificates {
     /// Creates more certificates with the same CA.
     pub fn add(&self, names: &[&str]) {
         let mut command = super::roster();
-        let output = command.arg("cert").args(names).arg("--dir").arg(self.0.path()).output().expect("runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = command
+            .arg("cert")
+            .args(names)
+            .arg("--dir")
+            .arg(self.0.path())
+            .output()
+            .expect("runs");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 
     pub fn path(&self, file: &str) -> PathBuf {
@@ -38,7 +48,12 @@ impl Certificates {
 
     /// Settings of a node that uses the certificate for `name`.
     pub fn give(&self, name: &str, mode: &str, settings: &mut RawSettings) {
-        let path = |extension: &str| self.path(&format!("{name}.{extension}")).to_string_lossy().parse().ok();
+        let path = |extension: &str| {
+            self.path(&format!("{name}.{extension}"))
+                .to_string_lossy()
+                .parse()
+                .ok()
+        };
         settings.tls_certificate = path("pem");
         settings.tls_key = path("key");
         settings.tls = Some(mode.parse().expect("a mode"));
@@ -47,12 +62,23 @@ impl Certificates {
     /// A client that trusts the CA. `own` names its certificate.
     pub fn client(&self, own: Option<&str>, protocols: &[&str]) -> TlsConnector {
         let own = own.map(|name| {
-            let [certificate, key] = ["pem", "key"].map(|extension| self.path(&format!("{name}.{extension}")));
-            TlsFiles { certificate, key, client_ca: None }.load().expect("a certificate").0
+            let [certificate, key] =
+                ["pem", "key"].map(|extension| self.path(&format!("{name}.{extension}")));
+            TlsFiles {
+                certificate,
+                key,
+                client_ca: None,
+            }
+            .load()
+            .expect("a certificate")
+            .0
         });
         let roots = tls::roots(&self.path("ca.pem")).expect("a CA");
         let mut config: ClientConfig = tls::client(roots, own.as_ref()).expect("settings");
-        config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+        config.alpn_protocols = protocols
+            .iter()
+            .map(|name| name.as_bytes().to_vec())
+            .collect();
         TlsConnector::from(std::sync::Arc::new(config))
     }
 }

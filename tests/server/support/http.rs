@@ -27,14 +27,28 @@ pub struct HttpConnection {
 impl HttpConnection {
     /// The first request connects.
     pub fn new(port: u16) -> Self {
-        Self { client: plaintext_client_builder().timeout(DEADLINE).build().expect("a client"), port }
+        Self {
+            client: plaintext_client_builder()
+                .timeout(DEADLINE)
+                .build()
+                .expect("a client"),
+            port,
+        }
     }
 
     /// Returns the status and the body of the response.
     pub async fn ask(&self, method: &str, path: &str) -> (u16, String) {
         let url = format!("http://127.0.0.1:{}{path}", self.port);
-        let response = self.client.request(method.parse().expect("a method"), url).send().await.expect("answered");
-        (response.status().as_u16(), String::from_utf8(response.bytes().await.expect("a body").into()).expect("a text"))
+        let response = self
+            .client
+            .request(method.parse().expect("a method"), url)
+            .send()
+            .await
+            .expect("answered");
+        (
+            response.status().as_u16(),
+            String::from_utf8(response.bytes().await.expect("a body").into()).expect("a text"),
+        )
     }
 }
 
@@ -44,7 +58,8 @@ pub struct HttpRequest {
     pub target: String,
     /// Headers, except `Content-Length` and `Connection`. `Host` is the node unless it is here.
     pub headers: Vec<(String, String)>,
-    /// The body. Without one, `Content-Length` is only sent for the methods for which clients send it.
+    /// The body. Without one, `Content-Length` is only sent for the methods for which clients send
+    /// it.
     pub body: Option<Vec<u8>>,
 }
 
@@ -57,16 +72,28 @@ pub struct HttpAnswer {
 
 impl HttpRequest {
     pub fn new(method: &str, target: &str) -> Self {
-        Self { method: method.to_uppercase(), target: target.into(), headers: Vec::new(), body: None }
+        Self {
+            method: method.to_uppercase(),
+            target: target.into(),
+            headers: Vec::new(),
+            body: None,
+        }
     }
 
     pub fn headers(mut self, headers: &[(&str, &str)]) -> Self {
-        self.headers.extend(headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+        self.headers.extend(
+            headers
+                .iter()
+                .map(|&(name, value)| (name.to_owned(), value.to_owned())),
+        );
         self
     }
 
     pub fn body(self, content_type: &str, body: &[u8]) -> Self {
-        Self { body: Some(body.to_vec()), ..self.headers(&[("Content-Type", content_type)]) }
+        Self {
+            body: Some(body.to_vec()),
+            ..self.headers(&[("Content-Type", content_type)])
+        }
     }
 
     pub fn form(self, body: &str) -> Self {
@@ -86,13 +113,16 @@ impl HttpRequest {
     pub async fn send(&self, port: u16) -> io::Result<HttpAnswer> {
         let asking = async {
             let mut socket = TcpStream::connect(("127.0.0.1", port)).await?;
-            // All bytes are sent at once, because the server may refuse the headers and close the connection.
+            // All bytes are sent at once, because the server may refuse the headers and close the
+            // connection.
             socket.write_all(&self.bytes(port)).await?;
             let mut answer = Vec::new();
             socket.read_to_end(&mut answer).await?;
             HttpAnswer::read(&answer).ok_or_else(|| io::Error::other("no whole HTTP/1.1 answer"))
         };
-        tokio::time::timeout(DEADLINE, asking).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        tokio::time::timeout(DEADLINE, asking)
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// Passes the request to the handlers of a node without sockets.
@@ -101,14 +131,32 @@ impl HttpRequest {
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
-        let request = request.body(Body::from(self.body.clone().unwrap_or_default())).map_err(io::Error::other)?;
-        let (head, body) = handlers.oneshot(request).await.expect("handlers do not fail").into_parts();
+        let request = request
+            .body(Body::from(self.body.clone().unwrap_or_default()))
+            .map_err(io::Error::other)?;
+        let (head, body) = handlers
+            .oneshot(request)
+            .await
+            .expect("handlers do not fail")
+            .into_parts();
         let header = |(name, value): (&_, &HeaderValue)| {
-            Some((HeaderName::as_str(name).to_owned(), value.to_str().ok()?.to_owned()))
+            Some((
+                HeaderName::as_str(name).to_owned(),
+                value.to_str().ok()?.to_owned(),
+            ))
         };
         let headers = head.headers.iter().filter_map(header).collect();
-        let body = body.collect().await.map_err(io::Error::other)?.to_bytes().to_vec();
-        Ok(HttpAnswer { status: head.status.as_u16(), headers, body })
+        let body = body
+            .collect()
+            .await
+            .map_err(io::Error::other)?
+            .to_bytes()
+            .to_vec();
+        Ok(HttpAnswer {
+            status: head.status.as_u16(),
+            headers,
+            body,
+        })
     }
 
     fn bytes(&self, port: u16) -> Vec<u8> {
@@ -121,7 +169,9 @@ impl HttpRequest {
         }
         match &self.body {
             Some(body) => head += &format!("Content-Length: {}\r\n", body.len()),
-            None if ["POST", "PUT", "PATCH"].contains(&&*self.method) => head += "Content-Length: 0\r\n",
+            None if ["POST", "PUT", "PATCH"].contains(&&*self.method) => {
+                head += "Content-Length: 0\r\n"
+            }
             None => {}
         }
         head += "Connection: close\r\n\r\n";
@@ -134,14 +184,31 @@ impl HttpAnswer {
         let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
         let head = std::str::from_utf8(&bytes[..end]).ok()?;
         let mut lines = head.split("\r\n");
-        let status = lines.next()?.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
-        let header =
-            |line: &str| line.split_once(':').map(|(name, value)| (name.to_lowercase(), value.trim().to_owned()));
+        let status = lines
+            .next()?
+            .strip_prefix("HTTP/1.1 ")?
+            .get(..3)?
+            .parse()
+            .ok()?;
+        let header = |line: &str| {
+            line.split_once(':')
+                .map(|(name, value)| (name.to_lowercase(), value.trim().to_owned()))
+        };
         let headers: Vec<(String, String)> = lines.map(header).collect::<Option<_>>()?;
-        let chunked = headers.iter().any(|(name, value)| name == "transfer-encoding" && value == "chunked");
+        let chunked = headers
+            .iter()
+            .any(|(name, value)| name == "transfer-encoding" && value == "chunked");
         let body = &bytes[end + 4..];
-        let body = if chunked { joined(body)? } else { body.to_vec() };
-        Some(Self { status, headers, body })
+        let body = if chunked {
+            joined(body)?
+        } else {
+            body.to_vec()
+        };
+        Some(Self {
+            status,
+            headers,
+            body,
+        })
     }
 
     pub fn text(&self) -> String {
@@ -149,7 +216,10 @@ impl HttpAnswer {
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 }
 

@@ -1,4 +1,5 @@
-//! A provider of single sign-on that publishes keys and signs any claims. `tests/console/` signs in at a real one.
+//! A provider of single sign-on that publishes keys and signs any claims. `tests/console/` signs in
+//! at a real one.
 
 use std::{
     sync::Arc,
@@ -39,24 +40,36 @@ impl Issuer {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let state = Arc::new(Mutex::new(IssuerState { key: new_key(), is_down: false }));
+        let state = Arc::new(Mutex::new(IssuerState {
+            key: new_key(),
+            is_down: false,
+        }));
         let (shared, issuer) = (state.clone(), url.clone());
         // One document serves as the discovery document and as the key set.
         let document = get(move || {
             let IssuerState { key, is_down } = &*shared.lock();
             let key = json!({"kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key.public_key())});
-            let document =
-                json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys"), "keys": [{"kty": "new"}, key]});
-            std::future::ready(if *is_down { Err(StatusCode::BAD_GATEWAY) } else { Ok(document.to_string()) })
+            let document = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys"), "keys": [{"kty": "new"}, key]});
+            std::future::ready(if *is_down {
+                Err(StatusCode::BAD_GATEWAY)
+            } else {
+                Ok(document.to_string())
+            })
         });
         let mut server = JoinSet::new();
         let service = TowerToHyperService::new(Router::new().fallback(document));
         server.spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
-                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), service.clone()));
+                tokio::spawn(
+                    http1::Builder::new().serve_connection(TokioIo::new(socket), service.clone()),
+                );
             }
         });
-        Self { url, state, _server: server }
+        Self {
+            url,
+            state,
+            _server: server,
+        }
     }
 
     /// Makes a node trust this provider. `roles` is the value of `oidc_roles`.
@@ -68,13 +81,23 @@ impl Issuer {
     /// The claims of a token that is valid for an hour.
     pub fn claims(&self, subject: &str, group: &str) -> Value {
         #[expect(clippy::disallowed_methods, reason = "the node reads the same clock")]
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("after 1970")
+            .as_secs();
         json!({"iss": self.url, "sub": subject, "aud": "roster", "iat": now, "exp": now + 3_600, "groups": [group]})
     }
 
     pub fn sign(&self, claims: &Value) -> String {
-        let signed = format!("{}.{}", BASE64.encode(r#"{"alg":"EdDSA"}"#), BASE64.encode(claims.to_string()));
-        format!("{signed}.{}", BASE64.encode(self.state.lock().key.sign(signed.as_bytes())))
+        let signed = format!(
+            "{}.{}",
+            BASE64.encode(r#"{"alg":"EdDSA"}"#),
+            BASE64.encode(claims.to_string())
+        );
+        format!(
+            "{signed}.{}",
+            BASE64.encode(self.state.lock().key.sign(signed.as_bytes()))
+        )
     }
 
     pub fn token(&self, subject: &str, group: &str) -> String {

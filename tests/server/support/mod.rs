@@ -31,8 +31,7 @@ pub use udp::{Datagram, JAVA, Subscriber, member_order};
 pub const DEADLINE: Duration = Duration::from_secs(10);
 
 /// The set-up of an unknown SDK.
-pub const SETUP: &str =
-    r#"{"clientVersion":"Raw-Client:v1","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
+pub const SETUP: &str = r#"{"clientVersion":"Raw-Client:v1","labels":{"source":"sdk","module":"naming"},"abilityTable":{}}"#;
 
 /// Repeats `find` until it finds something.
 pub async fn eventually<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
@@ -44,7 +43,9 @@ pub async fn eventually<T>(mut find: impl AsyncFnMut() -> Option<T>) -> T {
             }
         }
     };
-    tokio::time::timeout(DEADLINE, finding).await.expect("comes true in time")
+    tokio::time::timeout(DEADLINE, finding)
+        .await
+        .expect("comes true in time")
 }
 
 pub fn parsed(body: &str) -> Value {
@@ -53,7 +54,9 @@ pub fn parsed(body: &str) -> Value {
 
 /// Encodes parameters for a form or a query.
 pub fn encoded(pairs: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+    form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(pairs)
+        .finish()
 }
 
 /// The body of a gRPC request for a service in the default namespace and group.
@@ -93,8 +96,13 @@ impl Session {
 
     /// Connects as `quiet:v1`, a client that acknowledges no list.
     pub async fn quiet(node: &Node) -> Self {
-        let ack = |message: &Message| acknowledge(message).filter(|_| message.kind != "NotifySubscriberRequest");
-        Self::open_acking(node, ack).await.set_up(&SETUP.replace("Raw-Client", "quiet")).await
+        let ack = |message: &Message| {
+            acknowledge(message).filter(|_| message.kind != "NotifySubscriberRequest")
+        };
+        Self::open_acking(node, ack)
+            .await
+            .set_up(&SETUP.replace("Raw-Client", "quiet"))
+            .await
     }
 
     /// Opens a connection and its stream, without a setup.
@@ -103,17 +111,27 @@ impl Session {
     }
 
     /// The same, where `ack` creates the answer to each message.
-    pub async fn open_acking(node: &Node, ack: impl Fn(&Message) -> Option<Payload> + Send + 'static) -> Self {
+    pub async fn open_acking(
+        node: &Node,
+        ack: impl Fn(&Message) -> Option<Payload> + Send + 'static,
+    ) -> Self {
         let client = RawClient::open(node.grpc_port()).await;
-        Self { stream: client.stream_acking(ack).await, client }
+        Self {
+            stream: client.stream_acking(ack).await,
+            client,
+        }
     }
 
     /// Sends a setup, and waits for its ack.
     pub async fn set_up(self, setup: &str) -> Self {
         let stream = &self.stream;
         stream.send("ConnectionSetupRequest", setup);
-        let acked =
-            stream.wait(|messages| messages.iter().any(|message| message.kind == "SetupAckRequest").then_some(()));
+        let acked = stream.wait(|messages| {
+            messages
+                .iter()
+                .any(|message| message.kind == "SetupAckRequest")
+                .then_some(())
+        });
         acked.await.expect("the set-up is acknowledged");
         self
     }

@@ -41,19 +41,35 @@ impl Node {
         .await
     }
 
-    async fn launch(change: impl FnOnce(&mut RawSettings), amend: impl FnOnce(&mut ServerSettings)) -> Self {
+    async fn launch(
+        change: impl FnOnce(&mut RawSettings),
+        amend: impl FnOnce(&mut ServerSettings),
+    ) -> Self {
         // A setting in the environment would change the tests.
-        let leak = std::env::vars_os().map(|(name, _)| name).find(|name| name.to_string_lossy().starts_with("ROSTER_"));
-        assert_eq!(leak, None, "tests need an environment without settings of the server");
+        let leak = std::env::vars_os()
+            .map(|(name, _)| name)
+            .find(|name| name.to_string_lossy().starts_with("ROSTER_"));
+        assert_eq!(
+            leak, None,
+            "tests need an environment without settings of the server"
+        );
         let data = tempfile::tempdir().expect("a directory for the node");
-        let mut raw = RawSettings { port: Some(0), data: Some(data.path().join("node")), ..RawSettings::default() };
-        // Tests and recordings have instances at addresses that may exist in the network of this machine.
+        let mut raw = RawSettings {
+            port: Some(0),
+            data: Some(data.path().join("node")),
+            ..RawSettings::default()
+        };
+        // Tests and recordings have instances at addresses that may exist in the network of this
+        // machine.
         raw.probe_targets = Some("loopback".parse().expect("legal"));
         change(&mut raw);
         let mut settings = raw.load(None).expect("legal settings");
         amend(&mut settings);
         let server = Server::start(&settings).await.expect("the node starts");
-        Self { server, _data: data }
+        Self {
+            server,
+            _data: data,
+        }
     }
 
     pub fn grpc_port(&self) -> u16 {
@@ -88,7 +104,8 @@ impl Node {
 
     /// Registers, changes or deregisters an instance with the v1 API.
     pub async fn instance(&self, method: &str, service: &str, port: u16, more: &str) {
-        let path = format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}{more}");
+        let path =
+            format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.0.0.1&port={port}{more}");
         assert_eq!(self.ok(method, &path).await, "ok", "{method} {path}");
     }
 
@@ -107,7 +124,15 @@ impl Node {
 
     /// Waits until a connection is set up, or until it has ended.
     pub async fn wait_for(&self, connection: &ClientId, set_up: bool) {
-        self.until(|node| node.server.connections().list().iter().any(|(id, _)| id == connection) == set_up).await;
+        self.until(|node| {
+            node.server
+                .connections()
+                .list()
+                .iter()
+                .any(|(id, _)| id == connection)
+                == set_up
+        })
+        .await;
     }
 
     pub async fn stop(self) {

@@ -5,7 +5,9 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message as _;
 use roster_model::ClientId;
-use roster_net::grpc::{bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient};
+use roster_net::grpc::{
+    bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient,
+};
 use roster_wire::proto::{Metadata, Payload, google::protobuf::Any};
 use serde_json::{Value, json};
 use tokio::{
@@ -45,13 +47,26 @@ impl Answer {
         assert!(metadata.headers.is_empty(), "answers have no headers");
         let body = payload.body.expect("an answer has a body");
         assert_eq!(body.type_url, "", "answers have no type url");
-        Self { kind: metadata.r#type, body: serde_json::from_slice(&body.value).expect("an answer is JSON") }
+        Self {
+            kind: metadata.r#type,
+            body: serde_json::from_slice(&body.value).expect("an answer is JSON"),
+        }
     }
 }
 
 pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
-    let metadata = Metadata { r#type: kind.to_owned(), client_ip: "10.9.9.9".to_owned(), headers: Default::default() };
-    Payload { metadata: Some(metadata), body: Some(Any { type_url: String::new(), value: body.into() }) }
+    let metadata = Metadata {
+        r#type: kind.to_owned(),
+        client_ip: "10.9.9.9".to_owned(),
+        headers: Default::default(),
+    };
+    Payload {
+        metadata: Some(metadata),
+        body: Some(Any {
+            type_url: String::new(),
+            value: body.into(),
+        }),
+    }
 }
 
 /// One connection to a node. To the node it is one client.
@@ -72,21 +87,36 @@ const ORIGIN: &str = "http://127.0.0.1";
 impl RawClient {
     /// Connects to the gRPC port.
     pub async fn open(port: u16) -> Self {
-        let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
+        let socket = TcpStream::connect(("127.0.0.1", port))
+            .await
+            .expect("the node accepts");
         socket.set_nodelay(true).expect("a TCP socket");
         let origin = format!("http://127.0.0.1:{port}").parse().expect("a URL");
-        Self { origin, ..Self::over(socket).await.expect("the node speaks HTTP/2") }
+        Self {
+            origin,
+            ..Self::over(socket).await.expect("the node speaks HTTP/2")
+        }
     }
 
     /// Uses an open connection, for example one with TLS.
-    pub async fn over(socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
+    pub async fn over(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> hyper::Result<Self> {
         let (transport, driver) = transport::over(socket).await?;
-        Ok(Self { transport, origin: hyper::Uri::from_static(ORIGIN), accepts_gzip: false, _driver: driver })
+        Ok(Self {
+            transport,
+            origin: hyper::Uri::from_static(ORIGIN),
+            accepts_gzip: false,
+            _driver: driver,
+        })
     }
 
     /// The connection id that the node assigned.
     pub async fn id(&self) -> ClientId {
-        let check = self.call("ServerCheckRequest", "{}").await.expect("a server check is answered");
+        let check = self
+            .call("ServerCheckRequest", "{}")
+            .await
+            .expect("a server check is answered");
         ClientId::from(check.body["connectionId"].as_str().expect("an id"))
     }
 
@@ -96,13 +126,22 @@ impl RawClient {
 
     /// Registers an instance. Returns the body of the response.
     pub async fn register(&self, service: &str, instance: Value) -> Value {
-        let body = named(service, json!({"type": "registerInstance", "instance": instance}));
-        self.call("InstanceRequest", body).await.expect("answered").body
+        let body = named(
+            service,
+            json!({"type": "registerInstance", "instance": instance}),
+        );
+        self.call("InstanceRequest", body)
+            .await
+            .expect("answered")
+            .body
     }
 
     pub async fn subscribe(&self, service: &str, clusters: &str) {
         let body = named(service, json!({"subscribe": true, "clusters": clusters}));
-        let answer = self.call("SubscribeServiceRequest", body).await.expect("answered");
+        let answer = self
+            .call("SubscribeServiceRequest", body)
+            .await
+            .expect("answered");
         assert_eq!(answer.body["resultCode"], 200, "{}", answer.body);
     }
 
@@ -127,13 +166,21 @@ impl RawClient {
     /// Sends any bytes to any path.
     pub async fn bytes(&self, path: &'static str, message: &'static [u8]) -> Outcome {
         let mut client = Grpc::with_origin(self.transport.clone(), self.origin.clone());
-        client.ready().await.map_err(|fault| Status::unavailable(fault.to_string()))?;
+        client
+            .ready()
+            .await
+            .map_err(|fault| Status::unavailable(fault.to_string()))?;
         let path = hyper::http::uri::PathAndQuery::from_static(path);
-        let answer = in_time(client.unary(Request::new(Bytes::from_static(message)), path, BytesCodec)).await?;
-        Ok(Answer::read(Payload::decode(answer.into_inner()).expect("an answer is a payload")))
+        let answer =
+            in_time(client.unary(Request::new(Bytes::from_static(message)), path, BytesCodec))
+                .await?;
+        Ok(Answer::read(
+            Payload::decode(answer.into_inner()).expect("an answer is a payload"),
+        ))
     }
 
-    /// Sends only the first `sent` bytes of a message, and never reads the response. Dropping the task cancels the call.
+    /// Sends only the first `sent` bytes of a message, and never reads the response. Dropping the
+    /// task cancels the call.
     pub fn start_call(&self, payload: &Payload, sent: usize) -> JoinSet<()> {
         let message = payload.encode_to_vec();
         let whole = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
@@ -146,7 +193,10 @@ impl RawClient {
         let request = hyper::Request::post(format!("{ORIGIN}/Request/request"))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
-        let call = self.transport.clone().call(request.body(body).expect("a request"));
+        let call = self
+            .transport
+            .clone()
+            .call(request.body(body).expect("a request"));
         let holding = async {
             let _unread = call.await;
             std::future::pending::<()>().await;
@@ -161,14 +211,22 @@ impl RawClient {
 
     /// Opens a stream and sends one message. The stream is never read.
     pub async fn unread_stream(&self, first: Payload) -> Streaming<Payload> {
-        let mut client = BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
+        let mut client =
+            BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
         let outgoing = tokio_stream::once(first).chain(tokio_stream::pending());
-        in_time(client.request_bi_stream(outgoing)).await.expect("a stream opens").into_inner()
+        in_time(client.request_bi_stream(outgoing))
+            .await
+            .expect("a stream opens")
+            .into_inner()
     }
 
     /// Opens a stream. `ack` creates the answer to each message.
-    pub async fn stream_acking(&self, ack: impl Fn(&super::Message) -> Option<Payload> + Send + 'static) -> BiStream {
-        let mut client = BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
+    pub async fn stream_acking(
+        &self,
+        ack: impl Fn(&super::Message) -> Option<Payload> + Send + 'static,
+    ) -> BiStream {
+        let mut client =
+            BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
         if self.accepts_gzip {
             client = client.accept_compressed(CompressionEncoding::Gzip);
         }
@@ -177,7 +235,9 @@ impl RawClient {
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    tokio::time::timeout(DEADLINE, call).await.expect("a call is answered in time")
+    tokio::time::timeout(DEADLINE, call)
+        .await
+        .expect("a call is answered in time")
 }
 
 /// Sends and receives messages without encoding them.

@@ -46,8 +46,12 @@ fn put(send: &mpsc::Sender<Payload>, payload: Payload) {
 /// The ack that SDKs send for a message, if it needs one.
 pub fn acknowledge(message: &Message) -> Option<Payload> {
     let id = message.body.get("requestId")?;
-    let body = json!({"headers": {}, "resultCode": 200, "errorCode": 0, "requestId": id, "success": true});
-    Some(payload(&message.kind.replace("Request", "Response"), body.to_string()))
+    let body =
+        json!({"headers": {}, "resultCode": 200, "errorCode": 0, "requestId": id, "success": true});
+    Some(payload(
+        &message.kind.replace("Request", "Response"),
+        body.to_string(),
+    ))
 }
 
 impl BiStream {
@@ -57,7 +61,9 @@ impl BiStream {
     ) -> Self {
         let (send, outgoing) = mpsc::channel(QUEUE);
         let opening = client.request_bi_stream(ReceiverStream::new(outgoing));
-        let opened = tokio::time::timeout(DEADLINE, opening).await.expect("a stream opens in time");
+        let opened = tokio::time::timeout(DEADLINE, opening)
+            .await
+            .expect("a stream opens in time");
         let incoming = opened.expect("a stream opens").into_inner();
         let (received, inbox) = watch::channel(Inbox::default());
         // A weak reference, so that dropping the client's half ends the stream.
@@ -67,7 +73,11 @@ impl BiStream {
                 put(&send, answer);
             }
         };
-        Self { _reader: JoinSet::from_iter([read(incoming, received, answer)]), send: Some(send), inbox }
+        Self {
+            _reader: JoinSet::from_iter([read(incoming, received, answer)]),
+            send: Some(send),
+            inbox,
+        }
     }
 
     pub fn send(&self, kind: &str, body: impl Into<String>) {
@@ -99,7 +109,8 @@ impl BiStream {
         self.inbox.borrow().1
     }
 
-    /// Waits until `find` finds something in the received messages. `None` if the stream ends or after the deadline.
+    /// Waits until `find` finds something in the received messages. `None` if the stream ends or
+    /// after the deadline.
     pub async fn wait<T>(&self, mut find: impl FnMut(&[Message]) -> Option<T>) -> Option<T> {
         let (mut inbox, mut found) = (self.inbox.clone(), None);
         let waiting = inbox.wait_for(|(messages, end)| {
@@ -117,7 +128,11 @@ impl BiStream {
     }
 }
 
-async fn read(mut incoming: Streaming<Payload>, inbox: watch::Sender<Inbox>, answer: impl Fn(&Message)) {
+async fn read(
+    mut incoming: Streaming<Payload>,
+    inbox: watch::Sender<Inbox>,
+    answer: impl Fn(&Message),
+) {
     let end = loop {
         match incoming.message().await {
             Ok(Some(payload)) => {
@@ -135,5 +150,8 @@ async fn read(mut incoming: Streaming<Payload>, inbox: watch::Sender<Inbox>, ans
 fn message(payload: Payload) -> Message {
     let metadata = payload.metadata.expect("a push has metadata");
     let body = payload.body.expect("a push has a body");
-    Message { kind: metadata.r#type, body: serde_json::from_slice(&body.value).expect("a push is JSON") }
+    Message {
+        kind: metadata.r#type,
+        body: serde_json::from_slice(&body.value).expect("a push is JSON"),
+    }
 }

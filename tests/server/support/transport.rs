@@ -1,4 +1,5 @@
-//! One HTTP/2 connection. The channel of tonic would reconnect by itself, but for a node each connection is a client.
+//! One HTTP/2 connection. The channel of tonic would reconnect by itself, but for a node each
+//! connection is a client.
 
 use std::task::{Context, Poll};
 
@@ -17,13 +18,16 @@ pub(super) struct Transport {
     send: http2::SendRequest<Body>,
 }
 
-/// Begins HTTP/2 over an open connection. Dropping the task closes the socket without a message, as if the client had died.
+/// Begins HTTP/2 over an open connection. Dropping the task closes the socket without a message, as
+/// if the client had died.
 pub(super) async fn over(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> hyper::Result<(Transport, JoinSet<hyper::Result<()>>)> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     // The default of most gRPC clients. The node soon notices a client that does not read.
-    builder.timer(TokioTimer::new()).initial_stream_window_size(64 * 1024);
+    builder
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(64 * 1024);
     let (send, connection) = builder.handshake(TokioIo::new(socket)).await?;
     Ok((Transport { send }, JoinSet::from_iter([connection])))
 }
@@ -31,7 +35,8 @@ pub(super) async fn over(
 impl Service<Request<Body>> for Transport {
     type Response = Response<Incoming>;
     type Error = hyper::Error;
-    type Future = std::pin::Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+    type Future =
+        std::pin::Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.send.poll_ready(context)

@@ -34,14 +34,25 @@ impl Datagram {
         let compressed = bytes.starts_with(&[0x1f, 0x8b]);
         let mut text = String::new();
         if compressed {
-            GzDecoder::new(bytes).read_to_string(&mut text).expect("a compressed text");
+            GzDecoder::new(bytes)
+                .read_to_string(&mut text)
+                .expect("a compressed text");
         } else {
             text = String::from_utf8(bytes.to_vec()).expect("a text");
         }
         let packet: Value = serde_json::from_str(&text).expect("JSON");
         assert_eq!(packet["type"], "dom");
-        let (data, token) = (packet["data"].as_str().expect("a text").to_owned(), packet["lastRefTime"].clone());
-        Self { from, compressed, text, data, token }
+        let (data, token) = (
+            packet["data"].as_str().expect("a text").to_owned(),
+            packet["lastRefTime"].clone(),
+        );
+        Self {
+            from,
+            compressed,
+            text,
+            data,
+            token,
+        }
     }
 
     pub fn list(&self) -> Value {
@@ -52,7 +63,9 @@ impl Datagram {
     pub fn ports(&self) -> Vec<u64> {
         let list = self.list();
         let hosts = list["hosts"].as_array().expect("hosts").iter();
-        let mut ports: Vec<u64> = hosts.map(|host| host["port"].as_u64().expect("a port")).collect();
+        let mut ports: Vec<u64> = hosts
+            .map(|host| host["port"].as_u64().expect("a port"))
+            .collect();
         ports.sort_unstable();
         ports
     }
@@ -61,7 +74,9 @@ impl Datagram {
 impl Subscriber {
     /// Opens a socket on any free port of this address.
     pub async fn at(ip: &str) -> Self {
-        Self { socket: UdpSocket::bind((ip, 0)).await.expect("a free port") }
+        Self {
+            socket: UdpSocket::bind((ip, 0)).await.expect("a free port"),
+        }
     }
 
     /// Opens a socket on this machine.
@@ -73,10 +88,19 @@ impl Subscriber {
         self.socket.local_addr().expect("bound").port()
     }
 
-    /// Polls with this address and port for pushes. Returns the status and the text of the response.
-    pub async fn poll(&self, node: &Node, path_and_query: &str, agent: (&str, &str)) -> (u16, String) {
+    /// Polls with this address and port for pushes. Returns the status and the text of the
+    /// response.
+    pub async fn poll(
+        &self,
+        node: &Node,
+        path_and_query: &str,
+        agent: (&str, &str),
+    ) -> (u16, String) {
         let target = path_and_query.replace("UDP_PORT", &self.port().to_string());
-        let answer = HttpRequest::new("GET", &target).headers(&[agent]).to(node).await;
+        let answer = HttpRequest::new("GET", &target)
+            .headers(&[agent])
+            .to(node)
+            .await;
         (answer.status, answer.text())
     }
 
@@ -95,7 +119,10 @@ impl Subscriber {
     /// Acknowledges a push. Some clients send the number as a text.
     pub async fn acknowledge(&self, push: &Datagram, as_text: bool) {
         let quote = if as_text { "\"" } else { "" };
-        let ack = format!(r#"{{"type": "push-ack", "lastRefTime": {quote}{}{quote}, "data":""}}"#, push.token);
+        let ack = format!(
+            r#"{{"type": "push-ack", "lastRefTime": {quote}{}{quote}, "data":""}}"#,
+            push.token
+        );
         self.send(push, ack.as_bytes()).await;
     }
 }
@@ -120,5 +147,7 @@ pub fn member_order(object: &str) -> Vec<String> {
         }
     }
 
-    serde_json::Deserializer::from_str(object).deserialize_map(InOrder).expect("an object")
+    serde_json::Deserializer::from_str(object)
+        .deserialize_map(InOrder)
+        .expect("an object")
 }

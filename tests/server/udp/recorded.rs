@@ -1,7 +1,9 @@
-//! Replays the first ten seconds of recorded traffic between Nacos and its UDP clients, without the pauses.
+//! Replays the first ten seconds of recorded traffic between Nacos and its UDP clients, without the
+//! pauses.
 //!
-//! Two differences are intended. An acknowledged list is not sent again. The first change of a quiet service is pushed at once,
-//! so several quick changes cause more than one push, and only the last one is compared.
+//! Two differences are intended. An acknowledged list is not sent again. The first change of a
+//! quiet service is pushed at once, so several quick changes cause more than one push, and only the
+//! last one is compared.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -46,9 +48,14 @@ struct Recorded {
 }
 
 fn cases(version: &str) -> Vec<Case> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/server/recordings-udp").join(version);
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/server/recordings-udp")
+        .join(version);
     let text = fs::read_to_string(path.join("udp.jsonl")).expect("recorded");
-    let cases: Vec<Case> = text.lines().map(|line| serde_json::from_str(line).expect("a case")).collect();
+    let cases: Vec<Case> = text
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("a case"))
+        .collect();
     assert_eq!(cases.len(), 21, "the number of cases");
     cases
 }
@@ -80,15 +87,32 @@ fn comparable(list: &Value) -> Value {
 }
 
 async fn send(step: &Step, node: &Node, udp_port: u16) {
-    let fill = |text: &str| text.replace("${NS}", "recorded").replace("${UDP_PORT}", &udp_port.to_string());
-    let query = step.request.query.iter().map(|(name, value)| format!("{name}={}", fill(value)));
-    let target = format!("{}?{}", step.request.path, query.collect::<Vec<_>>().join("&"));
+    let fill = |text: &str| {
+        text.replace("${NS}", "recorded")
+            .replace("${UDP_PORT}", &udp_port.to_string())
+    };
+    let query = step
+        .request
+        .query
+        .iter()
+        .map(|(name, value)| format!("{name}={}", fill(value)));
+    let target = format!(
+        "{}?{}",
+        step.request.path,
+        query.collect::<Vec<_>>().join("&")
+    );
     let headers = step.request.headers.clone().into_iter().collect();
-    let request = HttpRequest { method: step.request.method.clone(), target, headers, body: None };
+    let request = HttpRequest {
+        method: step.request.method.clone(),
+        target,
+        headers,
+        body: None,
+    };
     assert_eq!(request.to(node).await.status, 200, "{}", step.request.path);
 }
 
-/// Waits for the push of a recorded list, and answers each push as recorded. Earlier lists may be skipped.
+/// Waits for the push of a recorded list, and answers each push as recorded. Earlier lists may be
+/// skipped.
 async fn wait_for_push(recorded: &Recorded, subscriber: &Subscriber) -> Datagram {
     let list = comparable(&recorded.data);
     loop {
@@ -105,20 +129,36 @@ async fn wait_for_push(recorded: &Recorded, subscriber: &Subscriber) -> Datagram
 
 fn compare(push: &Datagram, recorded: &Recorded, id: &str) {
     assert_eq!(member_order(&push.text), recorded.outer_keys, "{id}");
-    let members: Vec<String> = recorded.data_keys.iter().map(|name| with_old_name(name)).collect();
+    let members: Vec<String> = recorded
+        .data_keys
+        .iter()
+        .map(|name| with_old_name(name))
+        .collect();
     assert_eq!(member_order(&push.data), members, "{id}");
     assert_eq!(push.compressed, push.text.len() >= 1_024, "{id}");
     if let Some(raw) = &recorded.raw {
-        assert_eq!(without_timestamp(&push.text), without_timestamp(&with_old_name(raw)), "{id}");
+        assert_eq!(
+            without_timestamp(&push.text),
+            without_timestamp(&with_old_name(raw)),
+            "{id}"
+        );
     }
 }
 
 async fn replay(case: &Case) -> usize {
     let node = Node::start().await;
     let subscriber = Subscriber::new().await;
-    let mut datagrams = case.datagrams.iter().filter(|datagram| datagram.at_ms < END_MILLIS).peekable();
+    let mut datagrams = case
+        .datagrams
+        .iter()
+        .filter(|datagram| datagram.at_ms < END_MILLIS)
+        .peekable();
     let (mut last, mut compared, mut answered) = (None, 0, 0);
-    let steps: Vec<&Step> = case.steps.iter().filter(|step| step.at_ms < END_MILLIS).collect();
+    let steps: Vec<&Step> = case
+        .steps
+        .iter()
+        .filter(|step| step.at_ms < END_MILLIS)
+        .collect();
     for (index, step) in steps.iter().enumerate() {
         send(step, &node, subscriber.port()).await;
         let next = steps.get(index + 1).map_or(END_MILLIS, |step| step.at_ms);
@@ -134,8 +174,14 @@ async fn replay(case: &Case) -> usize {
         }
     }
     // The acks of skipped pushes may count too.
-    node.until(|node| node.stats().pushes.acked >= answered).await;
-    assert_eq!(node.stats().size.subscribers, usize::from(!case.datagrams.is_empty()), "{}", case.id);
+    node.until(|node| node.stats().pushes.acked >= answered)
+        .await;
+    assert_eq!(
+        node.stats().size.subscribers,
+        usize::from(!case.datagrams.is_empty()),
+        "{}",
+        case.id
+    );
     node.stop().await;
     compared
 }

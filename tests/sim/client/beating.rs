@@ -1,4 +1,5 @@
-//! HTTP clients. Each publishes one address and sends heartbeats for it, always to the same node or to any.
+//! HTTP clients. Each publishes one address and sends heartbeats for it, always to the same node or
+//! to any.
 
 use crate::{
     client::Client,
@@ -20,15 +21,25 @@ impl Client {
     fn next_request(&self, beats: bool) -> Option<Request> {
         let withdrawn = self.publishes.iter().find_map(|(service, one)| {
             let revision = one.leftover.filter(|_| one.wanted.is_none())?;
-            Some(Request::Withdraw { service: *service, revision })
+            Some(Request::Withdraw {
+                service: *service,
+                revision,
+            })
         });
         let published = self.publishes.iter().find_map(|(service, one)| {
             let wanted = one.wanted.as_ref()?;
-            let unconfirmed = one.confirmed.is_none_or(|(revision, _)| revision != wanted.revision);
+            let unconfirmed = one
+                .confirmed
+                .is_none_or(|(revision, _)| revision != wanted.revision);
             unconfirmed.then(|| wanted.publish(*service))
         });
-        let oldest = self.publishes.iter().filter(|(_, one)| one.wanted.is_some() && beats);
-        let beat = oldest.min_by_key(|(_, one)| one.beaten).map(|(service, _)| Request::Beat { service: *service });
+        let oldest = self
+            .publishes
+            .iter()
+            .filter(|(_, one)| one.wanted.is_some() && beats);
+        let beat = oldest
+            .min_by_key(|(_, one)| one.beaten)
+            .map(|(service, _)| Request::Beat { service: *service });
         withdrawn.or(published).or(beat)
     }
 }
@@ -38,7 +49,12 @@ impl World {
     pub fn beat(&mut self, client: usize) {
         self.beating_asks_one(client, true);
         let beating = &self.clients[client];
-        let wanted = beating.publishes.values().filter(|one| one.wanted.is_some()).count().max(1);
+        let wanted = beating
+            .publishes
+            .values()
+            .filter(|one| one.wanted.is_some())
+            .count()
+            .max(1);
         let again = beating.timer(Timer::Beat);
         self.later_at_client(BEAT_PERIOD / wanted as u64, client, again);
     }
@@ -51,18 +67,42 @@ impl World {
         let hosts = self.hosts.len();
         let ticket = self.number();
         let asker = &mut self.clients[client];
-        let Some(request) = asker.next_request(beats).filter(|_| asker.alive && asker.ticket.is_none()) else { return };
+        let Some(request) = asker
+            .next_request(beats)
+            .filter(|_| asker.alive && asker.ticket.is_none())
+        else {
+            return;
+        };
         asker.ticket = Some(ticket);
         if asker.roams {
             asker.server = asker.chance.index(hosts);
         }
         let server = asker.server;
-        let host = if self.oracle.members[server] { server } else { self.server_behind(server) };
+        let host = if self.oracle.members[server] {
+            server
+        } else {
+            self.server_behind(server)
+        };
         let asker = &mut self.clients[client];
         asker.server = host;
         let after = asker.delay();
-        self.later_at_host(after, host, AtHost::Http { client, ticket, request });
-        self.later_at_client(RESPONSE_TIMEOUT, client, AtClient::Returned { ticket, answer: None });
+        self.later_at_host(
+            after,
+            host,
+            AtHost::Http {
+                client,
+                ticket,
+                request,
+            },
+        );
+        self.later_at_client(
+            RESPONSE_TIMEOUT,
+            client,
+            AtClient::Returned {
+                ticket,
+                answer: None,
+            },
+        );
     }
 
     pub fn returned(&mut self, client: usize, ticket: u64, answer: Option<&Answer>) {
@@ -87,7 +127,8 @@ impl World {
                 if let Some(publishing) = told.publishes.get_mut(service) {
                     publishing.confirmed = None;
                     publishing.withdrawn = Some(now);
-                    publishing.leftover = publishing.leftover.filter(|leftover| leftover > revision);
+                    publishing.leftover =
+                        publishing.leftover.filter(|leftover| leftover > revision);
                 }
             }
             Some(Answer::Beat { service, known }) => {
@@ -96,7 +137,9 @@ impl World {
                     publishing.confirmed = publishing.confirmed.filter(|_| *known);
                 }
             }
-            Some(Answer::Subscribed { .. } | Answer::Unsubscribed { .. } | Answer::Failed) => return,
+            Some(Answer::Subscribed { .. } | Answer::Unsubscribed { .. } | Answer::Failed) => {
+                return;
+            }
         }
         self.beating_asks(client);
     }

@@ -1,4 +1,5 @@
-//! The list of a service that a subscriber has. Like SDKs, it keeps the list with the newest timestamp, also after it reconnects.
+//! The list of a service that a subscriber has. Like SDKs, it keeps the list with the newest
+//! timestamp, also after it reconnects.
 
 use bytes::Bytes;
 use roster_model::Millis;
@@ -14,7 +15,8 @@ pub struct Held {
     pub hosts: Bytes,
     /// Address and revision of each instance.
     pub entries: Vec<(String, u16, u32)>,
-    /// Whether the last list that the client ignored for it came from a node that could not follow the clock of this one.
+    /// Whether the last list that the client ignored for it came from a node that could not follow
+    /// the clock of this one.
     pub is_out_of_reach: bool,
 }
 
@@ -28,7 +30,10 @@ struct Shown {
 /// The addresses in an encoded list, with their revisions.
 pub fn entries(hosts: &[u8]) -> Vec<(String, u16, u32)> {
     let shown: Vec<Shown> = serde_json::from_slice(hosts).expect("a list of hosts");
-    shown.into_iter().map(|one| (one.ip, one.port, one.weight as u32)).collect()
+    shown
+        .into_iter()
+        .map(|one| (one.ip, one.port, one.weight as u32))
+        .collect()
 }
 
 impl Subscribing {
@@ -36,10 +41,18 @@ impl Subscribing {
     pub fn offer(&mut self, host: usize, list: &List) -> Offer {
         match &self.held {
             Some(held) if held.stamp > list.stamp => Offer::Older(held.host, held.stamp),
-            Some(held) if held.stamp == list.stamp && held.hosts != list.hosts => Offer::Equal(held.host, held.stamp),
+            Some(held) if held.stamp == list.stamp && held.hosts != list.hosts => {
+                Offer::Equal(held.host, held.stamp)
+            }
             _ => {
                 let entries = entries(&list.hosts);
-                let held = Held { host, stamp: list.stamp, hosts: list.hosts.clone(), entries, is_out_of_reach: false };
+                let held = Held {
+                    host,
+                    stamp: list.stamp,
+                    hosts: list.hosts.clone(),
+                    entries,
+                    is_out_of_reach: false,
+                };
                 Offer::Taken(self.held.replace(held))
             }
         }
@@ -52,6 +65,7 @@ pub enum Offer {
     Taken(Option<Held>),
     /// It ignored the list, because it has a newer one.
     Older(usize, Millis),
-    /// The timestamp is the same, but the list is another one. Some SDKs keep the old one, and some take the new one.
+    /// The timestamp is the same, but the list is another one. Some SDKs keep the old one, and some
+    /// take the new one.
     Equal(usize, Millis),
 }

@@ -1,5 +1,5 @@
-//! Clients that behave like their SDKs: how soon they notice a lost connection, when they reconnect, and when they register
-//! again. The times were measured with the official SDKs.
+//! Clients that behave like their SDKs: how soon they notice a lost connection, when they
+//! reconnect, and when they register again. The times were measured with the official SDKs.
 
 mod beating;
 mod held;
@@ -24,12 +24,20 @@ pub enum Kind {
     Python,
     /// Over HTTP, with heartbeats.
     Node,
-    /// The client of `roster chaos`. It leaves a node after one failed call, and registers again as soon as it is connected.
+    /// The client of `roster chaos`. It leaves a node after one failed call, and registers again as
+    /// soon as it is connected.
     Eager,
 }
 
 impl Kind {
-    pub const SDKS: [Kind; 6] = [Kind::Java, Kind::Go, Kind::CSharp, Kind::Rust, Kind::Python, Kind::Node];
+    pub const SDKS: [Kind; 6] = [
+        Kind::Java,
+        Kind::Go,
+        Kind::CSharp,
+        Kind::Rust,
+        Kind::Python,
+        Kind::Node,
+    ];
 
     pub fn attributes(self) -> Attributes {
         let agent = match self {
@@ -41,14 +49,18 @@ impl Kind {
             Kind::Node => "Nacos-Java-Client:v1.0.0",
             Kind::Eager => "",
         };
-        Attributes { agent: agent.into(), ..Attributes::default() }
+        Attributes {
+            agent: agent.into(),
+            ..Attributes::default()
+        }
     }
 
     pub fn beats(self) -> bool {
         self == Kind::Node
     }
 
-    /// The lease after the client lost its node. The simulation has its own values, to check those of the node.
+    /// The lease after the client lost its node. The simulation has its own values, to check those
+    /// of the node.
     pub fn lease(self) -> Micros {
         match self {
             Kind::Java => 30 * SECOND,
@@ -90,8 +102,8 @@ impl Kind {
         }
     }
 
-    /// The time from a new connection to the first of these checks. They run all the time. Of the SDKs, only Go checks as soon
-    /// as it is connected.
+    /// The time from a new connection to the first of these checks. They run all the time. Of the
+    /// SDKs, only Go checks as soon as it is connected.
     fn first_redo(self, now: Micros, phase: Micros) -> Micros {
         match self {
             Kind::Go => 100 * MILLI,
@@ -140,8 +152,15 @@ pub struct Client {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Link {
     None,
-    Opening { connection: u64, host: usize },
-    Open { connection: u64, host: usize, since: Micros },
+    Opening {
+        connection: u64,
+        host: usize,
+    },
+    Open {
+        connection: u64,
+        host: usize,
+        since: Micros,
+    },
 }
 
 /// What a client wants to publish for a service, and what nodes acknowledged.
@@ -231,7 +250,9 @@ impl Client {
     pub fn all_confirmed(&self) -> bool {
         let confirmed = |one: &Publishing| one.confirmed.map(|(revision, _)| revision);
         let wanted = |one: &Publishing| one.wanted.as_ref().map(|content| content.revision);
-        self.publishes.values().all(|one| wanted(one) == confirmed(one))
+        self.publishes
+            .values()
+            .all(|one| wanted(one) == confirmed(one))
     }
 
     pub fn next_port(&mut self) -> u16 {
@@ -245,14 +266,21 @@ impl Client {
     }
 
     fn timer(&self, what: Timer) -> crate::event::AtClient {
-        crate::event::AtClient::Timer { generation: self.generation, what }
+        crate::event::AtClient::Timer {
+            generation: self.generation,
+            what,
+        }
     }
 }
 
 impl Content {
     /// The addresses in this content, if the client with this number publishes it.
     pub fn addresses(&self, client: usize) -> impl Iterator<Item = (String, u16)> + '_ {
-        let ip = if self.shared { crate::SHARED_IP.to_owned() } else { crate::client_ip(client) };
+        let ip = if self.shared {
+            crate::SHARED_IP.to_owned()
+        } else {
+            crate::client_ip(client)
+        };
         self.ports.iter().map(move |port| (ip.clone(), *port))
     }
 }

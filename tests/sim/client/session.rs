@@ -15,8 +15,8 @@ impl Client {
         self.timer(what)
     }
 
-    /// How long the client waits for a host that does not answer: the idle time before a health check, and the
-    /// attempts.
+    /// How long the client waits for a host that does not answer: the idle time before a health
+    /// check, and the attempts.
     pub fn silence_timeout(&mut self) -> Micros {
         match self.kind {
             Kind::Eager => self.chance.within(3 * SECOND, 4 * SECOND),
@@ -32,12 +32,19 @@ impl Client {
         let mut undone = Vec::new();
         for (service, publishing) in &self.publishes {
             match &publishing.wanted {
-                Some(content) if publishing.confirmed.is_none_or(|(revision, _)| revision != content.revision) => {
+                Some(content)
+                    if publishing
+                        .confirmed
+                        .is_none_or(|(revision, _)| revision != content.revision) =>
+                {
                     undone.push(content.publish(*service));
                 }
                 Some(_) => {}
                 None => {
-                    let withdraw = |revision| Request::Withdraw { service: *service, revision };
+                    let withdraw = |revision| Request::Withdraw {
+                        service: *service,
+                        revision,
+                    };
                     undone.extend(publishing.leftover.map(withdraw));
                 }
             }
@@ -46,7 +53,11 @@ impl Client {
             if subscribing.wanted != subscribing.confirmed.is_some() {
                 let service = *service;
                 let subscribe = Request::Subscribe { service };
-                undone.push(if subscribing.wanted { subscribe } else { Request::Unsubscribe { service } });
+                undone.push(if subscribing.wanted {
+                    subscribe
+                } else {
+                    Request::Unsubscribe { service }
+                });
             }
         }
         undone
@@ -68,14 +79,29 @@ impl Client {
     /// Changes what the client wants.
     fn want(&mut self, now: Micros, act: &Act) {
         match act {
-            Act::Publish { service, ports, shared } => {
+            Act::Publish {
+                service,
+                ports,
+                shared,
+            } => {
                 self.revision += 1;
                 let (revision, beats) = (self.revision, self.kind.beats());
-                let (ports, shared) = if beats { (vec![80], false) } else { (ports.clone(), *shared) };
+                let (ports, shared) = if beats {
+                    (vec![80], false)
+                } else {
+                    (ports.clone(), *shared)
+                };
                 let wanted = &mut self.publishes.entry(*service).or_default().wanted;
-                let same = wanted.as_ref().filter(|before| (&before.ports, before.shared) == (&ports, shared));
+                let same = wanted
+                    .as_ref()
+                    .filter(|before| (&before.ports, before.shared) == (&ports, shared));
                 let held_since = same.map_or(revision, |before| before.held_since);
-                *wanted = Some(Content { revision, held_since, ports, shared });
+                *wanted = Some(Content {
+                    revision,
+                    held_since,
+                    ports,
+                    shared,
+                });
             }
             Act::Withdraw { service } => {
                 self.revision += 1;
@@ -86,7 +112,8 @@ impl Client {
             }
             Act::Subscribe { service } => {
                 let subscribing = self.subscribes.entry(*service).or_default();
-                // A request to unsubscribe may be on its way, so an earlier confirmation does not count.
+                // A request to unsubscribe may be on its way, so an earlier confirmation does not
+                // count.
                 if !std::mem::replace(&mut subscribing.wanted, true) {
                     subscribing.confirmed = None;
                 }
@@ -105,9 +132,20 @@ impl Client {
 
 impl Content {
     pub fn publish(&self, service: u8) -> Request {
-        let Self { revision, ports, shared, .. } = self.clone();
+        let Self {
+            revision,
+            ports,
+            shared,
+            ..
+        } = self.clone();
         let batch = ports.len() > 1;
-        Request::Publish { service, revision, ports, shared, batch }
+        Request::Publish {
+            service,
+            revision,
+            ports,
+            shared,
+            batch,
+        }
     }
 }
 
@@ -116,7 +154,11 @@ impl World {
         let now = self.now;
         let actor = &mut self.clients[client];
         // The client notices a lost connection late, and then repeats everything.
-        let shows = if act == Act::Blip { 60 * SECOND } else { 5 * SECOND };
+        let shows = if act == Act::Blip {
+            60 * SECOND
+        } else {
+            5 * SECOND
+        };
         actor.unsteady_until = actor.unsteady_until.max(now + shows);
         if !actor.alive && act != Act::Begin {
             return;
@@ -126,7 +168,11 @@ impl World {
                 actor.alive = true;
                 actor.fresh = true;
                 actor.server = actor.chance.index(self.hosts.len());
-                let first = actor.timer(if actor.kind.beats() { Timer::Beat } else { Timer::Connect });
+                let first = actor.timer(if actor.kind.beats() {
+                    Timer::Beat
+                } else {
+                    Timer::Connect
+                });
                 self.later_at_client(MILLI, client, first);
             }
             Act::Begin => {}
@@ -150,8 +196,19 @@ impl World {
         let actor = &mut self.clients[client];
         let service = actor.chance.below(self.plan.services.into()) as u8;
         let after = actor.chance.within(100 * MILLI, 1_500 * MILLI);
-        if let Some(Content { ports, shared, .. }) = actor.publishes.get(&service).and_then(|one| one.wanted.clone()) {
-            self.act(client, Act::Publish { service, ports, shared });
+        if let Some(Content { ports, shared, .. }) = actor
+            .publishes
+            .get(&service)
+            .and_then(|one| one.wanted.clone())
+        {
+            self.act(
+                client,
+                Act::Publish {
+                    service,
+                    ports,
+                    shared,
+                },
+            );
         }
         if self.now + after < self.plan.heal_at {
             self.later_at_client(after, client, AtClient::Update);
@@ -169,15 +226,23 @@ impl World {
         if let Some((connection, host)) = connection.zip(host) {
             // Without a message, the host has to notice it with its probes.
             let silent = ended.chance.within(20 * SECOND, 25 * SECOND);
-            let (after, reason) =
-                if orderly { (ended.delay(), CloseReason::TransportEnded) } else { (silent, CloseReason::Silent) };
+            let (after, reason) = if orderly {
+                (ended.delay(), CloseReason::TransportEnded)
+            } else {
+                (silent, CloseReason::Silent)
+            };
             self.later_at_host(after, host, AtHost::Close { connection, reason });
         }
     }
 
     /// A connection ends, and both sides are told.
     pub fn end_connection(&mut self, client: usize, reason: CloseReason) {
-        let Link::Open { connection, host, .. } = self.clients[client].link else { return };
+        let Link::Open {
+            connection, host, ..
+        } = self.clients[client].link
+        else {
+            return;
+        };
         self.clients[client].blipped.push(connection);
         let after = 2 * MILLI + self.clients[client].delay();
         self.later_at_host(after, host, AtHost::Close { connection, reason });
@@ -187,10 +252,19 @@ impl World {
     /// A connection ends, and neither side is told.
     fn blip(&mut self, client: usize) {
         let cut = &mut self.clients[client];
-        let Some((connection, host)) = cut.connection().zip(cut.host()) else { return };
+        let Some((connection, host)) = cut.connection().zip(cut.host()) else {
+            return;
+        };
         cut.blipped.push(connection);
         let found = cut.chance.within(20 * SECOND, 25 * SECOND);
-        self.later_at_host(found, host, AtHost::Close { connection, reason: CloseReason::Silent });
+        self.later_at_host(
+            found,
+            host,
+            AtHost::Close {
+                connection,
+                reason: CloseReason::Silent,
+            },
+        );
         let notices = self.clients[client].silence_timeout();
         self.later_at_client(notices, client, AtClient::Lost { connection });
     }
@@ -198,24 +272,39 @@ impl World {
     pub fn at_client(&mut self, client: usize, what: AtClient) {
         let is_current = |connection| self.clients[client].connection() == Some(connection);
         match what {
-            AtClient::Opened { connection } if is_current(connection) => self.opened(client, connection),
+            AtClient::Opened { connection } if is_current(connection) => {
+                self.opened(client, connection)
+            }
             AtClient::Opened { .. } => {}
             AtClient::Update => self.update(client),
             AtClient::Refused { connection } if is_current(connection) => self.refused(client),
             AtClient::Lost { connection } if is_current(connection) => self.lost(client),
-            AtClient::Answered { connection, answer } if is_current(connection) => self.answered(client, answer),
-            AtClient::Pushed { connection, push, list } if is_current(connection) => {
+            AtClient::Answered { connection, answer } if is_current(connection) => {
+                self.answered(client, answer)
+            }
+            AtClient::Pushed {
+                connection,
+                push,
+                list,
+            } if is_current(connection) => {
                 self.pushed(client, push, &list);
             }
             AtClient::Probed { connection, sent } if is_current(connection) => {
-                let Some(host) = self.clients[client].host() else { return };
+                let Some(host) = self.clients[client].host() else {
+                    return;
+                };
                 self.later_at_host(MILLI, host, AtHost::DetectionAnswered { connection, sent });
             }
             AtClient::Returned { ticket, answer } => self.returned(client, ticket, answer.as_ref()),
-            AtClient::Timer { what: Timer::GiveUp { connection }, .. } if is_current(connection) => {
+            AtClient::Timer {
+                what: Timer::GiveUp { connection },
+                ..
+            } if is_current(connection) => {
                 self.maybe_give_up(client, connection);
             }
-            AtClient::Timer { generation, what } if generation == self.clients[client].generation => {
+            AtClient::Timer { generation, what }
+                if generation == self.clients[client].generation =>
+            {
                 self.timer_fires(client, what);
             }
             _ => {}
@@ -228,7 +317,10 @@ impl World {
             Timer::Connect => self.connect(client),
             Timer::Redo => {
                 self.ask_undone(client);
-                let (again, period) = (self.clients[client].timer(Timer::Redo), self.clients[client].kind.redo());
+                let (again, period) = (
+                    self.clients[client].timer(Timer::Redo),
+                    self.clients[client].kind.redo(),
+                );
                 self.later_at_client(period, client, again);
             }
             Timer::Beat => self.beat(client),
@@ -242,7 +334,10 @@ impl World {
         let connecting = &mut self.clients[client];
         connecting.server = host;
         connecting.link = Link::Opening { connection, host };
-        let (after, give_up) = (connecting.delay(), connecting.timer(Timer::GiveUp { connection }));
+        let (after, give_up) = (
+            connecting.delay(),
+            connecting.timer(Timer::GiveUp { connection }),
+        );
         self.later_at_host(after, host, AtHost::Open { client, connection });
         self.later_at_client(3 * SECOND, client, give_up);
     }
@@ -250,14 +345,27 @@ impl World {
     fn opened(&mut self, client: usize, connection: u64) {
         let since = self.now;
         let opened = &mut self.clients[client];
-        let Link::Opening { host, .. } = opened.link else { return };
-        opened.link = Link::Open { connection, host, since };
+        let Link::Opening { host, .. } = opened.link else {
+            return;
+        };
+        opened.link = Link::Open {
+            connection,
+            host,
+            since,
+        };
         opened.refusals = 0;
-        let after = if std::mem::take(&mut opened.fresh) { MILLI } else { opened.kind.first_redo(since, opened.phase) };
+        let after = if std::mem::take(&mut opened.fresh) {
+            MILLI
+        } else {
+            opened.kind.first_redo(since, opened.phase)
+        };
         let redo = opened.timer(Timer::Redo);
         self.later_at_client(after, client, redo);
         if self.hosts[host].paused > 0 {
-            let (after, give_up) = (self.clients[client].silence_timeout(), Timer::GiveUp { connection });
+            let (after, give_up) = (
+                self.clients[client].silence_timeout(),
+                Timer::GiveUp { connection },
+            );
             let what = self.clients[client].timer(give_up);
             self.later_at_client(after, client, what);
         }
@@ -280,27 +388,56 @@ impl World {
         self.later_at_client(after, client, again);
     }
 
-    /// The host did not answer for too long. The client closes its end and connects to another host.
+    /// The host did not answer for too long. The client closes its end and connects to another
+    /// host.
     fn maybe_give_up(&mut self, client: usize, connection: u64) {
-        let (Link::Opening { host, .. } | Link::Open { host, .. }) = self.clients[client].link else { return };
+        let (Link::Opening { host, .. } | Link::Open { host, .. }) = self.clients[client].link
+        else {
+            return;
+        };
         let opening = matches!(self.clients[client].link, Link::Opening { .. });
-        let knows = self.hosts[host].process.as_ref().is_some_and(|one| one.sessions.contains_key(&connection));
-        let hangs = self.hosts[host].paused > 0 && self.now - self.hosts[host].paused_at >= 3 * SECOND;
+        let knows = self.hosts[host]
+            .process
+            .as_ref()
+            .is_some_and(|one| one.sessions.contains_key(&connection));
+        let hangs =
+            self.hosts[host].paused > 0 && self.now - self.hosts[host].paused_at >= 3 * SECOND;
         if knows && !hangs && !opening {
             return;
         }
         self.note(|| format!("client {client} gives up its connection to host {host}"));
-        self.later_at_host(MILLI, host, AtHost::Close { connection, reason: CloseReason::TransportEnded });
+        self.later_at_host(
+            MILLI,
+            host,
+            AtHost::Close {
+                connection,
+                reason: CloseReason::TransportEnded,
+            },
+        );
         self.lost(client);
     }
 
     fn ask_undone(&mut self, client: usize) {
         let asker = &self.clients[client];
-        let Link::Open { connection, host, .. } = asker.link else { return };
+        let Link::Open {
+            connection, host, ..
+        } = asker.link
+        else {
+            return;
+        };
         for (order, request) in asker.undone().into_iter().enumerate() {
             // The requests of one program arrive in order.
             let at = self.now + MILLI + order as u64;
-            self.at(at, Event::Host { host, what: AtHost::Ask { connection, request } });
+            self.at(
+                at,
+                Event::Host {
+                    host,
+                    what: AtHost::Ask {
+                        connection,
+                        request,
+                    },
+                },
+            );
         }
     }
 
@@ -314,8 +451,10 @@ impl World {
                         publishing.answered = Some(now);
                     }
                     publishing.confirmed = Some((revision, now));
-                    publishing.stood =
-                        publishing.stood.filter(|(stood, _)| *stood == revision).or(Some((revision, now)));
+                    publishing.stood = publishing
+                        .stood
+                        .filter(|(stood, _)| *stood == revision)
+                        .or(Some((revision, now)));
                 }
             }
             Answer::Withdrawn { service, revision } => {
@@ -325,7 +464,8 @@ impl World {
                     if publishing.first_withdrawn <= publishing.answered {
                         publishing.first_withdrawn = Some(now);
                     }
-                    publishing.leftover = publishing.leftover.filter(|leftover| *leftover > revision);
+                    publishing.leftover =
+                        publishing.leftover.filter(|leftover| *leftover > revision);
                 }
             }
             Answer::Subscribed { list } => {
@@ -335,7 +475,11 @@ impl World {
                 self.offer(client, &list);
             }
             Answer::Unsubscribed { service } => {
-                if told.subscribes.get(&service).is_some_and(|subscribing| !subscribing.wanted) {
+                if told
+                    .subscribes
+                    .get(&service)
+                    .is_some_and(|subscribing| !subscribing.wanted)
+                {
                     told.subscribes.remove(&service);
                 }
             }
@@ -346,26 +490,52 @@ impl World {
     fn pushed(&mut self, client: usize, push: PushNo, list: &List) {
         self.offer(client, list);
         let told = &mut self.clients[client];
-        let Link::Open { connection, host, .. } = told.link else { return };
+        let Link::Open {
+            connection, host, ..
+        } = told.link
+        else {
+            return;
+        };
         if told.answering_since().is_some() {
             let after = told.delay();
-            self.later_at_host(after, host, AtHost::Ack { connection, push, success: true });
+            self.later_at_host(
+                after,
+                host,
+                AtHost::Ack {
+                    connection,
+                    push,
+                    success: true,
+                },
+            );
         }
     }
 
     fn offer(&mut self, client: usize, list: &List) {
-        let Some(host) = self.clients[client].host() else { return };
-        let Some(subscribing) = self.clients[client].subscribes.get_mut(&list.service) else { return };
+        let Some(host) = self.clients[client].host() else {
+            return;
+        };
+        let Some(subscribing) = self.clients[client].subscribes.get_mut(&list.service) else {
+            return;
+        };
         let offer = subscribing.offer(host, list);
         match offer {
-            Offer::Taken(before) => crate::properties::taken(self, (client, host), list, before.as_ref()),
+            Offer::Taken(before) => {
+                crate::properties::taken(self, (client, host), list, before.as_ref())
+            }
             Offer::Older(from, held) | Offer::Equal(from, held) => {
                 let what = format!("client {client}, host {host}, service {}", list.service);
-                let what = format!("{what}: a list stamped {} does not replace {held}", list.stamp);
+                let what = format!(
+                    "{what}: a list stamped {} does not replace {held}",
+                    list.stamp
+                );
                 crate::properties::dropped(self, (from, host), (held, list.stamp), what);
                 let is_out_of_reach = !crate::properties::can_follow(self, held);
-                let kept = self.clients[client].subscribes.get_mut(&list.service).and_then(|one| one.held.as_mut());
-                kept.expect("it ignored the list for this one").is_out_of_reach = is_out_of_reach;
+                let kept = self.clients[client]
+                    .subscribes
+                    .get_mut(&list.service)
+                    .and_then(|one| one.held.as_mut());
+                kept.expect("it ignored the list for this one")
+                    .is_out_of_reach = is_out_of_reach;
             }
         }
     }

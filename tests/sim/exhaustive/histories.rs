@@ -1,6 +1,7 @@
 //! The states of real nodes, as numbers that a model checker can copy and compare.
 //!
-//! A node is a pure function of its inputs. So its state is the list of its steps, and a new node that repeats them has that state.
+//! A node is a pure function of its inputs. So its state is the list of its steps, and a new node
+//! that repeats them has that state.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -64,35 +65,80 @@ fn address(process: usize) -> CompactString {
 }
 
 fn incarnation(process: usize) -> Incarnation {
-    Incarnation { node: NodeId((process % RESTARTED) as u128), since: now(process, 0).wall }
+    Incarnation {
+        node: NodeId((process % RESTARTED) as u128),
+        since: now(process, 0).wall,
+    }
 }
 
-/// From tick 1,000 on, the wall clocks are wrong in the worst way: a client only moves to nodes that are behind.
+/// From tick 1,000 on, the wall clocks are wrong in the worst way: a client only moves to nodes
+/// that are behind.
 fn now(process: usize, tick: Millis) -> Now {
-    let jump = if tick > 1_000 { [120_000, 60_000, 0, 0][process] } else { 0 };
-    Now { tick: Tick(tick), wall: EPOCH + process as u64 + tick + jump }
+    let jump = if tick > 1_000 {
+        [120_000, 60_000, 0, 0][process]
+    } else {
+        0
+    };
+    Now {
+        tick: Tick(tick),
+        wall: EPOCH + process as u64 + tick + jump,
+    }
 }
 
 /// A process has opened a stream to another one.
 pub fn link(process: usize, to: usize) -> Step {
-    Step { process, at: 0, inputs: vec![Input::Linked { address: address(to), peer: incarnation(to) }] }
+    Step {
+        process,
+        at: 0,
+        inputs: vec![Input::Linked {
+            address: address(to),
+            peer: incarnation(to),
+        }],
+    }
 }
 
 fn start(process: usize) -> Node {
     let peers = vec![address(process + 1), address(process + 2)];
-    let membership = Membership { this: incarnation(process).node, address: address(process), peers, joins: false };
-    let member = MemberSettings { sync_window: 0, ..MemberSettings::DEFAULT };
-    Node::new(NodeSettings { member, ..NodeSettings::DEFAULT }, membership, now(process, 0), 0)
+    let membership = Membership {
+        this: incarnation(process).node,
+        address: address(process),
+        peers,
+        joins: false,
+    };
+    let member = MemberSettings {
+        sync_window: 0,
+        ..MemberSettings::DEFAULT
+    };
+    Node::new(
+        NodeSettings {
+            member,
+            ..NodeSettings::DEFAULT
+        },
+        membership,
+        now(process, 0),
+        0,
+    )
 }
 
 impl Histories {
     /// A cluster that has served for a second since these steps, and has no message on its way.
     pub fn settled(steps: Vec<Step>) -> Self {
-        let mut histories = Self { all: vec![History::default()], ..Self::default() };
-        let links = (0..3).flat_map(|from| [link(from, (from + 1) % 3), link(from, (from + 2) % 3)]);
-        let ticks = (0..3).map(|process| Step { process, at: 1_000, inputs: Vec::new() });
+        let mut histories = Self {
+            all: vec![History::default()],
+            ..Self::default()
+        };
+        let links =
+            (0..3).flat_map(|from| [link(from, (from + 1) % 3), link(from, (from + 2) % 3)]);
+        let ticks = (0..3).map(|process| Step {
+            process,
+            at: 1_000,
+            inputs: Vec::new(),
+        });
         for together in [links.collect(), steps, ticks.collect()] {
-            let mut due: VecDeque<StepNo> = together.into_iter().map(|step| histories.number(step)).collect();
+            let mut due: VecDeque<StepNo> = together
+                .into_iter()
+                .map(|step| histories.number(step))
+                .collect();
             while let Some(step) = due.pop_front() {
                 let process = histories.step(step).process;
                 histories.initial[process] = histories.after(histories.initial[process], step);
@@ -103,10 +149,13 @@ impl Histories {
     }
 
     pub fn number(&mut self, step: Step) -> StepNo {
-        *self.step_numbers.entry(format!("{step:?}")).or_insert_with(|| {
-            self.steps.push(step);
-            self.steps.len() - 1
-        })
+        *self
+            .step_numbers
+            .entry(format!("{step:?}"))
+            .or_insert_with(|| {
+                self.steps.push(step);
+                self.steps.len() - 1
+            })
     }
 
     pub fn step(&self, step: StepNo) -> &Step {
@@ -122,13 +171,28 @@ impl Histories {
         if let Some(known) = self.next.get(&(before, step)) {
             return *known;
         }
-        let (process, steps) = (self.steps[step].process, [&self.all[before].steps[..], &[step]].concat());
+        let (process, steps) = (
+            self.steps[step].process,
+            [&self.all[before].steps[..], &[step]].concat(),
+        );
         let (node, outputs) = self.replay(process, &steps);
         node.assert_invariants();
         let view = node.reader().service(&service(0)).ok().flatten();
-        let shown = view.and_then(|(_, view)| view.visible().next().map(|(_, instance)| instance.weight as u32));
-        let sent = outputs.into_iter().filter_map(|output| self.arrival(&node, process, output)).collect();
-        self.all.push(History { steps, sent, shown, highest: shown.max(self.all[before].highest) });
+        let shown = view.and_then(|(_, view)| {
+            view.visible()
+                .next()
+                .map(|(_, instance)| instance.weight as u32)
+        });
+        let sent = outputs
+            .into_iter()
+            .filter_map(|output| self.arrival(&node, process, output))
+            .collect();
+        self.all.push(History {
+            steps,
+            sent,
+            shown,
+            highest: shown.max(self.all[before].highest),
+        });
         self.next.insert((before, step), self.all.len() - 1);
         self.all.len() - 1
     }
@@ -140,7 +204,8 @@ impl Histories {
             tick = tick.max(*at);
             outputs.clear();
             for input in inputs {
-                node.handle(now(process, tick), input.clone()).expect("not refused");
+                node.handle(now(process, tick), input.clone())
+                    .expect("not refused");
             }
             while node.next_deadline().is_some_and(|due| due <= Tick(tick)) {
                 node.poll(now(process, tick), &mut outputs);
@@ -150,7 +215,9 @@ impl Histories {
     }
 
     fn arrival(&mut self, sender: &Node, from: usize, output: Output) -> Option<StepNo> {
-        let Output::Peer { to, mut message } = output else { return None };
+        let Output::Peer { to, mut message } = output else {
+            return None;
+        };
         let receiver = sender.cluster().peer(to)?.incarnation?;
         let process = (0..PROCESSES).find(|process| incarnation(*process) == receiver)?;
         if self
@@ -163,7 +230,15 @@ impl Histories {
         if let Some(bug) = self.bug {
             message = bug.carry(message, &mut Told::new())?;
         }
-        let inputs = vec![Input::Peer { address: address(from), from: incarnation(from), message }];
-        Some(self.number(Step { process, at: 0, inputs }))
+        let inputs = vec![Input::Peer {
+            address: address(from),
+            from: incarnation(from),
+            message,
+        }];
+        Some(self.number(Step {
+            process,
+            at: 0,
+            inputs,
+        }))
     }
 }

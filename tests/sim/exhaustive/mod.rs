@@ -1,8 +1,10 @@
-//! Checks the handover of a client between three real nodes exhaustively, with the model checker `stateright`.
+//! Checks the handover of a client between three real nodes exhaustively, with the model checker
+//! `stateright`.
 //!
-//! A case has some threads of steps. The checker tries all their interleavings with all orders in which messages with publications
-//! arrive, also orders that TCP would not allow. A lost message is one that arrives last. What nodes learn from heartbeats is a
-//! step of its own, so it comes at any moment too. No lease ends, and no digests are compared.
+//! A case has some threads of steps. The checker tries all their interleavings with all orders in
+//! which messages with publications arrive, also orders that TCP would not allow. A lost message is
+//! one that arrives last. What nodes learn from heartbeats is a step of its own, so it comes at any
+//! moment too. No lease ends, and no digests are compared.
 
 mod cases;
 mod histories;
@@ -35,26 +37,41 @@ struct State {
 
 impl Handover {
     fn enabled<'a>(&'a self, state: &'a State) -> impl Iterator<Item = StepNo> + 'a {
-        let next = self.threads.iter().zip(&state.done).filter_map(|(thread, done)| thread.get(*done));
+        let next = self
+            .threads
+            .iter()
+            .zip(&state.done)
+            .filter_map(|(thread, done)| thread.get(*done));
         next.chain(&state.in_flight).copied()
     }
 
-    /// Whether something holds for all survivors, given the revision that each shows and the highest that it has shown.
+    /// Whether something holds for all survivors, given the revision that each shows and the
+    /// highest that it has shown.
     fn all_show(&self, state: &State, holds: impl Fn(Option<u32>, Option<u32>) -> bool) -> bool {
         let histories = self.histories.lock();
-        let mut all = self.survivors.iter().map(|process| histories.get(state.processes[*process]));
+        let mut all = self
+            .survivors
+            .iter()
+            .map(|process| histories.get(state.processes[*process]));
         all.all(|history| holds(history.shown, history.highest))
     }
 
     /// The first broken property with the steps that lead there.
     fn violation(self, bug: Option<DeliberateBug>) -> Option<String> {
         self.histories.lock().bug = bug;
-        let checker = self.checker().finish_when(stateright::HasDiscoveries::Any).spawn_dfs().join();
+        let checker = self
+            .checker()
+            .finish_when(stateright::HasDiscoveries::Any)
+            .spawn_dfs()
+            .join();
         println!("{} states", checker.unique_state_count());
         let (property, path) = checker.discoveries().into_iter().next()?;
         let histories = checker.model().histories.lock();
-        let steps: Vec<String> =
-            path.into_actions().into_iter().map(|step| format!("{:?}", histories.step(step))).collect();
+        let steps: Vec<String> = path
+            .into_actions()
+            .into_iter()
+            .map(|step| format!("{:?}", histories.step(step)))
+            .collect();
         Some(format!("{property}:\n{}", steps.join("\n")))
     }
 }

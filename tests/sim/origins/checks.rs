@@ -45,7 +45,9 @@ pub struct ListedHost {
 
 /// The list that callers get.
 pub fn query(reader: &Reader, now: Now, service: &ServiceKey) -> Vec<ListedHost> {
-    let list = reader.query(now, service, Selection::default(), usize::MAX).expect("short");
+    let list = reader
+        .query(now, service, Selection::default(), usize::MAX)
+        .expect("short");
     serde_json::from_slice(&list.hosts).expect("JSON")
 }
 
@@ -57,17 +59,25 @@ fn winners(all: &Instances) -> Instances {
 }
 
 fn healthy(all: &Instances) -> impl Iterator<Item = (usize, u16)> {
-    all.iter().filter(|(_, healthy)| **healthy).map(|(one, _)| *one)
+    all.iter()
+        .filter(|(_, healthy)| **healthy)
+        .map(|(one, _)| *one)
 }
 
 /// What callers get of a site.
 fn list_of(all: &Instances, at: usize) -> Instances {
-    winners(all).into_iter().filter(|((source, _), _)| site(*source) == at).collect()
+    winners(all)
+        .into_iter()
+        .filter(|((source, _), _)| site(*source) == at)
+        .collect()
 }
 
 impl Seen {
     fn site(&self) -> usize {
-        self.listed.keys().next().map_or(0, |(source, _)| site(*source))
+        self.listed
+            .keys()
+            .next()
+            .map_or(0, |(source, _)| site(*source))
     }
 }
 
@@ -75,32 +85,64 @@ impl Origins {
     pub(super) fn look(&mut self, world: &mut World, host: usize) {
         for (service, name) in SERVICES.iter().enumerate() {
             let (at, key) = (&world.hosts[host], key(name));
-            let Some(reader) = at.reader().filter(|reader| !reader.origins().is_empty()) else { return };
-            let view = reader.service(&key).expect("recovered").map(|(_, view)| view);
+            let Some(reader) = at.reader().filter(|reader| !reader.origins().is_empty()) else {
+                return;
+            };
+            let view = reader
+                .service(&key)
+                .expect("recovered")
+                .map(|(_, view)| view);
             let before = self
                 .seen
                 .remove(&(host, service))
                 .filter(|seen| seen.incarnation == at.incarnation)
                 .unwrap_or_default();
             let both = view.as_ref().zip(before.view.as_ref());
-            if both.is_some_and(|(a, b)| a.revision == b.revision && a.publications.ptr_eq(&b.publications)) {
+            if both.is_some_and(|(a, b)| {
+                a.revision == b.revision && a.publications.ptr_eq(&b.publications)
+            }) {
                 self.seen.insert((host, service), before);
                 continue;
             }
-            let all = view.iter().flat_map(|view| view.publications.values()).flat_map(|one| one.instances());
-            let published: Instances = all.map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
+            let all = view
+                .iter()
+                .flat_map(|view| view.publications.values())
+                .flat_map(|one| one.instances());
+            let published: Instances = all
+                .map(|one| ((one.weight as usize - 1, one.port), one.healthy))
+                .collect();
             let hosts = query(reader, at.now(world.now), &key);
-            let listed = hosts.iter().map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
+            let listed = hosts
+                .iter()
+                .map(|one| ((one.weight as usize - 1, one.port), one.healthy))
+                .collect();
             let since = |at| (at, before.callable.get(&at).copied().unwrap_or(world.now));
-            let callable = healthy(&winners(&published)).map(|(source, _)| since(site(source))).collect();
-            let seen = Seen { incarnation: at.incarnation, view, published, listed, callable };
-            let is_repeated = hosts.iter().map(|one| one.port).collect::<BTreeSet<_>>().len() < hosts.len();
+            let callable = healthy(&winners(&published))
+                .map(|(source, _)| since(site(source)))
+                .collect();
+            let seen = Seen {
+                incarnation: at.incarnation,
+                view,
+                published,
+                listed,
+                callable,
+            };
+            let is_repeated = hosts
+                .iter()
+                .map(|one| one.port)
+                .collect::<BTreeSet<_>>()
+                .len()
+                < hosts.len();
             let violated = is_repeated
                 .then_some("no address twice")
                 .or_else(|| self.violated(world, (host, service), &before, &seen));
             if let Some(property) = violated.filter(|_| at.serves()) {
-                let [before, now] = [&before, &seen].map(|one| format!("{:?} of {:?}", one.listed, one.published));
-                world.fail(property, format!("host {host}, {name}: {before}, then {now}"));
+                let [before, now] =
+                    [&before, &seen].map(|one| format!("{:?} of {:?}", one.listed, one.published));
+                world.fail(
+                    property,
+                    format!("host {host}, {name}: {before}, then {now}"),
+                );
             }
             self.seen.insert((host, service), seen);
         }
@@ -114,62 +156,133 @@ impl Origins {
         seen: &Seen,
     ) -> Option<&'static str> {
         let is_running = |(source, port): &(usize, u16)| {
-            let mut all = self.sources[*source].providers.iter().filter(|_| *source != DIRECT);
-            all.any(|one| (one.service, one.instance.port) == (service, *port) && one.runs && one.unsettled.is_none())
+            let mut all = self.sources[*source]
+                .providers
+                .iter()
+                .filter(|_| *source != DIRECT);
+            all.any(|one| {
+                (one.service, one.instance.port) == (service, *port)
+                    && one.runs
+                    && one.unsettled.is_none()
+            })
         };
         let origins = world.hosts[host].reader()?.origins();
-        let could_stay = origins.get(NAMES[before.site()]).is_some_and(|origin| origin.stale_since.is_none())
+        let could_stay = origins
+            .get(NAMES[before.site()])
+            .is_some_and(|origin| origin.stale_since.is_none())
             && healthy(&before.listed).any(|one| seen.published.get(&one) == Some(&true));
-        let is_early = seen.callable.get(&seen.site()).is_none_or(|since| world.now / MILLI < since / MILLI + HOLD);
+        let is_early = seen
+            .callable
+            .get(&seen.site())
+            .is_none_or(|since| world.now / MILLI < since / MILLI + HOLD);
         let properties = [
-            ("kept", before.published.keys().all(|one| seen.published.contains_key(one) || !is_running(one))),
-            ("direct wins", seen.listed.keys().all(|one| winners(&seen.published).contains_key(one))),
-            ("one site", seen.listed == list_of(&seen.published, seen.site())),
-            ("never empty", seen.callable.is_empty() || seen.callable.contains_key(&seen.site())),
-            ("hold", seen.site() == before.site() || !could_stay || !is_early),
+            (
+                "kept",
+                before
+                    .published
+                    .keys()
+                    .all(|one| seen.published.contains_key(one) || !is_running(one)),
+            ),
+            (
+                "direct wins",
+                seen.listed
+                    .keys()
+                    .all(|one| winners(&seen.published).contains_key(one)),
+            ),
+            (
+                "one site",
+                seen.listed == list_of(&seen.published, seen.site()),
+            ),
+            (
+                "never empty",
+                seen.callable.is_empty() || seen.callable.contains_key(&seen.site()),
+            ),
+            (
+                "hold",
+                seen.site() == before.site() || !could_stay || !is_early,
+            ),
         ];
-        properties.into_iter().find(|(_, holds)| !holds).map(|(property, _)| property)
+        properties
+            .into_iter()
+            .find(|(_, holds)| !holds)
+            .map(|(property, _)| property)
     }
 
-    /// Imports outlive a rolling restart and a restart of all nodes, also if their origin is silent.
+    /// Imports outlive a rolling restart and a restart of all nodes, also if their origin is
+    /// silent.
     pub(super) fn check_restored(&self, world: &mut World, host: usize) {
         let is_due = match world.plan.theme {
             Theme::Calm | Theme::Rolling => true,
-            Theme::Blackout => world.oracle.is_whole() && world.now > world.oracle.disturbed_at + settles(world),
+            Theme::Blackout => {
+                world.oracle.is_whole() && world.now > world.oracle.disturbed_at + settles(world)
+            }
             _ => false,
         };
-        let changes_members =
-            world.plan.actions.iter().any(|one| matches!(one.deed, Deed::Fault { fault: Fault::Away { .. }, .. }));
+        let changes_members = world.plan.actions.iter().any(|one| {
+            matches!(
+                one.deed,
+                Deed::Fault {
+                    fault: Fault::Away { .. },
+                    ..
+                }
+            )
+        });
         if !is_due || changes_members || world.now < FAULTS_FROM || !world.hosts[host].serves() {
             return;
         }
         for source in &self.sources {
-            for one in source.providers.iter().filter(|one| one.instance.port >= LASTING) {
-                if !self.seen[&(host, one.service)].published.contains_key(&(source.number, one.instance.port)) {
+            for one in source
+                .providers
+                .iter()
+                .filter(|one| one.instance.port >= LASTING)
+            {
+                if !self.seen[&(host, one.service)]
+                    .published
+                    .contains_key(&(source.number, one.instance.port))
+                {
                     world.fail("imports restored", format!("host {host} lacks {one:?}"));
                 }
             }
         }
     }
 
-    /// In the end all members have exactly the living instances, list the best site, and have the same state for watchers.
+    /// In the end all members have exactly the living instances, list the best site, and have the
+    /// same state for watchers.
     pub(super) fn check_converged(&self, world: &mut World) {
-        let members: Vec<_> =
-            (0..world.hosts.len()).filter(|host| world.hosts[*host].serves() && world.oracle.members[*host]).collect();
+        let members: Vec<_> = (0..world.hosts.len())
+            .filter(|host| world.hosts[*host].serves() && world.oracle.members[*host])
+            .collect();
         for (service, name) in SERVICES.iter().enumerate() {
-            let all = self.sources.iter().flat_map(|source| source.list(service, world.now));
-            let living: Instances = all.map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
-            let best = healthy(&winners(&living)).next().map_or(0, |(source, _)| site(source));
+            let all = self
+                .sources
+                .iter()
+                .flat_map(|source| source.list(service, world.now));
+            let living: Instances = all
+                .map(|one| ((one.weight as usize - 1, one.port), one.healthy))
+                .collect();
+            let best = healthy(&winners(&living))
+                .next()
+                .map_or(0, |(source, _)| site(source));
             let mut states = BTreeSet::new();
             for host in &members {
-                let (Seen { published, listed, .. }, scope) =
-                    (&self.seen[&(*host, service)], WatchScope::parse("", "", name));
+                let (
+                    Seen {
+                        published, listed, ..
+                    },
+                    scope,
+                ) = (
+                    &self.seen[&(*host, service)],
+                    WatchScope::parse("", "", name),
+                );
                 let views = world.hosts[*host].reader().expect("it serves").views();
                 states.insert(Watcher::new(scope.expect("legal")).next(views).state);
                 if *published != living || *listed != list_of(&living, best) || states.len() > 1 {
                     world.fail(
                         "imports converged",
-                        format!("host {host}: {listed:?} of {published:?}, not of {living:?}; {states:?}"),
+                        format!(
+                            "host {host}: {listed:?} of {published:?}, not of {living:?}; \
+                             {states:?}"
+                        ),
                     );
                 }
             }

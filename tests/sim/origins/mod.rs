@@ -1,7 +1,8 @@
-//! Runs with origins: a Nacos and two linked sites, followed with the real importer while the plan's faults hit the cluster.
+//! Runs with origins: a Nacos and two linked sites, followed with the real importer while the
+//! plan's faults hit the cluster.
 //!
-//! `source.rs` has the origins, `checks.rs` the properties, and `rules.rs` single rules without faults. With `SIM_ORIGINS=1` the
-//! test `replay` repeats such a run.
+//! `source.rs` has the origins, `checks.rs` the properties, and `rules.rs` single rules without
+//! faults. With `SIM_ORIGINS=1` the test `replay` repeats such a run.
 
 mod checks;
 mod rules;
@@ -15,8 +16,8 @@ use roster_engine::{
     registry::address,
 };
 use roster_model::{
-    ClientId, CommittedChange, CommittedValue, Instance, Metadata, Millis, Origin, OriginSettings, Published,
-    ServiceKey, ServiceMetadata, SiteLink, SitePolicy,
+    ClientId, CommittedChange, CommittedValue, Instance, Metadata, Millis, Origin, OriginSettings,
+    Published, ServiceKey, ServiceMetadata, SiteLink, SitePolicy,
 };
 
 use self::source::{DIRECT, NAMES, Source};
@@ -30,7 +31,11 @@ use crate::{
 
 const PERIOD: Micros = SECOND / 4;
 const HOLD: Millis = 10_000;
-const RULES: ImportRules = ImportRules { hold: HOLD, linger: 0, budget: 1_000 };
+const RULES: ImportRules = ImportRules {
+    hold: HOLD,
+    linger: 0,
+    budget: 1_000,
+};
 /// One moves from Nacos. The other often has no local instance.
 const SERVICES: [&str; 2] = ["moved", "payments"];
 
@@ -71,8 +76,18 @@ fn key(name: &str) -> ServiceKey {
 }
 
 fn linked(site: &str, priority: u32, hold: Millis, is_stale: bool) -> Origin {
-    let settings = Some(OriginSettings::Site(SiteLink { priority, hold, ..SiteLink::default() }));
-    Origin { name: site.into(), settings, mark: "us".into(), stale_since: is_stale.then_some(1), ..Origin::default() }
+    let settings = Some(OriginSettings::Site(SiteLink {
+        priority,
+        hold,
+        ..SiteLink::default()
+    }));
+    Origin {
+        name: site.into(),
+        settings,
+        mark: "us".into(),
+        stale_since: is_stale.then_some(1),
+        ..Origin::default()
+    }
 }
 
 fn put(value: CommittedValue) -> Input {
@@ -80,28 +95,53 @@ fn put(value: CommittedValue) -> Input {
 }
 
 fn policy(policy: &str) -> Input {
-    let metadata =
-        ServiceMetadata { metadata: Metadata::default().with(SitePolicy::LABEL, policy), ..Default::default() };
-    put(CommittedValue::Service { service: key(SERVICES[1]), ephemeral: true, metadata })
+    let metadata = ServiceMetadata {
+        metadata: Metadata::default().with(SitePolicy::LABEL, policy),
+        ..Default::default()
+    };
+    put(CommittedValue::Service {
+        service: key(SERVICES[1]),
+        ephemeral: true,
+        metadata,
+    })
 }
 
 impl Origins {
     pub fn new(plan: &Plan, how: Following) -> Self {
-        let sources = (0..NAMES.len()).map(|number| Source::new(plan, number)).collect();
-        Self { how, sources, followers: BTreeMap::new(), seen: BTreeMap::new() }
+        let sources = (0..NAMES.len())
+            .map(|number| Source::new(plan, number))
+            .collect();
+        Self {
+            how,
+            sources,
+            followers: BTreeMap::new(),
+            seen: BTreeMap::new(),
+        }
     }
 
     /// How many clients the sources add to a node at most.
     pub fn clients(&self) -> usize {
-        self.sources.iter().map(|source| source.providers.len()).sum()
+        self.sources
+            .iter()
+            .map(|source| source.providers.len())
+            .sum()
     }
 
     /// What the Raft group tells a node.
     fn tell_links(&self, world: &mut World, host: usize) {
         let known = world.hosts[host].reader().expect("it runs").origins();
-        let hold = if self.how == Following::ReturnsAtOnce { 0 } else { HOLD };
+        let hold = if self.how == Following::ReturnsAtOnce {
+            0
+        } else {
+            HOLD
+        };
         for source in self.sources.iter().filter(|source| source.is_site()) {
-            let origin = linked(NAMES[source.number], source.number as u32, hold, source.is_stale(world.now));
+            let origin = linked(
+                NAMES[source.number],
+                source.number as u32,
+                hold,
+                source.is_stale(world.now),
+            );
             if known.get(&origin.name) != Some(&origin) {
                 if let Following::WithPolicy(wrong) = self.how {
                     world.feed(host, policy(wrong));
@@ -117,11 +157,15 @@ impl Origins {
         for provider in self.sources[DIRECT].providers.clone() {
             let (service, instance) = (key(SERVICES[provider.service]), provider.instance);
             let client = match self.how {
-                Following::RanksDirectAsImport => ClientId::imported(Origin::KUBERNETES, &address(&instance)),
+                Following::RanksDirectAsImport => {
+                    ClientId::imported(Origin::KUBERNETES, &address(&instance))
+                }
                 _ => ClientId::address(&instance.ip, instance.port),
             };
-            let known =
-                self.seen.get(&(host, provider.service)).and_then(|seen| seen.published.get(&(DIRECT, instance.port)));
+            let known = self
+                .seen
+                .get(&(host, provider.service))
+                .and_then(|seen| seen.published.get(&(DIRECT, instance.port)));
             if known.copied() != provider.runs.then_some(instance.healthy) {
                 let what = if provider.runs {
                     WriteOperation::Register(Published::One(instance))
@@ -134,14 +178,39 @@ impl Origins {
     }
 
     fn follow(&mut self, world: &mut World, host: usize, number: usize) {
-        let (incarnation, tick, how) = (world.hosts[host].incarnation, world.hosts[host].now(world.now).tick, self.how);
-        let (source, reader) =
-            (&self.sources[number], world.hosts[host].process.as_ref().expect("it runs").node.reader().clone());
-        let rules = if how == Following::TrustsARestartedOrigin { ImportRules { hold: 0, ..RULES } } else { RULES };
-        let known = self.followers.remove(&(host, number)).filter(|follower| follower.incarnation == incarnation);
+        let (incarnation, tick, how) = (
+            world.hosts[host].incarnation,
+            world.hosts[host].now(world.now).tick,
+            self.how,
+        );
+        let (source, reader) = (
+            &self.sources[number],
+            world.hosts[host]
+                .process
+                .as_ref()
+                .expect("it runs")
+                .node
+                .reader()
+                .clone(),
+        );
+        let rules = if how == Following::TrustsARestartedOrigin {
+            ImportRules { hold: 0, ..RULES }
+        } else {
+            RULES
+        };
+        let known = self
+            .followers
+            .remove(&(host, number))
+            .filter(|follower| follower.incarnation == incarnation);
         let mut follower = known.unwrap_or_else(|| {
             let importer = Importer::new(tick, NAMES[number], "us", rules);
-            Follower { incarnation, importer, connection: 0, told: [None, None], confirmed: 0 }
+            Follower {
+                incarnation,
+                importer,
+                connection: 0,
+                told: [None, None],
+                confirmed: 0,
+            }
         });
         if source.answers(world.now) || how == Following::TakesSilenceForAbsence {
             if std::mem::replace(&mut follower.connection, source.connection) != source.connection {
@@ -151,8 +220,16 @@ impl Origins {
             let updates = follower.read(source, world.now, how);
             // A site at rest says something only every 10 s.
             let confirms = !updates.is_empty()
-                || world.now >= follower.confirmed + if source.is_site() { 10 * SECOND } else { SECOND };
-            updates.into_iter().for_each(|update| follower.importer.update(tick, update));
+                || world.now
+                    >= follower.confirmed
+                        + if source.is_site() {
+                            10 * SECOND
+                        } else {
+                            SECOND
+                        };
+            updates
+                .into_iter()
+                .for_each(|update| follower.importer.update(tick, update));
             if confirms && how != Following::NeverConfirms {
                 follower.confirmed = world.now;
                 while follower.importer.confirm(tick, reader.views()) {}
@@ -168,7 +245,10 @@ impl Origins {
         if world.now + 30 * SECOND > world.plan.ends_at {
             world.fail("rest", format!("host {host}: {write:?}"));
         }
-        world.feed(host, write).expect("it runs").expect("never refused");
+        world
+            .feed(host, write)
+            .expect("it runs")
+            .expect("never refused");
         self.look(world, host);
     }
 }
@@ -178,7 +258,10 @@ impl Follower {
     fn read(&mut self, source: &Source, now: Micros, how: Following) -> Vec<ImportedService> {
         let update = |service: usize| {
             let mut listed = source.list(service, now);
-            for one in listed.iter_mut().take(usize::from(how == Following::WritesAgain)) {
+            for one in listed
+                .iter_mut()
+                .take(usize::from(how == Following::WritesAgain))
+            {
                 one.metadata = one.metadata.with("read", &(now / MILLI / HOLD).to_string());
             }
             let before = self.told[service].replace(listed.clone());
@@ -192,7 +275,11 @@ impl Follower {
                     listed.retain(|one| !before.contains(one));
                     gone
                 });
-                ImportedService { key: Arc::new(key(SERVICES[service])), instances: listed, removed }
+                ImportedService {
+                    key: Arc::new(key(SERVICES[service])),
+                    instances: listed,
+                    removed,
+                }
             })
         };
         (0..SERVICES.len()).filter_map(update).collect()
@@ -202,10 +289,19 @@ impl Follower {
 impl World {
     /// Changes the origins, and lets the node that is responsible for each origin follow it.
     pub fn follow_origins(&mut self) {
-        let Some(mut origins) = self.origins.take() else { return };
-        origins.sources.iter_mut().for_each(|source| source.advance(self));
+        let Some(mut origins) = self.origins.take() else {
+            return;
+        };
+        origins
+            .sources
+            .iter_mut()
+            .for_each(|source| source.advance(self));
         for host in 0..self.hosts.len() {
-            let Some(process) = self.hosts[host].process.as_ref().filter(|_| self.hosts[host].paused == 0) else {
+            let Some(process) = self.hosts[host]
+                .process
+                .as_ref()
+                .filter(|_| self.hosts[host].paused == 0)
+            else {
                 continue;
             };
             let cluster = process.node.cluster().clone();
@@ -229,7 +325,9 @@ impl World {
 
     /// Checks a node after one of its steps.
     pub fn check_imports(&mut self, host: usize) {
-        let Some(mut origins) = self.origins.take() else { return };
+        let Some(mut origins) = self.origins.take() else {
+            return;
+        };
         origins.look(self, host);
         self.origins = Some(origins);
     }
@@ -237,7 +335,10 @@ impl World {
 
 /// The faults and clients of a seed, with origins.
 pub fn plan(seed: u64) -> Plan {
-    Plan { origins: Some(Following::Correctly), ..Plan::new(seed) }
+    Plan {
+        origins: Some(Following::Correctly),
+        ..Plan::new(seed)
+    }
 }
 
 #[test]
@@ -264,8 +365,15 @@ fn each_property_can_fail() {
         (Following::WithPolicy("merge"), "one site"),
         (Following::WithPolicy("local"), "never empty"),
     ] {
-        let failure = |seed| run::run(&Plan { origins: Some(bug), ..Plan::new(seed) }).failure;
-        let found = (1..=24).find(|seed| failure(*seed).is_some_and(|failure| failure.starts_with(property)));
+        let failure = |seed| {
+            run::run(&Plan {
+                origins: Some(bug),
+                ..Plan::new(seed)
+            })
+            .failure
+        };
+        let found = (1..=24)
+            .find(|seed| failure(*seed).is_some_and(|failure| failure.starts_with(property)));
         println!("{bug:?} violates {property:?} in seed {found:?}");
         assert!(found.is_some(), "{bug:?} is not found");
     }

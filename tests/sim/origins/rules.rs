@@ -8,8 +8,8 @@ use roster_engine::{
     registry::{ServiceView, StateHash, WatchScope, Watcher, address},
 };
 use roster_model::{
-    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Millis, NodeId, Now, Origin,
-    PersistentOperation, Proposal, Published, ServiceKey, Tick,
+    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Millis, NodeId,
+    Now, Origin, PersistentOperation, Proposal, Published, ServiceKey, Tick,
 };
 
 use super::{HOLD, RULES, SERVICES, checks::query, key, linked, policy, put};
@@ -33,7 +33,11 @@ fn service() -> ServiceKey {
 }
 
 fn instance(port: u16) -> Instance {
-    Instance { ip: IP.into(), port, ..Instance::default() }
+    Instance {
+        ip: IP.into(),
+        port,
+        ..Instance::default()
+    }
 }
 
 fn everything() -> WatchScope {
@@ -47,10 +51,26 @@ impl Site {
 
     /// West is the first standby site, and south the second.
     fn with(settings: NodeSettings, rules: ImportRules) -> Self {
-        let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
-        let node = Node::new(settings, Membership::alone(NodeId(1), "10.0.0.1:8848"), now, 0);
+        let now = Now {
+            tick: Tick(0),
+            wall: 1_700_000_000_000,
+        };
+        let node = Node::new(
+            settings,
+            Membership::alone(NodeId(1), "10.0.0.1:8848"),
+            now,
+            0,
+        );
         let watched = Watched::new(everything());
-        let mut site = Self { node, now, rules, importers: BTreeMap::new(), watched, lists: Vec::new(), writes: 0 };
+        let mut site = Self {
+            node,
+            now,
+            rules,
+            importers: BTreeMap::new(),
+            watched,
+            lists: Vec::new(),
+            writes: 0,
+        };
         site.feed(Input::CeilingStored(2 * now.wall));
         site.set(linked("west", 1, HOLD, false));
         site.set(linked("south", 2, HOLD, false));
@@ -74,7 +94,10 @@ impl Site {
         loop {
             let due = self.node.next_deadline().filter(|due| *due <= end);
             let passes = due.unwrap_or(end).since(self.now.tick);
-            self.now = Now { tick: self.now.tick + passes, wall: self.now.wall + passes };
+            self.now = Now {
+                tick: self.now.tick + passes,
+                wall: self.now.wall + passes,
+            };
             if due.is_none() {
                 return;
             }
@@ -93,7 +116,10 @@ impl Site {
     }
 
     fn register(&mut self, port: u16) {
-        self.write(port, WriteOperation::Register(Published::One(instance(port))));
+        self.write(
+            port,
+            WriteOperation::Register(Published::One(instance(port))),
+        );
     }
 
     fn deregister(&mut self, port: u16) {
@@ -102,13 +128,21 @@ impl Site {
 
     fn persist(&mut self, port: u16) {
         let instance = Box::new(instance(port));
-        let register = PersistentOperation::Register { service: service(), instance: instance.clone() };
+        let register = PersistentOperation::Register {
+            service: service(),
+            instance: instance.clone(),
+        };
         self.feed(Input::Validate(Box::new(Proposal::Instance(register))));
-        self.feed(put(CommittedValue::Instance { service: service(), instance }));
+        self.feed(put(CommittedValue::Instance {
+            service: service(),
+            instance,
+        }));
     }
 
     fn importer(&mut self, origin: &'static str) -> &mut Importer {
-        self.importers.entry(origin).or_insert_with(|| Importer::new(self.now.tick, origin, "us", self.rules))
+        self.importers
+            .entry(origin)
+            .or_insert_with(|| Importer::new(self.now.tick, origin, "us", self.rules))
     }
 
     fn reconnect(&mut self, origin: &'static str) {
@@ -122,7 +156,14 @@ impl Site {
 
     fn hear_of(&mut self, origin: &'static str, instances: Vec<Instance>) {
         let (now, reader) = (self.now.tick, self.node.reader().clone());
-        self.importer(origin).update(now, ImportedService { key: Arc::new(service()), instances, removed: None });
+        self.importer(origin).update(
+            now,
+            ImportedService {
+                key: Arc::new(service()),
+                instances,
+                removed: None,
+            },
+        );
         for _ in 0..2 {
             while let Some(write) = self.importer(origin).next_write(reader.views()) {
                 self.writes += 1;
@@ -133,7 +174,12 @@ impl Site {
     }
 
     fn view(&self) -> ServiceView {
-        self.node.reader().service(&service()).expect("recovered").expect("it exists").1
+        self.node
+            .reader()
+            .service(&service())
+            .expect("recovered")
+            .expect("it exists")
+            .1
     }
 
     fn state(&self) -> Option<StateHash> {
@@ -141,7 +187,10 @@ impl Site {
     }
 
     fn ports(&self) -> Vec<u16> {
-        query(self.node.reader(), self.now, &service()).iter().map(|one| one.port).collect()
+        query(self.node.reader(), self.now, &service())
+            .iter()
+            .map(|one| one.port)
+            .collect()
     }
 
     /// Checks all lists that callers got since the last check.
@@ -182,7 +231,10 @@ fn a_standby_site_that_fails_or_is_unlinked_is_left_at_once() {
     site.hear("west", &[]);
     site.register(1);
     site.got(&[&[11, 12], &[12], &[21, 22, 23]]);
-    site.set(Origin { settings: None, ..linked("south", 2, HOLD, false) });
+    site.set(Origin {
+        settings: None,
+        ..linked("south", 2, HOLD, false)
+    });
     site.got(&[&[1]]);
 }
 
@@ -190,9 +242,18 @@ fn a_standby_site_that_fails_or_is_unlinked_is_left_at_once() {
 fn instances_that_cannot_be_called_do_not_count() {
     let one = instance(1);
     for useless in [
-        Instance { healthy: false, ..one.clone() },
-        Instance { enabled: false, ..one.clone() },
-        Instance { weight: 0.0, ..one.clone() },
+        Instance {
+            healthy: false,
+            ..one.clone()
+        },
+        Instance {
+            enabled: false,
+            ..one.clone()
+        },
+        Instance {
+            weight: 0.0,
+            ..one.clone()
+        },
     ] {
         let mut site = three_sites();
         site.write(1, WriteOperation::Register(Published::One(useless)));
@@ -210,9 +271,12 @@ fn instances_that_cannot_be_called_do_not_count() {
 #[test]
 fn the_policy_and_the_priority_choose_the_sites() {
     let south: &[u16] = &[21, 22, 23];
-    for (name, ports) in
-        [("reserve:3", south), ("reserve:9", south), ("reserve:2", &[11, 12]), ("merge", &[1, 11, 12, 21, 22, 23])]
-    {
+    for (name, ports) in [
+        ("reserve:3", south),
+        ("reserve:9", south),
+        ("reserve:2", &[11, 12]),
+        ("merge", &[1, 11, 12, 21, 22, 23]),
+    ] {
         let mut site = three_sites();
         site.feed(policy(name));
         site.got(&[ports]);
@@ -243,7 +307,17 @@ fn a_standby_site_that_replaces_its_instances_stays_in_use() {
     site.deregister(1);
     site.hear_of(
         "west",
-        vec![Instance { enabled: false, ..instance(11) }, Instance { enabled: false, ..instance(12) }, instance(13)],
+        vec![
+            Instance {
+                enabled: false,
+                ..instance(11)
+            },
+            Instance {
+                enabled: false,
+                ..instance(12)
+            },
+            instance(13),
+        ],
     );
     site.hear("west", &[14]);
     site.got(&[&[11, 12], &[11, 12, 13], &[12, 13], &[13], &[13, 14], &[14]]);
@@ -253,9 +327,19 @@ fn a_standby_site_that_replaces_its_instances_stays_in_use() {
 fn subscribers_and_watchers_hear_nothing_of_an_unused_standby_site() {
     let mut site = three_sites();
     let revision = site.view().revision;
-    let mut watcher = Watcher::resume(everything(), site.state().expect("a state"), site.node.reader().views());
+    let mut watcher = Watcher::resume(
+        everything(),
+        site.state().expect("a state"),
+        site.node.reader().views(),
+    );
     site.hear("west", &[13]);
-    assert_eq!((site.view().revision, watcher.next(site.node.reader().views()).events.len()), (revision, 0));
+    assert_eq!(
+        (
+            site.view().revision,
+            watcher.next(site.node.reader().views()).events.len()
+        ),
+        (revision, 0)
+    );
     site.deregister(1);
     site.got(&[&[13]]);
 }
@@ -263,11 +347,22 @@ fn subscribers_and_watchers_hear_nothing_of_an_unused_standby_site() {
 #[test]
 fn an_address_is_listed_once_and_the_nearest_registration_wins() {
     let mut site = Site::new();
-    let weights =
-        |site: &Site| Vec::from_iter(query(site.node.reader(), site.now, &service()).iter().map(|one| one.weight));
+    let weights = |site: &Site| {
+        Vec::from_iter(
+            query(site.node.reader(), site.now, &service())
+                .iter()
+                .map(|one| one.weight),
+        )
+    };
     site.register(1);
     for (origin, weight) in [(Origin::NACOS, 2.0), ("west", 3.0), ("south", 4.0)] {
-        site.hear_of(origin, vec![Instance { weight, ..instance(1) }]);
+        site.hear_of(
+            origin,
+            vec![Instance {
+                weight,
+                ..instance(1)
+            }],
+        );
     }
     site.feed(policy("merge"));
     assert_eq!(weights(&site), [1.0]);
@@ -298,7 +393,13 @@ fn an_import_missing_after_a_reconnect_is_removed_only_by_a_list_after_the_hold_
 
 #[test]
 fn a_dropped_instance_lingers() {
-    let mut site = Site::with(NodeSettings::DEFAULT, ImportRules { linger: 3_000, ..RULES });
+    let mut site = Site::with(
+        NodeSettings::DEFAULT,
+        ImportRules {
+            linger: 3_000,
+            ..RULES
+        },
+    );
     site.hear(Origin::KUBERNETES, &[1, 2]);
     site.wait(HOLD);
     site.hear(Origin::KUBERNETES, &[]);
@@ -317,9 +418,18 @@ fn a_dropped_instance_lingers() {
 #[test]
 fn neither_large_instances_nor_new_connections_get_around_the_budget() {
     let mut site = Site::with(NodeSettings::DEFAULT, ImportRules { budget: 3, ..RULES });
-    let large = Instance { metadata: instance(1).metadata.with("text", &"x".repeat(4_000)), ..instance(1) };
-    site.hear_of("west", [large].into_iter().chain((2..=5).map(instance)).collect());
-    assert_eq!((site.ports(), site.importer("west").counts().refused), (vec![2, 3, 4], 2));
+    let large = Instance {
+        metadata: instance(1).metadata.with("text", &"x".repeat(4_000)),
+        ..instance(1)
+    };
+    site.hear_of(
+        "west",
+        [large].into_iter().chain((2..=5).map(instance)).collect(),
+    );
+    assert_eq!(
+        (site.ports(), site.importer("west").counts().refused),
+        (vec![2, 3, 4], 2)
+    );
     for round in 1..20 {
         site.reconnect("west");
         site.hear("west", &[10 * round, 10 * round + 1, 10 * round + 2]);
@@ -339,25 +449,46 @@ fn imports_do_not_decide_whether_a_service_is_persistent() {
     let before = site.state();
     site.persist(1);
     assert!(!site.view().ephemeral);
-    site.feed(Input::Committed(vec![CommittedChange::Gone(CommittedKey::Instance(service(), IP.into(), 1))]));
-    assert_eq!(site.state(), before, "a node that starts now has this state");
+    site.feed(Input::Committed(vec![CommittedChange::Gone(
+        CommittedKey::Instance(service(), IP.into(), 1),
+    )]));
+    assert_eq!(
+        site.state(),
+        before,
+        "a node that starts now has this state"
+    );
     site.register(2);
     site.deregister(2);
     site.hear("west", &[]);
     site.persist(1);
     site.got(&[&[11], &[], &[1]]);
 
-    // The policy was set while the service had only imports. A snapshot has it before the instances.
+    // The policy was set while the service had only imports. A snapshot has it before the
+    // instances.
     let mut restarted = Site::new();
     restarted.feed(policy("reserve"));
-    restarted.feed(put(CommittedValue::Instance { service: service(), instance: Box::new(instance(1)) }));
+    restarted.feed(put(CommittedValue::Instance {
+        service: service(),
+        instance: Box::new(instance(1)),
+    }));
     restarted.persist(2);
 }
 
 #[test]
 fn self_preservation_counts_no_imports() {
-    let mut site = Site::with(NodeSettings { self_preservation: Some(50), ..NodeSettings::DEFAULT }, RULES);
-    (1..=2).for_each(|port| site.write(port, WriteOperation::RegisterBeating(Box::new(instance(port)))));
+    let mut site = Site::with(
+        NodeSettings {
+            self_preservation: Some(50),
+            ..NodeSettings::DEFAULT
+        },
+        RULES,
+    );
+    (1..=2).for_each(|port| {
+        site.write(
+            port,
+            WriteOperation::RegisterBeating(Box::new(instance(port))),
+        )
+    });
     site.hear("west", &[11, 12]);
     site.wait(31_000);
     assert_eq!(site.view().instances, 3);
@@ -368,7 +499,11 @@ fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
     let mut ring = [Site::new(), Site::new(), Site::new()];
     let settle = |ring: &mut [Site; 3]| {
         for turn in 0..9 {
-            let watched = ring[(turn + 1) % 3].view().visible().map(|(_, one)| one.into_owned()).collect();
+            let watched = ring[(turn + 1) % 3]
+                .view()
+                .visible()
+                .map(|(_, one)| one.into_owned())
+                .collect();
             ring[turn % 3].hear_of("west", watched);
         }
         ring.each_ref().map(|site| (site.ports(), site.writes))
@@ -377,7 +512,13 @@ fn a_ring_of_three_sites_has_no_loops_and_no_ghosts() {
         site.register(port);
         site.feed(policy("merge"));
     }
-    assert_eq!(settle(&mut ring), [(vec![1, 2], 1), (vec![2, 3], 1), (vec![1, 3], 1)]);
+    assert_eq!(
+        settle(&mut ring),
+        [(vec![1, 2], 1), (vec![2, 3], 1), (vec![1, 3], 1)]
+    );
     ring[0].deregister(1);
-    assert_eq!(settle(&mut ring), [(vec![2], 1), (vec![2, 3], 1), (vec![3], 2)]);
+    assert_eq!(
+        settle(&mut ring),
+        [(vec![2], 1), (vec![2, 3], 1), (vec![3], 2)]
+    );
 }

@@ -1,4 +1,5 @@
-//! Where instances run. They start, stop and change their health. Origins also go silent, and restart empty.
+//! Where instances run. They start, stop and change their health. Origins also go silent, and
+//! restart empty.
 
 use std::ops::Range;
 
@@ -56,13 +57,33 @@ impl Source {
     pub fn new(plan: &Plan, number: usize) -> Self {
         let mut chance = Chance::new(plan.seed, 900 + number as u64);
         let provider = |&(service, port): &(usize, u16)| {
-            let instance = Instance { ip: "10.0.3.1".into(), port, weight: number as f64 + 1.0, ..Instance::default() };
-            Provider { service, instance, runs: true, unsettled: None, returns: 0 }
+            let instance = Instance {
+                ip: "10.0.3.1".into(),
+                port,
+                weight: number as f64 + 1.0,
+                ..Instance::default()
+            };
+            Provider {
+                service,
+                instance,
+                runs: true,
+                unsettled: None,
+                returns: 0,
+            }
         };
         // Some are silent during all faults. Then only the cluster keeps their instances.
-        let silence =
-            if number != DIRECT && chance.percent(25) { FAULTS_FROM..plan.heal_at + 40 * SECOND } else { 0..0 };
-        Self { number, providers: PROVIDERS[number].iter().map(provider).collect(), connection: 1, silence, chance }
+        let silence = if number != DIRECT && chance.percent(25) {
+            FAULTS_FROM..plan.heal_at + 40 * SECOND
+        } else {
+            0..0
+        };
+        Self {
+            number,
+            providers: PROVIDERS[number].iter().map(provider).collect(),
+            connection: 1,
+            silence,
+            chance,
+        }
     }
 
     pub fn is_site(&self) -> bool {
@@ -78,8 +99,14 @@ impl Source {
     }
 
     pub fn list(&self, service: usize, now: Micros) -> Vec<Instance> {
-        let is_listed = |one: &&Provider| one.service == service && one.runs && one.returns <= now && self.answers(now);
-        self.providers.iter().filter(is_listed).map(|one| one.instance.clone()).collect()
+        let is_listed = |one: &&Provider| {
+            one.service == service && one.runs && one.returns <= now && self.answers(now)
+        };
+        self.providers
+            .iter()
+            .filter(is_listed)
+            .map(|one| one.instance.clone())
+            .collect()
     }
 
     pub fn advance(&mut self, world: &mut World) {
@@ -87,13 +114,19 @@ impl Source {
         if world.oracle.is_whole() && world.hosts.iter().all(|host| host.away == 0) {
             let calm = world.oracle.disturbed_at.max(self.silence.end);
             for provider in &mut self.providers {
-                provider.unsettled.take_if(|since| now > calm.max(*since) + crate::properties::settles(world));
+                provider
+                    .unsettled
+                    .take_if(|since| now > calm.max(*since) + crate::properties::settles(world));
             }
         }
         if !(FAULTS_FROM..world.plan.heal_at).contains(&now) {
             return;
         }
-        for provider in self.providers.iter_mut().filter(|one| one.instance.port < LASTING) {
+        for provider in self
+            .providers
+            .iter_mut()
+            .filter(|one| one.instance.port < LASTING)
+        {
             match self.chance.below(200) {
                 0..3 => (provider.runs, provider.unsettled) = (!provider.runs, Some(now)),
                 3 => provider.instance.healthy ^= true,
@@ -108,7 +141,12 @@ impl Source {
             for provider in self.providers.iter_mut().filter(|_| restarts) {
                 provider.returns = self.silence.end + self.chance.below(HOLD * MILLI - SECOND);
             }
-            world.note(|| format!("{name} is silent in {:?}, restarts: {restarts}", self.silence));
+            world.note(|| {
+                format!(
+                    "{name} is silent in {:?}, restarts: {restarts}",
+                    self.silence
+                )
+            });
         }
     }
 }

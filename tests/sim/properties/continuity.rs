@@ -1,7 +1,8 @@
-//! While a client holds on to an instance, a node that has shown it keeps showing it, and never shows an older revision again.
+//! While a client holds on to an instance, a node that has shown it keeps showing it, and never
+//! shows an older revision again.
 //!
-//! This follows the client from one connection to the next. It is checked after each change of a node, because a subscriber is
-//! also told of a gap of one millisecond.
+//! This follows the client from one connection to the next. It is checked after each change of a
+//! node, because a subscriber is also told of a gap of one millisecond.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ use crate::{
     world::World,
 };
 
-/// An HTTP client is removed after 30 s without a heartbeat. Its last one may be some seconds older than a fault.
+/// An HTTP client is removed after 30 s without a heartbeat. Its last one may be some seconds older
+/// than a fault.
 const BEAT_LEASE: Micros = 20 * SECOND;
 
 /// What was shown, by host, service and client.
@@ -53,11 +55,17 @@ pub fn look(world: &mut World, host: usize) {
             let key = (host, service, client);
             let before = world.properties.continuity.0.remove(&key);
             match follow(world, key, before, &view) {
-                Ok(claim) => world.properties.continuity.0.extend(claim.map(|claim| (key, claim))),
+                Ok(claim) => world
+                    .properties
+                    .continuity
+                    .0
+                    .extend(claim.map(|claim| (key, claim))),
                 Err(property) => {
                     world.fail(
                         property,
-                        format!("host {host}, service {service}, client {client}: {before:?}, {view:?}"),
+                        format!(
+                            "host {host}, service {service}, client {client}: {before:?}, {view:?}"
+                        ),
                     );
                 }
             }
@@ -72,29 +80,47 @@ fn follow(
     before: Option<Claim>,
     view: &[Entry],
 ) -> Result<Option<Claim>, &'static str> {
-    let wanted = world.clients[client].publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
-    let Some(wanted) = wanted else { return Ok(None) };
+    let wanted = world.clients[client]
+        .publishes
+        .get(&service)
+        .and_then(|publishing| publishing.wanted.as_ref());
+    let Some(wanted) = wanted else {
+        return Ok(None);
+    };
     let (incarnation, held_since) = (world.hosts[host].incarnation, wanted.held_since);
-    let stands =
-        |claim: &Claim| claim.incarnation == incarnation || outlives_restart(world, (host, service, client), claim);
-    let before = before.filter(|claim| claim.held_since == held_since && world.now < claim.until && stands(claim));
+    let stands = |claim: &Claim| {
+        claim.incarnation == incarnation || outlives_restart(world, (host, service, client), claim)
+    };
+    let before = before
+        .filter(|claim| claim.held_since == held_since && world.now < claim.until && stands(claim));
     if before.is_some() && !shows(view, client, wanted) {
         return Err("nothing-vanishes");
     }
     // From now on, a new process only has the leases that others told it.
     let before = before.filter(|claim| claim.incarnation == incarnation);
     let (ip, port) = wanted.addresses(client).next().expect("it has an address");
-    let entry = view.iter().find(|entry| entry.address.0 == ip && entry.address.1 == port);
-    let Some(entry) = entry.filter(|entry| is_of(world, client, entry)) else { return Ok(before) };
+    let entry = view
+        .iter()
+        .find(|entry| entry.address.0 == ip && entry.address.1 == port);
+    let Some(entry) = entry.filter(|entry| is_of(world, client, entry)) else {
+        return Ok(before);
+    };
     if before.is_some_and(|claim| {
-        entry.revision < claim.revision && !are_concurrent(world, client, [entry.revision, claim.revision])
+        entry.revision < claim.revision
+            && !are_concurrent(world, client, [entry.revision, claim.revision])
     }) {
         return Err("never-back");
     }
-    let renewed = |host| lease_end(world, (host, service, client), entry).filter(|_| entry.revision >= held_since);
-    let Some(until) = renewed(host).max(before.map(|claim| claim.until)) else { return Ok(None) };
+    let renewed = |host| {
+        lease_end(world, (host, service, client), entry).filter(|_| entry.revision >= held_since)
+    };
+    let Some(until) = renewed(host).max(before.map(|claim| claim.until)) else {
+        return Ok(None);
+    };
     let everywhere = (0..world.hosts.len()).map(renewed).min().flatten();
-    let everywhere_until = everywhere.max(before.map(|claim| claim.everywhere_until)).unwrap_or(0);
+    let everywhere_until = everywhere
+        .max(before.map(|claim| claim.everywhere_until))
+        .unwrap_or(0);
     let since = before.map_or(world.now, |claim| claim.since);
     Ok(Some(Claim {
         incarnation,
@@ -107,19 +133,35 @@ fn follow(
     }))
 }
 
-/// As in `roster chaos`, the next process of a host must begin with an instance that there was time to store. And as there, no
-/// other host may die before it serves. Without its disk it needs a copy at a third host, because it may not hear the owner.
-fn outlives_restart(world: &World, (host, service, client): (usize, u8, usize), claim: &Claim) -> bool {
+/// As in `roster chaos`, the next process of a host must begin with an instance that there was time
+/// to store. And as there, no other host may die before it serves. Without its disk it needs a copy
+/// at a third host, because it may not hear the owner.
+fn outlives_restart(
+    world: &World,
+    (host, service, client): (usize, u8, usize),
+    claim: &Claim,
+) -> bool {
     let began = world.oracle.began[host];
-    let is_stored = claim.since + 2 * DUTY_PERIOD < claim.seen && world.now < claim.everywhere_until;
-    let has_shown = |other: &usize| world.properties.continuity.0.contains_key(&(*other, service, client));
-    let has_copy = world.oracle.wiped_at < Some(claim.seen) || (0..world.hosts.len()).filter(has_shown).count() > 1;
+    let is_stored =
+        claim.since + 2 * DUTY_PERIOD < claim.seen && world.now < claim.everywhere_until;
+    let has_shown = |other: &usize| {
+        world
+            .properties
+            .continuity
+            .0
+            .contains_key(&(*other, service, client))
+    };
+    let has_copy = world.oracle.wiped_at < Some(claim.seen)
+        || (0..world.hosts.len()).filter(has_shown).count() > 1;
     world.plan.theme == Theme::Handover && is_stored && has_copy && world.oracle.killed_at < began
 }
 
-/// Whether two hosts took these writes over HTTP within the delay of a message. No clock can order them (decision 10).
+/// Whether two hosts took these writes over HTTP within the delay of a message. No clock can order
+/// them (decision 10).
 pub fn are_concurrent(world: &World, client: usize, revisions: [u32; 2]) -> bool {
-    let [Some(older), Some(newer)] = revisions.map(|revision| world.oracle.writes.get(&(client, revision))) else {
+    let [Some(older), Some(newer)] =
+        revisions.map(|revision| world.oracle.writes.get(&(client, revision)))
+    else {
         return false;
     };
     older.0 != newer.0 && (older.1..older.1 + SECOND / 2).contains(&newer.1)
@@ -132,24 +174,52 @@ fn is_of(world: &World, client: usize, entry: &Entry) -> bool {
     }
 }
 
-/// One lease after the last moment at which the host could know that the client lives. `None` for a former connection.
-fn lease_end(world: &World, (host, service, client): (usize, u8, usize), entry: &Entry) -> Option<Micros> {
+/// One lease after the last moment at which the host could know that the client lives. `None` for a
+/// former connection.
+fn lease_end(
+    world: &World,
+    (host, service, client): (usize, u8, usize),
+    entry: &Entry,
+) -> Option<Micros> {
     let publisher = &world.clients[client];
     let in_touch = |other| last_news(world, other, host);
     if publisher.kind.beats() {
         let beaten = publisher.publishes.get(&service)?.beaten?;
-        return Some((0..world.hosts.len()).map(in_touch).fold(beaten, Micros::min) + BEAT_LEASE);
+        return Some(
+            (0..world.hosts.len())
+                .map(in_touch)
+                .fold(beaten, Micros::min)
+                + BEAT_LEASE,
+        );
     }
-    let Link::Open { connection, host: owner, .. } = publisher.link else { return None };
-    let session = world.hosts[owner].process.as_ref()?.sessions.get(&connection)?;
+    let Link::Open {
+        connection,
+        host: owner,
+        ..
+    } = publisher.link
+    else {
+        return None;
+    };
+    let session = world.hosts[owner]
+        .process
+        .as_ref()?
+        .sessions
+        .get(&connection)?;
     let is_everyday = world.plan.theme == Theme::Everyday;
-    (session.id == entry.client)
-        .then(|| if is_everyday { Micros::MAX } else { in_touch(owner) + publisher.kind.lease() - SLACK })
+    (session.id == entry.client).then(|| {
+        if is_everyday {
+            Micros::MAX
+        } else {
+            in_touch(owner) + publisher.kind.lease() - SLACK
+        }
+    })
 }
 
-/// A host notices the end of a connection. If the client did not close it, its instances get the reconnect lease.
+/// A host notices the end of a connection. If the client did not close it, its instances get the
+/// reconnect lease.
 pub fn closing(world: &mut World, host: usize, reason: CloseReason, session: &Session) {
-    // A node without other members does not notice its pauses. It may have got its first member at the end of one.
+    // A node without other members does not notice its pauses. It may have got its first member at
+    // the end of one.
     let was_alone = world.hosts[host].is_alone() || world.hosts[host].alone_until == world.now;
     let lease = match reason {
         CloseReason::ProxiedTransportBroke if !world.oracle.outage_witnesses.contains(&host) => 0,
@@ -159,33 +229,56 @@ pub fn closing(world: &mut World, host: usize, reason: CloseReason, session: &Se
         _ => world.clients[session.client].kind.reconnect_lease() - SLACK,
     };
     let end = world.now + lease;
-    for (_, claim) in world.properties.continuity.0.iter_mut().filter(|((.., client), _)| *client == session.client) {
-        (claim.until, claim.everywhere_until) = (claim.until.min(end), claim.everywhere_until.min(end));
+    for (_, claim) in world
+        .properties
+        .continuity
+        .0
+        .iter_mut()
+        .filter(|((.., client), _)| *client == session.client)
+    {
+        (claim.until, claim.everywhere_until) =
+            (claim.until.min(end), claim.everywhere_until.min(end));
     }
 }
 
-/// Notes which hosts must recognize a restart of the proxy: those that lose two providers. The others depend on reports, and
-/// this network may delay those for longer than a single dead provider may stay listed.
+/// Notes which hosts must recognize a restart of the proxy: those that lose two providers. The
+/// others depend on reports, and this network may delay those for longer than a single dead
+/// provider may stay listed.
 pub fn proxy_restarts(world: &mut World) {
     let is_known = |one: &Publishing| {
-        one.wanted.is_some() && one.confirmed.is_some() && one.answered.is_some_and(|at| at + SECOND < world.now)
+        one.wanted.is_some()
+            && one.confirmed.is_some()
+            && one.answered.is_some_and(|at| at + SECOND < world.now)
     };
-    let providers = world.clients.iter().filter(|client| client.publishes.values().any(is_known));
+    let providers = world
+        .clients
+        .iter()
+        .filter(|client| client.publishes.values().any(is_known));
     let is_open = |client: &&Client| {
-        client.host().zip(client.connection()).is_some_and(|(host, connection)| {
-            world.hosts[host].paused == 0
-                && world.hosts[host].process.as_ref().is_some_and(|process| process.sessions.contains_key(&connection))
-        })
+        client
+            .host()
+            .zip(client.connection())
+            .is_some_and(|(host, connection)| {
+                world.hosts[host].paused == 0
+                    && world.hosts[host]
+                        .process
+                        .as_ref()
+                        .is_some_and(|process| process.sessions.contains_key(&connection))
+            })
     };
     let hosts: Vec<usize> = providers.filter(is_open).filter_map(Client::host).collect();
     let knows_two = |host: &usize| hosts.iter().filter(|other| *other == host).count() > 1;
     world.oracle.outage_witnesses = (0..world.hosts.len()).filter(knows_two).collect();
 }
 
-/// A process or a disk is gone. Usually only the disk of its owner has an instance. If that disk is lost, the others need time to
-/// notice and to store the instance. If none of them serves until then, no copy is left.
+/// A process or a disk is gone. Usually only the disk of its owner has an instance. If that disk is
+/// lost, the others need time to notice and to store the instance. If none of them serves until
+/// then, no copy is left.
 pub fn host_lost(world: &mut World) {
-    let was_wiped = world.oracle.wiped_at.is_some_and(|at| world.now < at + 2 * DUTY_PERIOD);
+    let was_wiped = world
+        .oracle
+        .wiped_at
+        .is_some_and(|at| world.now < at + 2 * DUTY_PERIOD);
     if was_wiped && !world.hosts.iter().any(Host::serves) {
         world.properties.continuity.0.clear();
     }

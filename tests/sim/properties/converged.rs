@@ -1,4 +1,5 @@
-//! Property 2: some time after all faults have ended, all members show the same instances, exactly those of living clients.
+//! Property 2: some time after all faults have ended, all members show the same instances, exactly
+//! those of living clients.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,12 @@ type Address = (String, u16);
 
 pub fn look(world: &mut World, views: &Views) {
     let members = world.oracle.members.clone();
-    if world.hosts.iter().zip(&members).any(|(host, is_one)| *is_one && host.down > 0) {
+    if world
+        .hosts
+        .iter()
+        .zip(&members)
+        .any(|(host, is_one)| *is_one && host.down > 0)
+    {
         // Only a shortened plan has a member that never returns.
         return;
     }
@@ -27,11 +33,17 @@ pub fn look(world: &mut World, views: &Views) {
             let mut shown = views[usize::from(service)].clone();
             shown.sort_by(|a, b| a.partial_cmp(b).expect("comparable"));
             if let Some(what) = differs(&expected, &shown) {
-                world.fail("converged", format!("host {host}, service {service}: {what}"));
+                world.fail(
+                    "converged",
+                    format!("host {host}, service {service}: {what}"),
+                );
                 return;
             }
             if first.get_or_insert_with(|| shown.clone()) != &shown {
-                world.fail("converged", format!("hosts 0 and {host}, service {service}: {first:?} and {shown:?}"));
+                world.fail(
+                    "converged",
+                    format!("hosts 0 and {host}, service {service}: {first:?} and {shown:?}"),
+                );
                 return;
             }
         }
@@ -42,26 +54,46 @@ pub fn look(world: &mut World, views: &Views) {
 fn expected(world: &World, service: u8) -> BTreeMap<Address, Vec<(usize, u32)>> {
     let mut expected: BTreeMap<Address, Vec<(usize, u32)>> = BTreeMap::new();
     for client in world.clients.iter().filter(|client| client.alive) {
-        let content = client.publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
-        for address in content.iter().flat_map(|content| content.addresses(client.number)) {
+        let content = client
+            .publishes
+            .get(&service)
+            .and_then(|publishing| publishing.wanted.as_ref());
+        for address in content
+            .iter()
+            .flat_map(|content| content.addresses(client.number))
+        {
             let revision = content.map_or(0, |content| content.revision);
-            expected.entry(address).or_default().push((client.number, revision));
+            expected
+                .entry(address)
+                .or_default()
+                .push((client.number, revision));
         }
     }
     expected
 }
 
 fn differs(expected: &BTreeMap<Address, Vec<(usize, u32)>>, shown: &[Entry]) -> Option<String> {
-    let seen = |(ip, port): &Address| shown.iter().find(|entry| entry.address.0 == *ip && entry.address.1 == *port);
+    let seen = |(ip, port): &Address| {
+        shown
+            .iter()
+            .find(|entry| entry.address.0 == *ip && entry.address.1 == *port)
+    };
     for (address, publishers) in expected {
-        let Some(entry) = seen(address) else { return Some(format!("{address:?} is missing, of {publishers:?}")) };
-        if !publishers.iter().any(|(_, revision)| *revision == entry.revision) {
+        let Some(entry) = seen(address) else {
+            return Some(format!("{address:?} is missing, of {publishers:?}"));
+        };
+        if !publishers
+            .iter()
+            .any(|(_, revision)| *revision == entry.revision)
+        {
             return Some(format!("{entry:?} is none of {publishers:?}"));
         }
         if !entry.healthy {
             return Some(format!("{entry:?} is unhealthy"));
         }
     }
-    let more = shown.iter().find(|entry| !expected.contains_key(&(entry.address.0.to_string(), entry.address.1)));
+    let more = shown
+        .iter()
+        .find(|entry| !expected.contains_key(&(entry.address.0.to_string(), entry.address.1)));
     more.map(|entry| format!("{entry:?} is nobody's"))
 }

@@ -1,4 +1,5 @@
-//! Property 12: for each instance that is no longer listed, the records of the nodes show its removal and the cause.
+//! Property 12: for each instance that is no longer listed, the records of the nodes show its
+//! removal and the cause.
 
 use std::collections::BTreeSet;
 
@@ -9,37 +10,70 @@ use crate::{properties::Views, world::World};
 
 pub fn look(world: &mut World, views: &Views) {
     // An emptied disk may have had the only record of an end.
-    let witnesses = world.hosts.iter().flat_map(|host| host.wiped.iter().cloned().chain([host.witness()]));
-    // The records of a host that is down can only be read after its next start. A start on an empty disk may have an
-    // earlier time than the records of before.
-    let start = Event { at: HybridTime(u64::MAX), ahead: 0, service: None, address: None, kind: EventKind::Started };
-    let down = world.hosts.iter().filter(|host| host.process.is_none() || !host.wiped.is_empty());
-    let starts = down.map(|host| NodeEvents { events: vec![start.clone()], ..host.witness() });
+    let witnesses = world
+        .hosts
+        .iter()
+        .flat_map(|host| host.wiped.iter().cloned().chain([host.witness()]));
+    // The records of a host that is down can only be read after its next start. A start on an empty
+    // disk may have an earlier time than the records of before.
+    let start = Event {
+        at: HybridTime(u64::MAX),
+        ahead: 0,
+        service: None,
+        address: None,
+        kind: EventKind::Started,
+    };
+    let down = world
+        .hosts
+        .iter()
+        .filter(|host| host.process.is_none() || !host.wiped.is_empty());
+    let starts = down.map(|host| NodeEvents {
+        events: vec![start.clone()],
+        ..host.witness()
+    });
     let story = Timeline::new(witnesses.chain(starts).collect(), []);
     let mut shown = BTreeSet::new();
     for (_, services) in views.serving() {
         for (service, entries) in services.iter().enumerate() {
-            shown.extend(entries.iter().map(|entry| (service as u8, entry.address.0.clone(), entry.address.1)));
+            shown.extend(
+                entries
+                    .iter()
+                    .map(|entry| (service as u8, entry.address.0.clone(), entry.address.1)),
+            );
         }
     }
     let is_ours = |service: &ServiceKey| crate::SERVICES.contains(&service.name.as_str());
     let unexplained = story.ends().iter().find(|((service, address), end)| {
-        let is_gone = || !shown.contains(&(crate::service_number(service), address.ip.clone(), address.port));
+        let is_gone = || {
+            !shown.contains(&(
+                crate::service_number(service),
+                address.ip.clone(),
+                address.port,
+            ))
+        };
         is_ours(service) && !is_explained(end) && is_gone()
     });
     if let Some((place, end)) = unexplained {
-        let told = story.moments.iter().filter(|moment| moment.address.as_ref() == Some(&place.1));
-        let told: Vec<String> =
-            told.map(|moment| format!("{} {}", moment.at.millis(), story.describe(moment))).collect();
-        world.fail("explained", format!("{place:?} is gone: {end:?}. This was recorded: {told:#?}"));
+        let told = story
+            .moments
+            .iter()
+            .filter(|moment| moment.address.as_ref() == Some(&place.1));
+        let told: Vec<String> = told
+            .map(|moment| format!("{} {}", moment.at.millis(), story.describe(moment)))
+            .collect();
+        world.fail(
+            "explained",
+            format!("{place:?} is gone: {end:?}. This was recorded: {told:#?}"),
+        );
     }
 }
 
 fn is_explained(end: &InstanceEnd) -> bool {
     match &end.why {
-        InstanceEndReason::Ended(cause) => {
-            !matches!(cause.origin().0, Cause::Reported(..) | Cause::Unknown | Cause::Loaded)
-        }
+        InstanceEndReason::Ended(cause) => !matches!(
+            cause.origin().0,
+            Cause::Reported(..) | Cause::Unknown | Cause::Loaded
+        ),
         InstanceEndReason::Forgotten(_) => true,
         InstanceEndReason::Unknown => false,
     }

@@ -1,4 +1,5 @@
-//! Properties 1 and 9: the state of each node is consistent, and everything stays within its limits.
+//! Properties 1 and 9: the state of each node is consistent, and everything stays within its
+//! limits.
 
 use crate::{databases::DATABASES, origins::Origins, world::World};
 
@@ -8,7 +9,9 @@ pub fn look(world: &mut World) {
         + usize::from(DATABASES)
         + world.origins.as_ref().map_or(0, Origins::clients);
     for host in 0..world.hosts.len() {
-        let Some(process) = &world.hosts[host].process else { continue };
+        let Some(process) = &world.hosts[host].process else {
+            continue;
+        };
         // A panic ends the run as a failure.
         process.node.assert_invariants();
         let stats = process.node.stats();

@@ -1,4 +1,5 @@
-//! The properties that must always hold, one in each file. They use the facts in `oracle`, and only see what nodes show.
+//! The properties that must always hold, one in each file. They use the facts in `oracle`, and only
+//! see what nodes show.
 
 mod continuity;
 mod converged;
@@ -88,42 +89,66 @@ impl Views {
 
     /// The serving nodes with their instances.
     pub fn serving(&self) -> impl Iterator<Item = (usize, &[Vec<Entry>])> {
-        self.0.iter().enumerate().filter_map(|(host, views)| Some((host, views.as_deref()?)))
+        self.0
+            .iter()
+            .enumerate()
+            .filter_map(|(host, views)| Some((host, views.as_deref()?)))
     }
 }
 
-/// How long a change may need between two hosts that work together: lost messages are repaired, and the hosts may have to
-/// reconnect.
+/// How long a change may need between two hosts that work together: lost messages are repaired, and
+/// the hosts may have to reconnect.
 pub fn settles(world: &World) -> Micros {
-    if world.plan.wild { 30 * SECOND } else { 12 * SECOND }
+    if world.plan.wild {
+        30 * SECOND
+    } else {
+        12 * SECOND
+    }
 }
 
-/// The last moment at which `host` could know that `other` lives and is a member. A process that has not reached it yet only has
-/// the leases that the rest told it.
+/// The last moment at which `host` could know that `other` lives and is a member. A process that
+/// has not reached it yet only has the leases that the rest told it.
 fn last_news(world: &World, other: usize, host: usize) -> Micros {
     let (oracle, now) = (&world.oracle, world.now);
     let heard_by = |by: usize| {
-        let removed = [other, by].into_iter().filter_map(|one| oracle.removed_at(one, now));
-        removed.fold(now - oracle.trouble(other, by, now).unwrap_or(0), Micros::min)
+        let removed = [other, by]
+            .into_iter()
+            .filter_map(|one| oracle.removed_at(one, now));
+        removed.fold(
+            now - oracle.trouble(other, by, now).unwrap_or(0),
+            Micros::min,
+        )
     };
     let (own, began) = (heard_by(host), oracle.began[host]);
     if own >= began || oracle.reachable_since(other, host) <= began {
         return own;
     }
-    (0..world.hosts.len()).filter(|by| world.hosts[*by].serves()).map(heard_by).fold(own, Micros::min)
+    (0..world.hosts.len())
+        .filter(|by| world.hosts[*by].serves())
+        .map(heard_by)
+        .fold(own, Micros::min)
 }
 
 /// Whether the clocks of all hosts are so close that they follow the fastest one.
 fn follow_one_clock(world: &World) -> bool {
     let skews = || world.hosts.iter().map(|host| host.skew);
-    skews().max().zip(skews().min()).is_some_and(|(most, least)| most - least < limits::FOLLOWED_MILLIS as i64)
+    skews()
+        .max()
+        .zip(skews().min())
+        .is_some_and(|(most, least)| most - least < limits::FOLLOWED_MILLIS as i64)
 }
 
-/// Whether the members can follow the clock that gave a stamp. They cannot if their clocks are days apart, or if all that had
-/// heard that clock were removed or have lost their disks.
+/// Whether the members can follow the clock that gave a stamp. They cannot if their clocks are days
+/// apart, or if all that had heard that clock were removed or have lost their disks.
 pub fn can_follow(world: &World, stamp: Millis) -> bool {
-    let has_lost_one = world.hosts.iter().any(|host| host.away > 0 || !host.wiped.is_empty());
-    let is_remembered = world.hosts.iter().any(|host| host.away == 0 && host.disk.ceiling >= stamp);
+    let has_lost_one = world
+        .hosts
+        .iter()
+        .any(|host| host.away > 0 || !host.wiped.is_empty());
+    let is_remembered = world
+        .hosts
+        .iter()
+        .any(|host| host.away == 0 && host.disk.ceiling >= stamp);
     follow_one_clock(world) && (is_remembered || !has_lost_one)
 }
 

@@ -4,13 +4,24 @@ use crate::{names::shown, world::World};
 
 pub fn look(world: &mut World) {
     for host in 0..world.hosts.len() {
-        let Some(names) = shown(&world.hosts[host]).filter(|_| world.hosts[host].paused == 0) else { continue };
-        let sessions = world.hosts[host].process.iter().flat_map(|process| process.sessions.values());
+        let Some(names) = shown(&world.hosts[host]).filter(|_| world.hosts[host].paused == 0)
+        else {
+            continue;
+        };
+        let sessions = world.hosts[host]
+            .process
+            .iter()
+            .flat_map(|process| process.sessions.values());
         // A client that did not answer for long has to ask again, which it does every 3 minutes.
         let answers = |client: usize| world.clients[client].answering_since() == Some(0);
-        let late = sessions.filter(|session| answers(session.client)).find(|session| session.names != names);
+        let late = sessions
+            .filter(|session| answers(session.client))
+            .find(|session| session.names != names);
         if let Some(session) = late {
-            let what = format!("client {} at host {host} knows {:?}, not {names:?}", session.client, session.names);
+            let what = format!(
+                "client {} at host {host} knows {:?}, not {names:?}",
+                session.client, session.names
+            );
             world.fail("names", what);
             return;
         }

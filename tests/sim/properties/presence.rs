@@ -1,5 +1,6 @@
-//! Property 4, second half: an instance stays in all lists while its client is connected to a living node that the others hear,
-//! and while a client that lost its node may still register again. New instances appear.
+//! Property 4, second half: an instance stays in all lists while its client is connected to a
+//! living node that the others hear, and while a client that lost its node may still register
+//! again. New instances appear.
 
 use std::collections::BTreeMap;
 
@@ -29,23 +30,28 @@ struct Shown {
     incarnation: u32,
     /// How many disks the owner's host had lost before.
     wipes: usize,
-    /// The number of the owner's process, and whether that ran for long enough to put the instance into its journal.
+    /// The number of the owner's process, and whether that ran for long enough to put the instance
+    /// into its journal.
     stored: (u32, bool),
-    /// When the owner was last heard. The next process of its host only counts if it has the instance from the journal.
+    /// When the owner was last heard. The next process of its host only counts if it has the
+    /// instance from the journal.
     heard: Micros,
 }
 
 impl Presence {
     pub fn look(&mut self, world: &mut World, views: &Views) {
         let Self(claims) = self;
-        claims.retain(|(client, service, host), shown| stands(world, *client, *service, *host, shown));
+        claims.retain(|(client, service, host), shown| {
+            stands(world, *client, *service, *host, shown)
+        });
         let mut failure: Option<(usize, u8, usize, String)> = None;
         for (host, views) in views.serving() {
             for (service, view) in views.iter().enumerate() {
                 for client in 0..world.clients.len() {
                     let key = (client, service as u8, host);
                     if let Some(what) = judge(world, claims, key, view) {
-                        let what = format!("host {host}, service {service}, client {client}: {what}");
+                        let what =
+                            format!("host {host}, service {service}, client {client}: {what}");
                         failure.get_or_insert((client, service as u8, host, what));
                     }
                 }
@@ -60,11 +66,18 @@ impl Presence {
 
 /// What a node knows about the connections of a client. This is part of the failure message.
 fn known(world: &mut World, client: usize, service: u8, host: usize) -> String {
-    let connections = world.oracle.connections.iter().filter(|(_, connection)| connection.client == client);
+    let connections = world
+        .oracle
+        .connections
+        .iter()
+        .filter(|(_, connection)| connection.client == client);
     let ids: Vec<ClientId> = connections.map(|(id, _)| id.clone()).collect();
-    let states = ids
-        .into_iter()
-        .map(|id| format!("{:?}", world.hosts[host].take(world.now, Input::State(publication(&id, service)))));
+    let states = ids.into_iter().map(|id| {
+        format!(
+            "{:?}",
+            world.hosts[host].take(world.now, Input::State(publication(&id, service)))
+        )
+    });
     states.collect::<Vec<_>>().join("; ")
 }
 
@@ -75,33 +88,47 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Sh
         shown.heard = last_news(world, shown.owner, host);
     }
     let publisher = &world.clients[client];
-    let wanted = publisher.publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
-    let unchanged = publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
+    let wanted = publisher
+        .publishes
+        .get(&service)
+        .and_then(|publishing| publishing.wanted.as_ref());
+    let unchanged =
+        publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
     let lease = publisher.kind.lease();
     // Nodes count whole milliseconds.
     let is_given_up = world.now + MILLI >= shown.heard + lease;
     if !unchanged || is_given_up || world.hosts[host].incarnation != shown.incarnation {
         return false;
     }
-    let held =
-        world.hosts[shown.owner].process.as_ref().is_some_and(|one| one.sessions.contains_key(&shown.connection));
+    let held = world.hosts[shown.owner]
+        .process
+        .as_ref()
+        .is_some_and(|one| one.sessions.contains_key(&shown.connection));
     let until = |at| at + lease - SLACK;
-    let is_leased =
-        publisher.orphaned.is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at));
-    // If it registered again, and lost that connection by its own fault, it looks like a client that has ended. That is
-    // also true if the node of its earlier connection has not yet noticed that the client has left.
-    let is_on_its_way = publisher.blipped.iter().all(|blipped| *blipped <= shown.connection);
+    let is_leased = publisher
+        .orphaned
+        .is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at));
+    // If it registered again, and lost that connection by its own fault, it looks like a client
+    // that has ended. That is also true if the node of its earlier connection has not yet noticed
+    // that the client has left.
+    let is_on_its_way = publisher
+        .blipped
+        .iter()
+        .all(|blipped| *blipped <= shown.connection);
     is_on_its_way && (held || is_leased)
 }
 
 pub fn shows(view: &[Entry], client: usize, content: &Content) -> bool {
-    content
-        .addresses(client)
-        .all(|(ip, port)| view.iter().any(|entry| entry.address.0 == ip && entry.address.1 == port))
+    content.addresses(client).all(|(ip, port)| {
+        view.iter()
+            .any(|entry| entry.address.0 == ip && entry.address.1 == port)
+    })
 }
 
 fn at_own_address(entry: &Entry, client: usize, content: &Content) -> bool {
-    content.addresses(client).any(|(ip, port)| entry.address.0 == ip && entry.address.1 == port)
+    content
+        .addresses(client)
+        .any(|(ip, port)| entry.address.0 == ip && entry.address.1 == port)
 }
 
 fn judge(
@@ -117,56 +144,103 @@ fn judge(
     if !shown && claims.contains_key(&(client, service, host)) {
         return Some(format!("{:?} vanished", claims[&(client, service, host)]));
     }
-    let (revision, at) = publishing.confirmed.filter(|(revision, _)| *revision == wanted.revision)?;
+    let (revision, at) = publishing
+        .confirmed
+        .filter(|(revision, _)| *revision == wanted.revision)?;
     if publisher.kind.beats() {
-        let quiet_since = world.oracle.disturbed_at.max(at).max(publisher.unsteady_until);
+        let quiet_since = world
+            .oracle
+            .disturbed_at
+            .max(at)
+            .max(publisher.unsteady_until);
         let calm = world.oracle.is_whole()
             && world.oracle.members[host]
             && world.now.saturating_sub(quiet_since) > 40 * SECOND;
         return (calm && !shown).then(|| format!("revision {revision} beats and is not shown"));
     }
-    let Link::Open { connection, host: owner, .. } = publisher.link else { return None };
-    let session = world.hosts[owner].process.as_ref()?.sessions.get(&connection)?;
+    let Link::Open {
+        connection,
+        host: owner,
+        ..
+    } = publisher.link
+    else {
+        return None;
+    };
+    let session = world.hosts[owner]
+        .process
+        .as_ref()?
+        .sessions
+        .get(&connection)?;
     let own = |entry: &Entry| entry.client == session.id && entry.revision == revision;
     if shown && view.iter().any(own) {
-        let (incarnation, wipes, heard) =
-            (world.hosts[host].incarnation, world.hosts[owner].wiped.len(), last_news(world, owner, host));
-        let was_stored =
-            claims.get(&(client, service, host)).is_some_and(|old| old.connection == connection && old.stored.1);
-        let is_stored = was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
+        let (incarnation, wipes, heard) = (
+            world.hosts[host].incarnation,
+            world.hosts[owner].wiped.len(),
+            last_news(world, owner, host),
+        );
+        let was_stored = claims
+            .get(&(client, service, host))
+            .is_some_and(|old| old.connection == connection && old.stored.1);
+        let is_stored =
+            was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
         let stored = (world.hosts[owner].incarnation, is_stored);
-        claims
-            .insert((client, service, host), Shown { connection, owner, revision, incarnation, wipes, stored, heard });
+        claims.insert(
+            (client, service, host),
+            Shown {
+                connection,
+                owner,
+                revision,
+                incarnation,
+                wipes,
+                stored,
+                heard,
+            },
+        );
         return None;
     }
-    if !shown && !world.plan.wild && is_known_by_another(world, owner, host, at, publisher.kind.lease()) {
+    if !shown
+        && !world.plan.wild
+        && is_known_by_another(world, owner, host, at, publisher.kind.lease())
+    {
         return Some(format!(
-            "revision {revision} is at host {owner}, and another could tell this node since it began"
+            "revision {revision} is at host {owner}, and another could tell this node since it \
+             began"
         ));
     }
     let age = world.now - at;
     let well = world.oracle.well(owner, host, world.now)?;
     let arrived = owner == host || age.min(well) > settles(world);
-    // A registration on an earlier connection may have a later time, if the clock of its node was wrong. It hides this one until
-    // its lease ends.
+    // A registration on an earlier connection may have a later time, if the clock of its node was
+    // wrong. It hides this one until its lease ends.
     let same = |entry: &Entry| entry.revision == revision && at_own_address(entry, client, wanted);
     let current = wanted.shared || view.iter().any(same);
     if arrived && !(shown && current) {
-        return Some(format!("revision {revision}, confirmed {} ms ago at host {owner}, is not shown", age / 1_000));
+        return Some(format!(
+            "revision {revision}, confirmed {} ms ago at host {owner}, is not shown",
+            age / 1_000
+        ));
     }
     // A node that has just started to serve has everything that existed before it started.
     let began = world.oracle.began[host];
-    let before = at + settles(world) < began && world.oracle.reachable_since(owner, host) + settles(world) < began;
+    let before = at + settles(world) < began
+        && world.oracle.reachable_since(owner, host) + settles(world) < began;
     (before && !shown && !world.plan.wild)
         .then(|| format!("revision {revision} was there before this node began, at host {owner}"))
 }
 
-/// How long a node keeps the publications of a node that it does not hear itself, unless most voters miss it too.
+/// How long a node keeps the publications of a node that it does not hear itself, unless most
+/// voters miss it too.
 const ALONE: Micros = 170 * SECOND;
 
-/// Whether another node had the publication before this one started, and has been connected to both since. Then this node does
-/// not serve without it.
-fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros, lease: Micros) -> bool {
+/// Whether another node had the publication before this one started, and has been connected to both
+/// since. Then this node does not serve without it.
+fn is_known_by_another(
+    world: &World,
+    owner: usize,
+    host: usize,
+    at: Micros,
+    lease: Micros,
+) -> bool {
     let (oracle, settles) = (&world.oracle, settles(world));
     let began = oracle.began[host];
     let reached = |by: usize, from: usize| oracle.reachable_since(by, from) + settles < began;
@@ -179,9 +253,14 @@ fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros, lea
     });
     // It may have started with a list of members from before the owner was added.
     let knew_owner = world.hosts[host].knows(owner) && world.hosts[host].members_at < began;
-    let missing =
-        oracle.voters().filter(|member| *member != owner && oracle.reachable_since(owner, *member) + RECOVERY > began);
-    let kept = if missing.count() * 2 > oracle.voters().count() { lease } else { ALONE };
+    let missing = oracle.voters().filter(|member| {
+        *member != owner && oracle.reachable_since(owner, *member) + RECOVERY > began
+    });
+    let kept = if missing.count() * 2 > oracle.voters().count() {
+        lease
+    } else {
+        ALONE
+    };
     knew_owner && at + settles < began && world.now < began + kept && between.next().is_some()
 }
 
@@ -189,23 +268,46 @@ fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros, lea
 pub const SLACK: Micros = 2 * SECOND;
 
 /// During a rolling restart, no subscriber loses an instance whose client registers again in time.
-pub fn kept_by_subscriber(world: &mut World, (subscriber, host): (usize, usize), list: &List, before: Option<&Held>) {
+pub fn kept_by_subscriber(
+    world: &mut World,
+    (subscriber, host): (usize, usize),
+    list: &List,
+    before: Option<&Held>,
+) {
     let Some(before) = before else { return };
     let now_there = entries(&list.hosts);
     let there = |entries: &[(String, u16, u32)], address: &(String, u16)| {
-        entries.iter().any(|(ip, port, _)| (ip, port) == (&address.0, &address.1))
+        entries
+            .iter()
+            .any(|(ip, port, _)| (ip, port) == (&address.0, &address.1))
     };
-    let lost = world.clients.iter().filter(|client| steady(world, client)).find_map(|client| {
-        let publishing = client.publishes.get(&list.service)?;
-        // Addresses that no node has acknowledged yet may be in an old list, from an earlier registration.
-        let is_registered = |content: &&Content| publishing.stood.is_some_and(|stood| stood.0 >= content.held_since);
-        let content = publishing.wanted.as_ref().filter(is_registered)?;
-        let lost = |address: &(String, u16)| there(&before.entries, address) && !there(&now_there, address);
-        content.addresses(client.number).find(lost).map(|address| (client.number, address))
-    });
+    let lost = world
+        .clients
+        .iter()
+        .filter(|client| steady(world, client))
+        .find_map(|client| {
+            let publishing = client.publishes.get(&list.service)?;
+            // Addresses that no node has acknowledged yet may be in an old list, from an earlier
+            // registration.
+            let is_registered = |content: &&Content| {
+                publishing
+                    .stood
+                    .is_some_and(|stood| stood.0 >= content.held_since)
+            };
+            let content = publishing.wanted.as_ref().filter(is_registered)?;
+            let lost = |address: &(String, u16)| {
+                there(&before.entries, address) && !there(&now_there, address)
+            };
+            content
+                .addresses(client.number)
+                .find(lost)
+                .map(|address| (client.number, address))
+        });
     if let Some((client, address)) = lost {
-        let what =
-            format!("client {subscriber} at host {host}: the list of service {} loses {address:?}", list.service);
+        let what = format!(
+            "client {subscriber} at host {host}: the list of service {} loses {address:?}",
+            list.service
+        );
         world.fail("presence", format!("{what} of client {client}"));
     }
 }
@@ -213,6 +315,8 @@ pub fn kept_by_subscriber(world: &mut World, (subscriber, host): (usize, usize),
 /// Whether a client has only reconnected for a while, and changed nothing.
 fn steady(world: &World, client: &Client) -> bool {
     let since: Micros = client.unsteady_until;
-    let waits = client.bereft_at.is_none_or(|at| world.now < at + client.kind.lease() - SLACK);
+    let waits = client
+        .bereft_at
+        .is_none_or(|at| world.now < at + client.kind.lease() - SLACK);
     client.alive && since < world.now && (waits || client.all_confirmed())
 }

@@ -1,5 +1,5 @@
-//! Property 10: each database is probed once per interval, others take over when a node dies, and all members come to show whether
-//! it works.
+//! Property 10: each database is probed once per interval, others take over when a node dies, and
+//! all members come to show whether it works.
 
 use crate::{
     databases::{self, DATABASES, INTERVAL},
@@ -14,36 +14,56 @@ use crate::{
 const SLACK: Micros = SECOND / 2;
 /// How soon after the death of a node the others probe its databases.
 const TAKE_OVER: Micros = 10 * SECOND;
-/// The longest pause between two probes, also when a node returns: it leaves out a probe that another node may have made.
+/// The longest pause between two probes, also when a node returns: it leaves out a probe that
+/// another node may have made.
 const PAUSE: Micros = 3 * INTERVAL;
 
 /// A host probes a database.
 pub fn probed(world: &mut World, host: usize, port: u16) {
     observe(world);
     let now = world.now;
-    let Some((before, by)) = world.databases.probed[usize::from(port - 1)].replace((now, host)) else { return };
+    let Some((before, by)) = world.databases.probed[usize::from(port - 1)].replace((now, host))
+    else {
+        return;
+    };
     // A node alone probes at once after a restart.
     let has_forgotten = world.hosts[host].is_alone() && before < world.oracle.began[host];
     // Nodes count whole milliseconds.
     if now - before + SLACK + MILLI < INTERVAL && !has_forgotten && nodes_agree(world) {
         let pause = (now - before) as f64 / SECOND as f64;
-        world.fail("probes", format!("host {host} checks database {port} {pause:.3} s after host {by}"));
+        world.fail(
+            "probes",
+            format!("host {host} checks database {port} {pause:.3} s after host {by}"),
+        );
     }
 }
 
 /// Notes what makes nodes disagree on who is responsible.
 fn observe(world: &mut World) {
     let hosts = 0..world.hosts.len();
-    let mut pairs = hosts.clone().flat_map(|a| hosts.clone().map(move |b| (a, b)));
-    let is_bad = |(a, b): (usize, usize)| world.network.is_cut(a, b) || world.network.link(a, b).slowed > 0;
-    // A paused node does not recover from lost messages, and does not follow the clock of a node that restarts.
+    let mut pairs = hosts
+        .clone()
+        .flat_map(|a| hosts.clone().map(move |b| (a, b)));
+    let is_bad =
+        |(a, b): (usize, usize)| world.network.is_cut(a, b) || world.network.link(a, b).slowed > 0;
+    // A paused node does not recover from lost messages, and does not follow the clock of a node
+    // that restarts.
     let is_recovering = world.plan.wild || world.now - world.databases.troubled_at < RECOVERY;
     let mut paused = world.hosts.iter().filter(|host| host.paused > 0);
-    let is_delayed =
-        paused.any(|host| is_recovering || world.oracle.began.iter().any(|began| *began + RECOVERY > host.paused_at));
-    // A host that is added after the death of another one never knew that one, and does not confirm its death.
-    let mut dead =
-        hosts.clone().filter(|host| world.oracle.members[*host]).filter_map(|host| world.databases.down_since[host]);
+    let is_delayed = paused.any(|host| {
+        is_recovering
+            || world
+                .oracle
+                .began
+                .iter()
+                .any(|began| *began + RECOVERY > host.paused_at)
+    });
+    // A host that is added after the death of another one never knew that one, and does not confirm
+    // its death.
+    let mut dead = hosts
+        .clone()
+        .filter(|host| world.oracle.members[*host])
+        .filter_map(|host| world.databases.down_since[host]);
     let is_unconfirmed = dead.any(|since| world.hosts.iter().any(|host| host.members_at > since));
     if is_delayed
         || is_unconfirmed
@@ -58,7 +78,11 @@ fn observe(world: &mut World) {
         if runs && since.is_some() {
             world.databases.returned_at = world.now;
         }
-        *since = if runs { None } else { since.or(Some(world.now)) };
+        *since = if runs {
+            None
+        } else {
+            since.or(Some(world.now))
+        };
     }
 }
 
@@ -70,11 +94,18 @@ fn nodes_agree(world: &World) -> bool {
 
 pub fn look(world: &mut World, views: &Views, at_end: bool) {
     observe(world);
-    if nodes_agree(world) && views.serving().any(|(host, _)| world.oracle.has_majority(host, world.now)) {
+    if nodes_agree(world)
+        && views
+            .serving()
+            .any(|(host, _)| world.oracle.has_majority(host, world.now))
+    {
         for port in 1..=DATABASES {
             let last = world.databases.probed[usize::from(port - 1)];
             if let Some(what) = is_forgotten(world, last) {
-                world.fail("probes", format!("database {port} {what}, last was {last:?}"));
+                world.fail(
+                    "probes",
+                    format!("database {port} {what}, last was {last:?}"),
+                );
                 return;
             }
         }
@@ -89,24 +120,32 @@ fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static
     let calm_since = world.oracle.disturbed_at;
     let (at, by) = last.unwrap_or_default();
     if let Some(down) = world.databases.down_since[by] {
-        // Nothing else happened since this host died, and the others had the time to reconnect before.
+        // Nothing else happened since this host died, and the others had the time to reconnect
+        // before.
         let is_alone = calm_since <= down + SECOND && world.databases.returned_at + RECOVERY < down;
         // Its last sign of life may arrive after its death.
         let heard = down + if world.plan.wild { OVERTAKEN } else { 0 };
         // Only a majority can know of a death, and after a cut it must first connect again.
         let known = heard.max(world.databases.troubled_at + RECOVERY);
-        return (is_alone && world.now > known + TAKE_OVER && at <= down).then_some("is not taken over");
+        return (is_alone && world.now > known + TAKE_OVER && at <= down)
+            .then_some("is not taken over");
     }
     (world.now > calm_since.max(at) + PAUSE).then_some("is not checked any more")
 }
 
 fn converged(world: &mut World, views: &Views) {
-    let members: Vec<usize> =
-        views.serving().map(|(host, _)| host).filter(|host| world.oracle.members[*host]).collect();
+    let members: Vec<usize> = views
+        .serving()
+        .map(|(host, _)| host)
+        .filter(|host| world.oracle.members[*host])
+        .collect();
     for host in members {
         for (port, healthy) in world.hosts[host].databases() {
             if healthy != databases::works(&world.plan, port, world.now) {
-                world.fail("probes", format!("host {host} shows database {port} as healthy: {healthy}"));
+                world.fail(
+                    "probes",
+                    format!("host {host} shows database {port} as healthy: {healthy}"),
+                );
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Property 7: soon after the last change, each subscriber has the list that its node shows, whatever was lost or delayed.
+//! Property 7: soon after the last change, each subscriber has the list that its node shows,
+//! whatever was lost or delayed.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +39,10 @@ impl Pushed {
                     continue;
                 };
                 let incarnation = world.hosts[host].incarnation;
-                let (known, last, since) =
-                    self.shown.entry((host, of)).or_insert_with(|| (incarnation, hosts.clone(), now));
+                let (known, last, since) = self
+                    .shown
+                    .entry((host, of))
+                    .or_insert_with(|| (incarnation, hosts.clone(), now));
                 if *last != hosts || *known != incarnation {
                     (*known, *last, *since) = (incarnation, hosts, now);
                 }
@@ -47,7 +50,10 @@ impl Pushed {
         }
         let late = self.late(world);
         let before = std::mem::take(&mut self.late);
-        self.late = late.keys().map(|key| (*key, before.get(key).copied().unwrap_or(now))).collect();
+        self.late = late
+            .keys()
+            .map(|key| (*key, before.get(key).copied().unwrap_or(now)))
+            .collect();
         // A list that changes and changes back between two checks looks unchanged.
         let lasting = self.late.iter().find(|(_, since)| now - **since >= LASTING);
         if let Some(what) = lasting.and_then(|(key, _)| late.get(key)) {
@@ -59,17 +65,31 @@ impl Pushed {
     fn late(&self, world: &World) -> BTreeMap<(usize, u8, Millis), String> {
         let mut all = BTreeMap::new();
         for client in &world.clients {
-            let Link::Open { host, .. } = client.link else { continue };
-            let knows = |connection| {
-                world.hosts[host].process.as_ref().is_some_and(|process| process.sessions.contains_key(&connection))
+            let Link::Open { host, .. } = client.link else {
+                continue;
             };
-            let Some(answering) = client.answering_since().filter(|_| client.connection().is_some_and(knows)) else {
+            let knows = |connection| {
+                world.hosts[host]
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.sessions.contains_key(&connection))
+            };
+            let Some(answering) = client
+                .answering_since()
+                .filter(|_| client.connection().is_some_and(knows))
+            else {
                 continue;
             };
             for (service, subscribing) in &client.subscribes {
-                let Some((_, hosts, since)) = self.shown.get(&(host, *service)) else { continue };
-                let (Some(confirmed), Some(held)) = (subscribing.confirmed, &subscribing.held) else { continue };
-                if world.now - confirmed.max(*since).max(answering) <= SOON || held.hosts == *hosts {
+                let Some((_, hosts, since)) = self.shown.get(&(host, *service)) else {
+                    continue;
+                };
+                let (Some(confirmed), Some(held)) = (subscribing.confirmed, &subscribing.held)
+                else {
+                    continue;
+                };
+                if world.now - confirmed.max(*since).max(answering) <= SOON || held.hosts == *hosts
+                {
                     continue;
                 }
                 // It ignores lists of a node that cannot follow the clock of its last one.
@@ -79,8 +99,10 @@ impl Pushed {
                 }
                 let (number, shown) = (client.number, String::from_utf8_lossy(hosts));
                 let text = String::from_utf8_lossy(&held.hosts);
-                let what =
-                    format!("client {number} at host {host} holds of service {service}\n{text} and not\n{shown}");
+                let what = format!(
+                    "client {number} at host {host} holds of service {service}\n{text} and \
+                     not\n{shown}"
+                );
                 all.insert((number, *service, held.stamp), what);
             }
         }
@@ -93,6 +115,9 @@ fn shown(world: &mut World, host: usize, of: u8) -> Option<Bytes> {
         return None;
     }
     let now = world.hosts[host].now(world.now);
-    let list = world.hosts[host].reader()?.query(now, &service(of), Selection::default(), usize::MAX);
+    let list =
+        world.hosts[host]
+            .reader()?
+            .query(now, &service(of), Selection::default(), usize::MAX);
     list.ok().map(|list| list.hosts)
 }

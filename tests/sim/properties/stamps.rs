@@ -1,5 +1,5 @@
-//! Property 8: the timestamps of a service's lists always grow for a subscriber, also when it connects to another node. Otherwise
-//! its SDK would ignore the list.
+//! Property 8: the timestamps of a service's lists always grow for a subscriber, also when it
+//! connects to another node. Otherwise its SDK would ignore the list.
 
 use roster_model::Millis;
 
@@ -9,32 +9,53 @@ use crate::{
     world::World,
 };
 
-/// The SDK of a subscriber ignores a list of host `to`, because the one from host `from` has a later timestamp.
-pub fn dropped(world: &mut World, (from, to): (usize, usize), (held, stamp): (Millis, Millis), what: String) {
+/// The SDK of a subscriber ignores a list of host `to`, because the one from host `from` has a
+/// later timestamp.
+pub fn dropped(
+    world: &mut World,
+    (from, to): (usize, usize),
+    (held, stamp): (Millis, Millis),
+    what: String,
+) {
     let (now, oracle) = (world.now, &world.oracle);
     // This may happen if the nodes did not hear each other, or if a clock was just changed.
-    let knew = oracle.was_well(from, to, now) > settles(world) && now - oracle.clocks_set_at > settles(world);
-    // A restart sets the clock ahead, too. The second host may not have heard the restarted one yet.
-    let is_unheard =
-        |other: usize| oracle.trouble(other, to, now).is_some_and(|trouble| oracle.began[other] + trouble > now);
-    let missed_restart = (0..world.hosts.len()).filter(|other| *other != to).any(is_unheard);
-    // A node follows the clock of another one with the delay of a message. This client has moved faster than that.
-    let is_overtaking =
-        from != to && stamp < held && (held - stamp) * MILLI < world.network.link(from, to).usual_delay();
+    let knew = oracle.was_well(from, to, now) > settles(world)
+        && now - oracle.clocks_set_at > settles(world);
+    // A restart sets the clock ahead, too. The second host may not have heard the restarted one
+    // yet.
+    let is_unheard = |other: usize| {
+        oracle
+            .trouble(other, to, now)
+            .is_some_and(|trouble| oracle.began[other] + trouble > now)
+    };
+    let missed_restart = (0..world.hosts.len())
+        .filter(|other| *other != to)
+        .any(is_unheard);
+    // A node follows the clock of another one with the delay of a message. This client has moved
+    // faster than that.
+    let is_overtaking = from != to
+        && stamp < held
+        && (held - stamp) * MILLI < world.network.link(from, to).usual_delay();
     // With an emptied disk, and nobody to ask, a node starts from its wall clock.
-    let is_alone = (0..world.hosts.len()).all(|other| other == to || world.hosts[other].process.is_none());
+    let is_alone =
+        (0..world.hosts.len()).all(|other| other == to || world.hosts[other].process.is_none());
     let has_forgotten = is_alone && !world.hosts[to].wiped.is_empty();
-    // A node that restarts has lost the lead of its clock. The first host may have died before it was heard again.
+    // A node that restarts has lost the lead of its clock. The first host may have died before it
+    // was heard again.
     let never_heard = from != to
         && oracle.well(from, to, now).is_none()
-        && oracle.trouble(from, to, now).is_some_and(|trouble| oracle.began[to] + trouble > now);
+        && oracle
+            .trouble(from, to, now)
+            .is_some_and(|trouble| oracle.began[to] + trouble > now);
     if knew
         && !never_heard
         && !has_forgotten
         && !is_overtaking
         && can_follow(world, held)
         && !missed_restart
-        && oracle.trouble(from, to, now).is_none_or(|trouble| trouble < settles(world))
+        && oracle
+            .trouble(from, to, now)
+            .is_none_or(|trouble| trouble < settles(world))
     {
         world.fail("stamps", what);
     }

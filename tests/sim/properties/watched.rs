@@ -1,4 +1,5 @@
-//! Property 10: a watcher that applies all events knows exactly what a query shows, also after it went on at another node.
+//! Property 10: a watcher that applies all events knows exactly what a query shows, also after it
+//! went on at another node.
 
 use roster_engine::registry::WatchScope;
 
@@ -9,7 +10,8 @@ const STAYS: u64 = 5;
 /// The services that watchers ask for.
 const WATCHED: [&str; 3] = ["*", "orders", "s*"];
 
-/// How often watchers had to change their node, and how often they had to begin anew because of that.
+/// How often watchers had to change their node, and how often they had to begin anew because of
+/// that.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Moves {
     pub all: u64,
@@ -34,14 +36,19 @@ impl Watchers {
     pub fn look(&mut self, world: &World, looks: u64) {
         if self.all.is_empty() {
             let scope = |name| WatchScope::parse("", "", name).expect("legal");
-            self.all = WATCHED.map(|name| ((0, 0), Watched::new(scope(name)))).into();
+            self.all = WATCHED
+                .map(|name| ((0, 0), Watched::new(scope(name))))
+                .into();
         }
         for (number, ((host, incarnation), watched)) in self.all.iter_mut().enumerate() {
             let serves = |host: &Host| host.paused == 0 && host.serves();
-            let is_there = serves(&world.hosts[*host]) && world.hosts[*host].incarnation == *incarnation;
+            let is_there =
+                serves(&world.hosts[*host]) && world.hosts[*host].incarnation == *incarnation;
             if !is_there || (looks + number as u64).is_multiple_of(STAYS) {
                 let others = (1..=world.hosts.len()).map(|step| (*host + step) % world.hosts.len());
-                let Some(next) = others.into_iter().find(|host| serves(&world.hosts[*host])) else { continue };
+                let Some(next) = others.into_iter().find(|host| serves(&world.hosts[*host])) else {
+                    continue;
+                };
                 (*host, *incarnation) = (next, world.hosts[next].incarnation);
                 let resets = watched.resets;
                 let views = world.hosts[next].reader().expect("it serves").views();

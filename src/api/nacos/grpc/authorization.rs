@@ -8,11 +8,14 @@ use roster_engine::acl::{AccessTarget, OperationId, Protected};
 use roster_model::{Sdk, limits};
 use roster_runtime::connection::Connection;
 use roster_wire as wire;
-use roster_wire::{InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType};
+use roster_wire::{
+    InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
+};
 use tonic::Status;
 
-/// Decodes a request and checks its sender's permission. To save work, an unauthenticated request is refused before
-/// decoding if its type needs authentication or its body is long. The connection records the session and any refusal.
+/// Decodes a request and checks its sender's permission. To save work, an unauthenticated request
+/// is refused before decoding if its type needs authentication or its body is long. The connection
+/// records the session and any refusal.
 pub(crate) fn authorize(
     principal: &Principal,
     connection: &Connection,
@@ -22,7 +25,9 @@ pub(crate) fn authorize(
     let refused = |why| refused(&why, &connection.agent());
     principal.require_login(operation(kind)).map_err(refused)?;
     if operation(kind) == OperationId::IsLive && body.len() > limits::STREAM_MESSAGE_BYTES {
-        principal.require_login(OperationId::GetNodeState).map_err(refused)?;
+        principal
+            .require_login(OperationId::GetNodeState)
+            .map_err(refused)?;
     }
     let request = wire::decode(kind, body)?;
     let operation = match &request {
@@ -30,10 +35,14 @@ pub(crate) fn authorize(
         | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. }) => {
             OperationId::DeregisterInstance
         }
-        Request::Subscribe { subscribe: false, .. } => OperationId::Unsubscribe,
+        Request::Subscribe {
+            subscribe: false, ..
+        } => OperationId::Unsubscribe,
         _ => operation(kind),
     };
-    let Some(session) = principal.session() else { return principal.authorize(operation, request).map_err(refused) };
+    let Some(session) = principal.session() else {
+        return principal.authorize(operation, request).map_err(refused);
+    };
     connection.login().record(session);
     let target = request.target();
     principal
@@ -42,8 +51,9 @@ pub(crate) fn authorize(
         .map_err(refused)
 }
 
-/// The operation whose permission a request of this type needs. Deregistering and unsubscribing look like their
-/// opposites here, because only the body tells them apart. Unsupported types count as the public `IsLive`.
+/// The operation whose permission a request of this type needs. Deregistering and unsubscribing
+/// look like their opposites here, because only the body tells them apart. Unsupported types count
+/// as the public `IsLive`.
 fn operation(kind: RequestType) -> OperationId {
     match kind {
         RequestType::Instance | RequestType::BatchInstance | RequestType::PersistentInstance => {
@@ -56,7 +66,9 @@ fn operation(kind: RequestType) -> OperationId {
         RequestType::ConfigQuery => OperationId::GetConfig,
         RequestType::ConfigPublish => OperationId::PublishConfig,
         RequestType::ConfigRemove => OperationId::RemoveConfig,
-        RequestType::ConfigBatchListen | RequestType::ConfigFuzzyWatch => OperationId::ListenToConfigs,
+        RequestType::ConfigBatchListen | RequestType::ConfigFuzzyWatch => {
+            OperationId::ListenToConfigs
+        }
         RequestType::ServerCheck
         | RequestType::HealthCheck
         | RequestType::NotImplemented(..)
@@ -64,49 +76,69 @@ fn operation(kind: RequestType) -> OperationId {
     }
 }
 
-/// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and checks that it may
-/// watch.
+/// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and
+/// checks that it may watch.
 pub(crate) async fn watcher(
     authorizer: &Arc<Authorizer>,
     metadata: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Principal, Status> {
-    let connection = extensions.get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;
+    let connection = extensions
+        .get::<Arc<Connection>>()
+        .ok_or_else(|| Status::internal("no connection"))?;
     let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
-    let token = text("accesstoken").or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
-    let principal =
-        authorizer.authenticate(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip()).await;
+    let token = text("accesstoken")
+        .or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
+    let principal = authorizer
+        .authenticate(
+            token.map_or(Credentials::None, Credentials::Token),
+            connection.peer().ip(),
+        )
+        .await;
     match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
         Ok(_) => Ok(principal),
-        Err(why @ (AuthError::Node(_) | AuthError::Group(_) | AuthError::Oidc(OidcError::Unavailable(_)))) => {
-            Err(Status::unavailable(why.to_string()))
-        }
+        Err(
+            why @ (AuthError::Node(_)
+            | AuthError::Group(_)
+            | AuthError::Oidc(OidcError::Unavailable(_))),
+        ) => Err(Status::unavailable(why.to_string())),
         Err(why) => Err(Status::unauthenticated(why.to_string())),
     }
 }
 
 /// The token, or else the user and password, in the headers of a Nacos payload.
 pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
-    let header =
-        |name| headers.and_then(|headers| headers.get(name)).map(String::as_str).filter(|text| !text.is_empty());
+    let header = |name| {
+        headers
+            .and_then(|headers| headers.get(name))
+            .map(String::as_str)
+            .filter(|text| !text.is_empty())
+    };
     let bearer = || header("Authorization").and_then(|text| text.strip_prefix("Bearer "));
     match (header("accessToken").or_else(bearer), header("username")) {
         (Some(token), _) => Credentials::Token(token),
-        (None, Some(user)) => Credentials::Password { user, password: header("password").unwrap_or_default() },
+        (None, Some(user)) => Credentials::Password {
+            user,
+            password: header("password").unwrap_or_default(),
+        },
         (None, None) => Credentials::None,
     }
 }
 
-/// Converts an authorization error to the response from which the client's SDK recovers. Java logs in again only after
-/// a response of the type of the request. Go and Rust never repeat a registration that was refused in this way.
+/// Converts an authorization error to the response from which the client's SDK recovers. Java logs
+/// in again only after a response of the type of the request. Go and Rust never repeat a
+/// registration that was refused in this way.
 fn refused(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) | AuthError::Oidc(OidcError::Unavailable(_)) = why {
         return RequestError::state(300, why.to_string());
     }
     let sdk = Sdk::of(agent);
     let is_lasting = matches!(why, AuthError::Denied(_));
-    let refusal =
-        if sdk == Sdk::Rust || (sdk == Sdk::Go && !is_lasting) { RequestError::state } else { RequestError::typed };
+    let refusal = if sdk == Sdk::Rust || (sdk == Sdk::Go && !is_lasting) {
+        RequestError::state
+    } else {
+        RequestError::typed
+    };
     refusal(403, why.to_string())
 }
 
@@ -119,29 +151,61 @@ mod tests {
 
     #[test]
     fn each_sdk_is_refused_in_the_form_from_which_it_recovers() {
-        let (login, right) = (AuthError::Token(TokenError::Expired), AuthError::Denied("ann".into()));
+        let (login, right) = (
+            AuthError::Token(TokenError::Expired),
+            AuthError::Denied("ann".into()),
+        );
         for (agent, expected) in [
-            ("Nacos-Java-Client:v3.2.1", [ResponseShape::Typed, ResponseShape::Typed]),
-            ("Nacos-Go-Client:v2.3.5", [ResponseShape::Error, ResponseShape::Typed]),
-            ("Nacos-Rust-Client:0.8.3", [ResponseShape::Error, ResponseShape::Error]),
-            ("Nacos-Python-Client:v3.2.0", [ResponseShape::Typed, ResponseShape::Typed]),
+            (
+                "Nacos-Java-Client:v3.2.1",
+                [ResponseShape::Typed, ResponseShape::Typed],
+            ),
+            (
+                "Nacos-Go-Client:v2.3.5",
+                [ResponseShape::Error, ResponseShape::Typed],
+            ),
+            (
+                "Nacos-Rust-Client:0.8.3",
+                [ResponseShape::Error, ResponseShape::Error],
+            ),
+            (
+                "Nacos-Python-Client:v3.2.0",
+                [ResponseShape::Typed, ResponseShape::Typed],
+            ),
         ] {
             let shapes = [&login, &right].map(|why| refused(why, agent));
-            assert_eq!(shapes.each_ref().map(|refusal| refusal.shape), expected, "{agent}");
-            assert!(shapes.iter().all(|refusal| (refusal.result, refusal.code) == (500, 403)), "{agent}");
+            assert_eq!(
+                shapes.each_ref().map(|refusal| refusal.shape),
+                expected,
+                "{agent}"
+            );
+            assert!(
+                shapes
+                    .iter()
+                    .all(|refusal| (refusal.result, refusal.code) == (500, 403)),
+                "{agent}"
+            );
         }
     }
 
     #[test]
     fn a_token_is_in_one_of_two_headers() {
         let login = |pairs: &[(&str, &str)]| {
-            let headers: HashMap<String, String> =
-                pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+            let headers: HashMap<String, String> = pairs
+                .iter()
+                .map(|(name, value)| ((*name).into(), (*value).into()))
+                .collect();
             format!("{:?}", credentials(Some(&headers)))
         };
         assert_eq!(login(&[("accessToken", "t")]), r#"Token("t")"#);
-        assert_eq!(login(&[("accessToken", ""), ("Authorization", "Bearer t")]), r#"Token("t")"#);
-        assert_eq!(login(&[("username", "ann"), ("password", "p")]), r#"Password { user: "ann", password: "p" }"#);
+        assert_eq!(
+            login(&[("accessToken", ""), ("Authorization", "Bearer t")]),
+            r#"Token("t")"#
+        );
+        assert_eq!(
+            login(&[("username", "ann"), ("password", "p")]),
+            r#"Password { user: "ann", password: "p" }"#
+        );
         assert_eq!(login(&[("ACCESSTOKEN", "t")]), "None");
     }
 }

@@ -1,7 +1,7 @@
 //! Decodes the request of a unary call, and builds its HTTP response.
 //!
-//! tonic's server cannot send a list that is compressed already, so unary calls do not use it (decision 65). This
-//! follows the specification "gRPC over HTTP2".
+//! tonic's server cannot send a list that is compressed already, so unary calls do not use it
+//! (decision 65). This follows the specification "gRPC over HTTP2".
 
 use std::{convert::Infallible, io::Read as _};
 
@@ -33,7 +33,12 @@ const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
 /// The compression that the client of a call can decode, according to the `headers` of its request.
 pub(super) fn accepted_compression(headers: &HeaderMap) -> Compression {
-    Compression::accepted(headers.get_all(ACCEPT_ENCODING).iter().map(HeaderValue::as_bytes))
+    Compression::accepted(
+        headers
+            .get_all(ACCEPT_ENCODING)
+            .iter()
+            .map(HeaderValue::as_bytes),
+    )
 }
 
 /// Adds the header that allows compressed messages in a response, unless `compression` is none.
@@ -43,15 +48,17 @@ pub(super) fn announce_compression(headers: &mut HeaderMap, compression: Compres
     }
 }
 
-/// Decodes the first message of a request `body`. Fails with the status that Nacos sends if the message is too long,
-/// incomplete or malformed, or if its compression is unknown.
+/// Decodes the first message of a request `body`. Fails with the status that Nacos sends if the
+/// message is too long, incomplete or malformed, or if its compression is unknown.
 pub(super) fn decode(headers: &HeaderMap, body: &Bytes) -> Result<Payload, Status> {
     let is_gzip = match headers.get(ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"identity") => false,
         Some(b"gzip") => true,
         Some(other) => return Err(status::unknown_compression(other)),
     };
-    let ([flag, length @ ..], rest) = body.split_first_chunk::<PREFIX_BYTES>().ok_or_else(status::unreadable)?;
+    let ([flag, length @ ..], rest) = body
+        .split_first_chunk::<PREFIX_BYTES>()
+        .ok_or_else(status::unreadable)?;
     let length = u32::from_be_bytes(*length) as usize;
     if length > limits::MESSAGE_BYTES {
         return Err(status::too_large(Some(length)));
@@ -69,7 +76,9 @@ pub(super) fn decode(headers: &HeaderMap, body: &Bytes) -> Result<Payload, Statu
 fn decompress(message: &[u8]) -> Result<Bytes, Status> {
     let mut plain = Vec::new();
     let mut decoder = GzDecoder::new(message).take(limits::MESSAGE_BYTES as u64 + 1);
-    decoder.read_to_end(&mut plain).map_err(|_| status::unreadable())?;
+    decoder
+        .read_to_end(&mut plain)
+        .map_err(|_| status::unreadable())?;
     if plain.len() > limits::MESSAGE_BYTES {
         return Err(status::too_large(None));
     }
@@ -85,10 +94,17 @@ pub(super) fn response(
     let mut first = Vec::new();
     let rest = write_message(&mut first, kind, "", body, compression);
     let is_compressed = first[0] == 1;
-    let data = [Bytes::from(first)].into_iter().chain(rest.into_iter().flatten()).map(Frame::data);
+    let data = [Bytes::from(first)]
+        .into_iter()
+        .chain(rest.into_iter().flatten())
+        .map(Frame::data);
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
-    let mut response = Response::new(StreamBody::new(stream::iter(data.chain([Frame::trailers(trailers)]).map(Ok))));
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    let mut response = Response::new(StreamBody::new(stream::iter(
+        data.chain([Frame::trailers(trailers)]).map(Ok),
+    )));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     if is_compressed {
         announce_compression(response.headers_mut(), compression);
     }
@@ -106,7 +122,9 @@ mod tests {
     use super::*;
 
     fn framed(flag: u8, message: &[u8]) -> Bytes {
-        [&[flag], &(message.len() as u32).to_be_bytes()[..], message].concat().into()
+        [&[flag], &(message.len() as u32).to_be_bytes()[..], message]
+            .concat()
+            .into()
     }
 
     fn zipped(plain: &[u8]) -> Vec<u8> {
@@ -116,7 +134,10 @@ mod tests {
     }
 
     fn decoded(encoding: Option<&'static str>, body: &Bytes) -> Result<Payload, Code> {
-        let headers = encoding.map(|name| (ENCODING, HeaderValue::from_static(name))).into_iter().collect();
+        let headers = encoding
+            .map(|name| (ENCODING, HeaderValue::from_static(name)))
+            .into_iter()
+            .collect();
         decode(&headers, body).map_err(|status| status.code())
     }
 
@@ -125,10 +146,17 @@ mod tests {
         let request = payload("HealthCheckRequest", "{}");
         let plain = framed(0, &request.encode_to_vec());
         let compressed = framed(1, &zipped(&request.encode_to_vec()));
-        for (encoding, body) in
-            [(None, &plain), (Some("identity"), &plain), (Some("gzip"), &plain), (Some("gzip"), &compressed)]
-        {
-            assert_eq!(decoded(encoding, body).as_ref(), Ok(&request), "{encoding:?}");
+        for (encoding, body) in [
+            (None, &plain),
+            (Some("identity"), &plain),
+            (Some("gzip"), &plain),
+            (Some("gzip"), &compressed),
+        ] {
+            assert_eq!(
+                decoded(encoding, body).as_ref(),
+                Ok(&request),
+                "{encoding:?}"
+            );
         }
         assert_eq!(decoded(None, &compressed), Err(Code::Unknown));
         assert_eq!(decoded(Some("zstd"), &plain), Err(Code::Unimplemented));
@@ -138,11 +166,24 @@ mod tests {
     fn incomplete_and_oversized_requests_are_refused() {
         let whole = framed(0, &payload("HealthCheckRequest", "{}").encode_to_vec());
         for end in 0..whole.len() {
-            assert_eq!(decoded(None, &whole.slice(..end)), Err(Code::Unknown), "{end}");
+            assert_eq!(
+                decoded(None, &whole.slice(..end)),
+                Err(Code::Unknown),
+                "{end}"
+            );
         }
-        assert_eq!(decoded(Some("gzip"), &framed(1, b"no gzip")), Err(Code::Unknown));
+        assert_eq!(
+            decoded(Some("gzip"), &framed(1, b"no gzip")),
+            Err(Code::Unknown)
+        );
         let long = vec![0; limits::MESSAGE_BYTES + 1];
-        assert_eq!(decoded(None, &framed(0, &long).slice(..100)), Err(Code::ResourceExhausted));
-        assert_eq!(decoded(Some("gzip"), &framed(1, &zipped(&long))), Err(Code::ResourceExhausted));
+        assert_eq!(
+            decoded(None, &framed(0, &long).slice(..100)),
+            Err(Code::ResourceExhausted)
+        );
+        assert_eq!(
+            decoded(Some("gzip"), &framed(1, &zipped(&long))),
+            Err(Code::ResourceExhausted)
+        );
     }
 }

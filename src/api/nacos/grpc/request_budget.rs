@@ -1,7 +1,8 @@
 //! Reads the message of a unary request, and reserves memory for its bytes as they arrive.
 //!
-//! If there is not enough memory, the rest is read and dropped, and the handler gets an empty message of the same type
-//! instead. So the client gets an error with the response type that it expects.
+//! If there is not enough memory, the rest is read and dropped, and the handler gets an empty
+//! message of the same type instead. So the client gets an error with the response type that it
+//! expects.
 
 use axum::body::Bytes;
 use bytes::BytesMut;
@@ -24,8 +25,9 @@ use crate::nacos::grpc::{Grpc, authorization::credentials};
 const INFLATION: usize = 1_032;
 
 impl Grpc {
-    /// Reads a unary request's message, with its gRPC prefix, and returns it with its memory reservation. If the budget
-    /// is used up, returns a message without a body and the error. Stops reading a message that exceeds the size limit.
+    /// Reads a unary request's message, with its gRPC prefix, and returns it with its memory
+    /// reservation. If the budget is used up, returns a message without a body and the error. Stops
+    /// reading a message that exceeds the size limit.
     pub(crate) async fn read_message(
         &self,
         mut body: Incoming,
@@ -34,7 +36,12 @@ impl Grpc {
         let mut message = BytesMut::new();
         let mut reservation = Reservation::default();
         let mut reserve = |message: &[u8], bytes| {
-            self.connections.reserve(&mut reservation, connection, || self.party(message, connection), bytes)
+            self.connections.reserve(
+                &mut reservation,
+                connection,
+                || self.party(message, connection),
+                bytes,
+            )
         };
         let reading = connection.begin_reading();
         let mut reserved = reserve(&[], reading.deposit());
@@ -53,18 +60,24 @@ impl Grpc {
             }
         }
         if message.first() == Some(&1)
-            && let Err(error) = reserve(&message, limits::MESSAGE_BYTES.min(message.len() * INFLATION))
+            && let Err(error) = reserve(
+                &message,
+                limits::MESSAGE_BYTES.min(message.len() * INFLATION),
+            )
         {
             return Ok((empty_message(String::new()), Err(error)));
         }
         Ok((message.freeze(), reserved.map(|()| reservation)))
     }
 
-    /// The caller whose memory quota pays for the message that starts with these bytes. Without a valid token in them,
-    /// that is the user of the connection's last session, if any.
+    /// The caller whose memory quota pays for the message that starts with these bytes. Without a
+    /// valid token in them, that is the user of the connection's last session, if any.
     fn party(&self, begin: &[u8], connection: &Connection) -> Party {
         let headers = metadata(begin).headers;
-        let party = self.authorizer.authenticate_token(credentials(Some(&headers)), connection.peer().ip()).party();
+        let party = self
+            .authorizer
+            .authenticate_token(credentials(Some(&headers)), connection.peer().ip())
+            .party();
         match (party, connection.login().sessions.last()) {
             (Party::Anonymous(_), Some(session)) => Party::User(session.user.name().clone()),
             (party, _) => party,
@@ -72,16 +85,19 @@ impl Grpc {
     }
 }
 
-/// Whether the gRPC message that starts with these bytes exceeds `limits::MESSAGE_BYTES`, by the length in its prefix
-/// or by the bytes received so far.
+/// Whether the gRPC message that starts with these bytes exceeds `limits::MESSAGE_BYTES`, by the
+/// length in its prefix or by the bytes received so far.
 fn is_too_long(begin: &[u8]) -> bool {
-    begin.split_first_chunk::<PREFIX_BYTES>().is_some_and(|([_, length @ ..], rest)| {
-        rest.len().max(u32::from_be_bytes(*length) as usize) > limits::MESSAGE_BYTES
-    })
+    begin
+        .split_first_chunk::<PREFIX_BYTES>()
+        .is_some_and(|([_, length @ ..], rest)| {
+            rest.len().max(u32::from_be_bytes(*length) as usize) > limits::MESSAGE_BYTES
+        })
 }
 
-/// Decodes the Nacos metadata (request type and headers) from the first bytes of a gRPC message, before the rest has
-/// arrived. Empty if it is incomplete, or is not the first field, where all clients write it.
+/// Decodes the Nacos metadata (request type and headers) from the first bytes of a gRPC message,
+/// before the rest has arrived. Empty if it is incomplete, or is not the first field, where all
+/// clients write it.
 fn metadata(begin: &[u8]) -> Metadata {
     let read = || {
         let mut rest = begin.get(PREFIX_BYTES..)?;
@@ -95,12 +111,21 @@ fn metadata(begin: &[u8]) -> Metadata {
 /// Field number of the metadata in a `Payload`.
 const METADATA_FIELD: u32 = 2;
 
-/// Encodes a gRPC message with the Nacos request type `kind` and no body. It replaces a request for which there is no
-/// memory, so that the refusal can still have the response type that the client expects.
+/// Encodes a gRPC message with the Nacos request type `kind` and no body. It replaces a request for
+/// which there is no memory, so that the refusal can still have the response type that the client
+/// expects.
 fn empty_message(kind: String) -> Bytes {
-    let payload = Payload { metadata: Some(Metadata { r#type: kind, ..Metadata::default() }), body: None };
+    let payload = Payload {
+        metadata: Some(Metadata {
+            r#type: kind,
+            ..Metadata::default()
+        }),
+        body: None,
+    };
     let length = payload.encoded_len() as u32;
-    [&[0], &length.to_be_bytes()[..], &payload.encode_to_vec()].concat().into()
+    [&[0], &length.to_be_bytes()[..], &payload.encode_to_vec()]
+        .concat()
+        .into()
 }
 
 #[cfg(test)]

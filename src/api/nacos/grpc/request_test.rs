@@ -33,7 +33,9 @@ impl Consensus for PartitionedGroup {
 
     async fn recovered(&self) {
         if let Some(runtime) = self.recovers.lock().take() {
-            runtime.handle(Input::Recovering(false)).expect("never refused");
+            runtime
+                .handle(Input::Recovering(false))
+                .expect("never refused");
         }
     }
 
@@ -59,7 +61,11 @@ impl TestClient {
         let membership = Membership::alone(NodeId(1), "n1:8848");
         let runtime = Runtime::start(NodeSettings::DEFAULT, membership, &data).expect("starts");
         let settings = ConnectionSettings {
-            liveness: Liveness { scan: 3_000, idle: 20_000, detection_timeout: 5_000 },
+            liveness: Liveness {
+                scan: 3_000,
+                idle: 20_000,
+                detection_timeout: 5_000,
+            },
             limits: Limits::default(),
             setup_hold: Duration::ZERO,
             setup_deadline: Duration::from_secs(10),
@@ -74,18 +80,35 @@ impl TestClient {
         let transport = connections.accept(address, address);
         let connection = transport.connection();
         let outbound = connections.outbound(connection, Compression::None);
-        let setup = Setup { client_version: "test".into(), labels: Default::default(), negotiates: false };
-        connections.register(connection, setup.attributes(), "", &outbound).expect("set up");
-        let group = Arc::new(PartitionedGroup { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
+        let setup = Setup {
+            client_version: "test".into(),
+            labels: Default::default(),
+            negotiates: false,
+        };
+        connections
+            .register(connection, setup.attributes(), "", &outbound)
+            .expect("set up");
+        let group = Arc::new(PartitionedGroup {
+            failure,
+            caught_up: Mutex::default(),
+            recovers: Mutex::default(),
+        });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
-        let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
+        let authorizer =
+            Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
         let unary = UnaryService {
             connections: connections.clone(),
             metrics,
             group: group.clone(),
             authorizer: Arc::new(authorizer),
         };
-        Self { unary, connections, group, transport, _data: directory }
+        Self {
+            unary,
+            connections,
+            group,
+            transport,
+            _data: directory,
+        }
     }
 
     /// The class of an answer, its error code and its message.
@@ -94,11 +117,18 @@ impl TestClient {
         let headers = &mut asked.metadata.as_mut().expect("metadata").headers;
         headers.insert("consistency".to_owned(), consistency.to_owned());
         headers.insert("app".to_owned(), "shop".to_owned());
-        let answer =
-            self.unary.request(&asked, self.transport.connection(), Compression::None, None).await.expect("an answer");
+        let answer = self
+            .unary
+            .request(&asked, self.transport.connection(), Compression::None, None)
+            .await
+            .expect("an answer");
         let body: Value = serde_json::from_slice(&answer.body.concat()).expect("JSON");
         let message = body["message"].as_str().unwrap_or_default().to_owned();
-        (answer.kind.to_owned(), body["errorCode"].as_i64().expect("a code"), message)
+        (
+            answer.kind.to_owned(),
+            body["errorCode"].as_i64().expect("a code"),
+            message,
+        )
     }
 }
 
@@ -118,7 +148,10 @@ async fn what_is_not_agreed_on_is_refused_with_the_reason_in_the_class_of_the_re
     ] {
         let client = TestClient::of(failure.clone());
         let refused = ("InstanceResponse".to_owned(), 500, failure.to_string());
-        assert_eq!(client.ask("PersistentInstanceRequest", &body, "").await, refused);
+        assert_eq!(
+            client.ask("PersistentInstanceRequest", &body, "").await,
+            refused
+        );
         // Ephemeral instances need no quorum.
         assert_eq!(client.ask("InstanceRequest", &body, "").await.1, 0);
     }
@@ -131,9 +164,24 @@ async fn a_client_may_name_its_application_when_it_subscribes() {
     body["subscribe"] = true.into();
     assert_eq!(client.ask("SubscribeServiceRequest", &body, "").await.1, 0);
     let service = ServiceKey::new("", "", "store").expect("legal");
-    let found = client.connections.runtime().reader().service(&service).expect("serves").expect("exists").1;
-    let [subscription] = &found.subscriptions()[..] else { panic!("one subscriber") };
-    assert_eq!((&*subscription.attributes().app, &*subscription.attributes().agent), ("shop", "test"));
+    let found = client
+        .connections
+        .runtime()
+        .reader()
+        .service(&service)
+        .expect("serves")
+        .expect("exists")
+        .1;
+    let [subscription] = &found.subscriptions()[..] else {
+        panic!("one subscriber")
+    };
+    assert_eq!(
+        (
+            &*subscription.attributes().app,
+            &*subscription.attributes().agent
+        ),
+        ("shop", "test")
+    );
 }
 
 #[tokio::test]
@@ -142,53 +190,97 @@ async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
     let client = TestClient::of(failure.clone());
     let mut body = named("store");
     body["subscribe"] = true.into();
-    for (kind, response) in
-        [("ServiceQueryRequest", "QueryServiceResponse"), ("SubscribeServiceRequest", "SubscribeServiceResponse")]
-    {
+    for (kind, response) in [
+        ("ServiceQueryRequest", "QueryServiceResponse"),
+        ("SubscribeServiceRequest", "SubscribeServiceResponse"),
+    ] {
         assert_eq!(client.ask(kind, &body, "").await.1, 0);
-        assert_eq!(client.ask(kind, &body, "strong").await, (response.to_owned(), 500, failure.to_string()));
+        assert_eq!(
+            client.ask(kind, &body, "strong").await,
+            (response.to_owned(), 500, failure.to_string())
+        );
     }
     body["subscribe"] = false.into();
-    assert_eq!(client.ask("SubscribeServiceRequest", &body, "strong").await.1, 0, "whoever leaves need not wait");
+    assert_eq!(
+        client
+            .ask("SubscribeServiceRequest", &body, "strong")
+            .await
+            .1,
+        0,
+        "whoever leaves need not wait"
+    );
     assert_eq!(*client.group.caught_up.lock(), 2);
 }
 
-/// All that a client reads: nothing of it is said not to be there while committed changes may be missing.
+/// All that a client reads: nothing of it is said not to be there while committed changes may be
+/// missing.
 #[tokio::test]
 async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     let client = TestClient::of(GroupError::Busy);
     let runtime = client.connections.runtime();
     let service = ServiceKey::new("", "", "store").expect("legal");
-    let instance = Box::new(Instance { ip: "10.0.0.1".into(), port: 1, ..Instance::default() });
+    let instance = Box::new(Instance {
+        ip: "10.0.0.1".into(),
+        port: 1,
+        ..Instance::default()
+    });
     runtime
-        .handle(Input::Committed(vec![CommittedChange::Put(CommittedValue::Instance { service, instance })]))
+        .handle(Input::Committed(vec![CommittedChange::Put(
+            CommittedValue::Instance { service, instance },
+        )]))
         .expect("never refused");
     let mut own = named("own");
     own["type"] = "registerInstance".into();
     own["instance"] = json!({"ip": "10.0.0.1", "port": 1});
     assert_eq!(client.ask("InstanceRequest", &own, "").await.1, 0);
-    runtime.handle(Input::Recovering(true)).expect("never refused");
+    runtime
+        .handle(Input::Recovering(true))
+        .expect("never refused");
     let reads = |name: &str| {
         let mut body = named(name);
         (body["subscribe"], body["pageNo"], body["pageSize"]) = (true.into(), 1.into(), 10.into());
-        ["ServiceQueryRequest", "SubscribeServiceRequest", "ServiceListRequest"].map(|kind| (kind, body.clone()))
+        [
+            "ServiceQueryRequest",
+            "SubscribeServiceRequest",
+            "ServiceListRequest",
+        ]
+        .map(|kind| (kind, body.clone()))
     };
     for (kind, body) in ["store", "nobody", "own"].into_iter().flat_map(reads) {
         let (class, code, message) = client.ask(kind, &body, "").await;
-        let expected = if kind == "ServiceListRequest" { ("ServiceListResponse", 0) } else { ("ErrorResponse", 300) };
+        let expected = if kind == "ServiceListRequest" {
+            ("ServiceListResponse", 0)
+        } else {
+            ("ErrorResponse", 300)
+        };
         assert_eq!((class.as_str(), code), expected, "{kind}: {message}");
     }
     let server_check = payload("ServerCheckRequest", "{}");
-    let check = || client.unary.request(&server_check, client.transport.connection(), Compression::None, None);
+    let check = || {
+        client.unary.request(
+            &server_check,
+            client.transport.connection(),
+            Compression::None,
+            None,
+        )
+    };
     assert!(check().await.is_err(), "new clients try another node");
-    runtime.handle(Input::Unavailable("it cannot catch up".into())).expect("never refused");
+    runtime
+        .handle(Input::Unavailable("it cannot catch up".into()))
+        .expect("never refused");
     assert!(check().await.is_ok());
     for (kind, body) in reads("own") {
-        assert_eq!(client.ask(kind, &body, "").await.1, 0, "{kind} of what a client publishes");
+        assert_eq!(
+            client.ask(kind, &body, "").await.1,
+            0,
+            "{kind} of what a client publishes"
+        );
     }
     // Whoever asks while it takes a moment is answered.
     for (kind, body) in reads("nobody") {
-        runtime.handle(Input::Recovering(true)).expect("never refused");
+        runtime
+            .handle(Input::Recovering(true))
+            .expect("never refused");
         *client.group.recovers.lock() = Some(runtime.clone());
         assert_eq!(client.ask(kind, &body, "").await.1, 0, "{kind}");
     }

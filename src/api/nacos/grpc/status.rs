@@ -6,7 +6,10 @@ use tonic::{Status, metadata::MetadataValue};
 
 /// The `UNIMPLEMENTED` status for a path that is no gRPC method of this server.
 pub(crate) fn method_not_found(path: &str) -> Status {
-    Status::unimplemented(format!("Method not found: {}", path.trim_start_matches('/')))
+    Status::unimplemented(format!(
+        "Method not found: {}",
+        path.trim_start_matches('/')
+    ))
 }
 
 /// The `UNKNOWN` status with which Nacos answers a gRPC message that cannot be read or decoded.
@@ -14,7 +17,8 @@ pub(crate) fn unreadable() -> Status {
     Status::unknown("Application error processing RPC")
 }
 
-/// Fails with the status `UNAVAILABLE` if `phase` says that the node is loading, so that the client tries another node.
+/// Fails with the status `UNAVAILABLE` if `phase` says that the node is loading, so that the client
+/// tries another node.
 pub(crate) fn refused_in(phase: Phase) -> Result<(), Status> {
     match phase {
         Phase::Loading => Err(Status::unavailable("the node is loading")),
@@ -22,18 +26,27 @@ pub(crate) fn refused_in(phase: Phase) -> Result<(), Status> {
     }
 }
 
-/// The `RESOURCE_EXHAUSTED` status for a message above the size limit. `bytes` is its length, if that is known.
+/// The `RESOURCE_EXHAUSTED` status for a message above the size limit. `bytes` is its length, if
+/// that is known.
 pub(crate) fn too_large(bytes: Option<usize>) -> Status {
     let size = bytes.map_or(String::new(), |bytes| format!(": {bytes}"));
-    Status::resource_exhausted(format!("gRPC message exceeds maximum size {}{size}", limits::MESSAGE_BYTES))
+    Status::resource_exhausted(format!(
+        "gRPC message exceeds maximum size {}{size}",
+        limits::MESSAGE_BYTES
+    ))
 }
 
-/// The `UNIMPLEMENTED` status for a request whose `grpc-encoding` is `name`. As gRPC requires, it says what is
-/// supported.
+/// The `UNIMPLEMENTED` status for a request whose `grpc-encoding` is `name`. As gRPC requires, it
+/// says what is supported.
 pub(crate) fn unknown_compression(name: &[u8]) -> Status {
     let name = name.escape_ascii();
-    let mut status = Status::unimplemented(format!("The compression '{name}' is not supported. Use gzip or none"));
-    status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("gzip,identity"));
+    let mut status = Status::unimplemented(format!(
+        "The compression '{name}' is not supported. Use gzip or none"
+    ));
+    status.metadata_mut().insert(
+        "grpc-accept-encoding",
+        MetadataValue::from_static("gzip,identity"),
+    );
     status
 }
 
@@ -46,12 +59,18 @@ mod tests {
     #[test]
     fn only_a_node_that_loads_refuses_clients() {
         let refused = refused_in(Phase::Loading).expect_err("refused");
-        assert_eq!((refused.code(), refused.message()), (Code::Unavailable, "the node is loading"));
+        assert_eq!(
+            (refused.code(), refused.message()),
+            (Code::Unavailable, "the node is loading")
+        );
         assert!(refused_in(Phase::Serving).is_ok() && refused_in(Phase::Leaving).is_ok());
     }
 
     #[test]
     fn an_oversized_message_is_refused_in_the_words_of_nacos() {
-        assert_eq!(too_large(Some(10_485_761)).message(), "gRPC message exceeds maximum size 10485760: 10485761");
+        assert_eq!(
+            too_large(Some(10_485_761)).message(),
+            "gRPC message exceeds maximum size 10485760: 10485761"
+        );
     }
 }

@@ -23,17 +23,24 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
     /// The [`Outbound`] in the extensions of the response takes its place.
     type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
-    /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of pushes to the
-    /// response. Refuses while the node is loading, or if the connection has too many streams.
+    /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of
+    /// pushes to the response. Refuses while the node is loading, or if the connection has too many
+    /// streams.
     async fn request_bi_stream(
         &self,
         request: Request<Streaming<Payload>>,
     ) -> Result<Response<Self::requestBiStreamStream>, Status> {
-        let connection = request.extensions().get::<Arc<Connection>>().cloned().ok_or_else(status::unreadable)?;
+        let connection = request
+            .extensions()
+            .get::<Arc<Connection>>()
+            .cloned()
+            .ok_or_else(status::unreadable)?;
         status::refused_in(self.connections.runtime().cluster().phase)?;
         let reading = connection.begin_reading();
         if reading.is_excessive() {
-            return Err(Status::resource_exhausted("this connection has too many streams"));
+            return Err(Status::resource_exhausted(
+                "this connection has too many streams",
+            ));
         }
         let compression = request.extensions().get().copied().unwrap_or_default();
         let outbound = self.connections.outbound(&connection, compression);
@@ -45,7 +52,8 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             dialed: request.extensions().get().cloned(),
             _reading: reading,
         };
-        // The response must start before the client sends a message: some SDKs wait for its headers.
+        // The response must start before the client sends a message: some SDKs wait for its
+        // headers.
         tokio::spawn(reader.run(request.into_inner()));
         let mut response = Response::new(stream::empty());
         response.extensions_mut().insert(outbound);
@@ -66,14 +74,15 @@ struct InboundStream {
 }
 
 impl InboundStream {
-    /// Handles the client's messages until the stream ends. If pushes were sent on this stream, the connection is
-    /// closed too.
+    /// Handles the client's messages until the stream ends. If pushes were sent on this stream, the
+    /// connection is closed too.
     async fn run(mut self, mut inbound: Streaming<Payload>) {
         let (reason, end) = loop {
             match inbound.message().await {
                 Ok(Some(payload)) => self.handle_message(&payload),
                 Ok(None) => break (CloseReason::StreamEnded, None),
-                // A client that stops cancels its streams. The system only closes the connections of a killed process.
+                // A client that stops cancels its streams. The system only closes the connections
+                // of a killed process.
                 Err(error) if error.code() == Code::Cancelled => {
                     break (CloseReason::StreamEnded, Some(status::unreadable()));
                 }
@@ -81,15 +90,21 @@ impl InboundStream {
             }
         };
         if self.main {
-            // The client cannot receive pushes any more. Nacos would keep the connection, but here it is closed.
+            // The client cannot receive pushes any more. Nacos would keep the connection, but here
+            // it is closed.
             let now = self.connections.runtime().clock().tick();
-            self.connections.close(&self.connection, self.connection.close_reason(now, reason, self.dialed.as_ref()));
+            self.connections.close(
+                &self.connection,
+                self.connection
+                    .close_reason(now, reason, self.dialed.as_ref()),
+            );
         } else {
             self.outbound.end(end);
         }
     }
 
-    /// Handles one message of the client: the set-up of the connection, or the ack of a push. Others are ignored.
+    /// Handles one message of the client: the set-up of the connection, or the ack of a push.
+    /// Others are ignored.
     fn handle_message(&mut self, payload: &Payload) {
         let Some(metadata) = &payload.metadata else {
             return;
@@ -101,31 +116,43 @@ impl InboundStream {
             let Some((request_id, success)) = wire::ack(body) else {
                 return;
             };
-            self.connections.acked(&self.connection, request_id, success);
+            self.connections
+                .acked(&self.connection, request_id, success);
         } else {
-            // The Node.js SDK sends health checks here and expects no response. Unknown messages are ignored too.
+            // The Node.js SDK sends health checks here and expects no response. Unknown messages
+            // are ignored too.
             tracing::trace!(connection = %self.connection.id(), kind = %metadata.r#type, "ignored on the stream");
         }
     }
 
-    /// Handles a `ConnectionSetupRequest`: registers the connection, or closes it if that is refused. The stream of the
-    /// first set-up carries the pushes. A client that negotiates abilities gets a `SetupAckRequest`. A malformed body
-    /// is ignored.
+    /// Handles a `ConnectionSetupRequest`: registers the connection, or closes it if that is
+    /// refused. The stream of the first set-up carries the pushes. A client that negotiates
+    /// abilities gets a `SetupAckRequest`. A malformed body is ignored.
     fn set_up(&mut self, body: &[u8], client_ip: &str) {
         let Some(setup) = wire::decode_setup(body) else {
             return;
         };
         let first = !self.connection.is_registered();
         let client = setup.attributes().on_host(client_ip);
-        if let Err(refused) = self.connections.register(&self.connection, client, setup.tag(), &self.outbound) {
+        if let Err(refused) =
+            self.connections
+                .register(&self.connection, client, setup.tag(), &self.outbound)
+        {
             tracing::info!(connection = %self.connection.id(), %refused, "set-up refused");
             self.outbound.end(None);
-            self.connections.close(&self.connection, CloseReason::Refused);
+            self.connections
+                .close(&self.connection, CloseReason::Refused);
             return;
         }
         self.main |= first;
-        if setup.negotiates && self.outbound.send("SetupAckRequest", wire::setup_ack()).is_err() {
-            self.connections.close(&self.connection, CloseReason::TooSlow);
+        if setup.negotiates
+            && self
+                .outbound
+                .send("SetupAckRequest", wire::setup_ack())
+                .is_err()
+        {
+            self.connections
+                .close(&self.connection, CloseReason::TooSlow);
         }
     }
 }

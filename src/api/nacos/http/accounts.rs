@@ -8,7 +8,10 @@ use roster_engine::{
     acl::{AccessRules, AccessTarget},
     node::NodeError,
 };
-use roster_model::{AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember, check_account_name};
+use roster_model::{
+    AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember,
+    check_account_name,
+};
 use roster_wire::MASK;
 use serde_json::{Value, json};
 
@@ -48,57 +51,95 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 const USER: Param = Param::text("username", "ann", "Name of the user.");
-const MEMBER: Param = Param { example: "bob", ..USER };
+const MEMBER: Param = Param {
+    example: "bob",
+    ..USER
+};
 const PASSWORD: Param = Param::text("password", "a password", "Password, 1 to 72 bytes.");
 /// The response has no data if there is an admin already.
 const FIRST_PASSWORD: Param = PASSWORD.reshaping();
 const NEW_PASSWORD: Param = Param::text("newPassword", "a password", "Password, 1 to 72 bytes.");
 const ROLE: Param = Param::text("role", "shop", "Name of the role.");
-const NEW_ROLE: Param = Param { example: "testers", ..ROLE };
-const RESOURCE: Param =
-    Param::text("resource", "public:*:*", "Services: `namespace:group:naming/service`, where `*` stands for any text.");
-const ACTION: Param = Param::text("action", "rw", "`r` for reading, `w` for changing, `rw` for both.");
-const SEARCH: Param =
-    Param::text("search", "accurate", "`accurate` for equal names, `blur` for names that contain the text.");
+const NEW_ROLE: Param = Param {
+    example: "testers",
+    ..ROLE
+};
+const RESOURCE: Param = Param::text(
+    "resource",
+    "public:*:*",
+    "Services: `namespace:group:naming/service`, where `*` stands for any text.",
+);
+const ACTION: Param = Param::text(
+    "action",
+    "rw",
+    "`r` for reading, `w` for changing, `rw` for both.",
+);
+const SEARCH: Param = Param::text(
+    "search",
+    "accurate",
+    "`accurate` for equal names, `blur` for names that contain the text.",
+);
 const PAGE: Param = Param::integer("pageNo", "1", "Page number, from 1.").required();
 const PAGE_SIZE: Param = Param::integer("pageSize", "10", "Entries per page.").required();
 /// The errors of a change that all nodes must agree on.
 const CHANGE: &[u16] = &[403, 503, 504];
 
-const LOGIN: Operation =
-    Operation::new(OperationId::Login, login).params(&[USER.required(), PASSWORD.required()]).faults(&[403, 503]);
-const CREATE_USER: Operation =
-    Operation::new(OperationId::CreateUser, create_user).params(&[USER.required(), PASSWORD.required()]).faults(CHANGE);
+const LOGIN: Operation = Operation::new(OperationId::Login, login)
+    .params(&[USER.required(), PASSWORD.required()])
+    .faults(&[403, 503]);
+const CREATE_USER: Operation = Operation::new(OperationId::CreateUser, create_user)
+    .params(&[USER.required(), PASSWORD.required()])
+    .faults(CHANGE);
 const SET_PASSWORD: Operation = Operation::new(OperationId::SetPassword, set_password)
     .params(&[USER.required(), NEW_PASSWORD.required()])
     .faults(CHANGE);
-const DELETE_USER: Operation =
-    Operation::new(OperationId::DeleteUser, delete_user).params(&[USER.required()]).faults(CHANGE);
-const USERS: Operation = Operation::new(OperationId::ListUsers, |call| list(call, users(call)?, &["username"]))
-    .params(&[SEARCH, USER, PAGE, PAGE_SIZE])
-    .faults(&[403]);
-const USER_NAMES: Operation = Operation::new(OperationId::ListUsers, |call| names(call, &users(call)?, "username"))
+const DELETE_USER: Operation = Operation::new(OperationId::DeleteUser, delete_user)
     .params(&[USER.required()])
-    .faults(&[403]);
-const FIRST_ADMIN: Operation =
-    Operation::new(OperationId::CreateFirstAdmin, create_first_admin).params(&[FIRST_PASSWORD]).faults(CHANGE);
-const ADD_ROLE: Operation =
-    Operation::new(OperationId::AddRole, add_role).params(&[NEW_ROLE.required(), MEMBER.required()]).faults(CHANGE);
-const REMOVE_ROLE: Operation =
-    Operation::new(OperationId::RemoveRole, remove_role).params(&[NEW_ROLE.required(), MEMBER]).faults(CHANGE);
-const ROLES: Operation = Operation::new(OperationId::ListRoles, |call| list(call, roles(call)?, &["role", "username"]))
-    .params(&[SEARCH, ROLE, USER, PAGE, PAGE_SIZE])
-    .faults(&[403]);
-const ROLE_NAMES: Operation = Operation::new(OperationId::ListRoles, |call| names(call, &roles(call)?, "role"))
-    .params(&[ROLE.required()])
-    .faults(&[403]);
+    .faults(CHANGE);
+const USERS: Operation = Operation::new(OperationId::ListUsers, |call| {
+    list(call, users(call)?, &["username"])
+})
+.params(&[SEARCH, USER, PAGE, PAGE_SIZE])
+.faults(&[403]);
+const USER_NAMES: Operation = Operation::new(OperationId::ListUsers, |call| {
+    names(call, &users(call)?, "username")
+})
+.params(&[USER.required()])
+.faults(&[403]);
+const FIRST_ADMIN: Operation = Operation::new(OperationId::CreateFirstAdmin, create_first_admin)
+    .params(&[FIRST_PASSWORD])
+    .faults(CHANGE);
+const ADD_ROLE: Operation = Operation::new(OperationId::AddRole, add_role)
+    .params(&[NEW_ROLE.required(), MEMBER.required()])
+    .faults(CHANGE);
+const REMOVE_ROLE: Operation = Operation::new(OperationId::RemoveRole, remove_role)
+    .params(&[NEW_ROLE.required(), MEMBER])
+    .faults(CHANGE);
+const ROLES: Operation = Operation::new(OperationId::ListRoles, |call| {
+    list(call, roles(call)?, &["role", "username"])
+})
+.params(&[SEARCH, ROLE, USER, PAGE, PAGE_SIZE])
+.faults(&[403]);
+const ROLE_NAMES: Operation = Operation::new(OperationId::ListRoles, |call| {
+    names(call, &roles(call)?, "role")
+})
+.params(&[ROLE.required()])
+.faults(&[403]);
 const ADD_PERMISSION: Operation = Operation::new(OperationId::AddPermission, |call| {
-    Ok(propose(call, call.api.authorizer.add_permission(permission(call)?), "add permission ok!"))
+    Ok(propose(
+        call,
+        call.api.authorizer.add_permission(permission(call)?),
+        "add permission ok!",
+    ))
 })
 .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
 .faults(CHANGE);
 const REMOVE_PERMISSION: Operation = Operation::new(OperationId::RemovePermission, |call| {
-    Ok(propose(call, AccessOperation::RemovePermission(permission(call)?), "delete permission ok!"))
+    Ok(propose(
+        call,
+        AccessOperation::RemovePermission(permission(call)?),
+        "delete permission ok!",
+    ))
 })
 .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
 .faults(CHANGE);
@@ -124,12 +165,14 @@ impl NacosCall<'_> {
     /// Reads and validates a required parameter with the name of a user or a role.
     fn name(&self, param: &'static str) -> Result<&str, NacosError> {
         let name = self.single(param, "String")?;
-        check_account_name(param, name).map(|()| name).map_err(NacosError::validation)
+        check_account_name(param, name)
+            .map(|()| name)
+            .map_err(NacosError::validation)
     }
 }
 
-/// The response to a successful change of users, roles or permissions, with `text` as its data. The v1 API wraps it in
-/// a `RestResult`.
+/// The response to a successful change of users, roles or permissions, with `text` as its data. The
+/// v1 API wraps it in a `RestResult`.
 fn done(version: ApiVersion, text: &str) -> NacosAnswer {
     match version {
         V1 => NacosAnswer::bare(&super::answer::rest(&text.into())),
@@ -137,13 +180,15 @@ fn done(version: ApiVersion, text: &str) -> NacosAnswer {
     }
 }
 
-/// Builds the [`NextStep`] that proposes a change of users, roles or permissions to Raft, and then answers with `text`.
+/// Builds the [`NextStep`] that proposes a change of users, roles or permissions to Raft, and then
+/// answers with `text`.
 fn propose(call: &NacosCall<'_>, operation: AccessOperation, text: &str) -> NextStep {
     NextStep::propose_for(Proposal::Access(operation), done(call.version, text))
 }
 
-/// Checks a user's password, and answers with an access token. While authentication is not enforced, a failed login
-/// gets a placeholder token instead of an error, so that the client still works.
+/// Checks a user's password, and answers with an access token. While authentication is not
+/// enforced, a failed login gets a placeholder token instead of an error, so that the client still
+/// works.
 fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.single("username", "String")?.to_owned();
     let password = call.single("password", "String")?.to_owned();
@@ -160,7 +205,8 @@ fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
-/// Hashes a user's password, proposes the change that `operation` builds from it, and answers with `text`.
+/// Hashes a user's password, proposes the change that `operation` builds from it, and answers with
+/// `text`.
 fn with_password(
     call: &NacosCall<'_>,
     user: &str,
@@ -168,7 +214,8 @@ fn with_password(
     operation: fn(roster_model::User) -> AccessOperation,
     text: &'static str,
 ) -> Result<NextStep, NacosError> {
-    // The proposal is authorized later anyway. Checking now spares the slow hashing for a forbidden request.
+    // The proposal is authorized later anyway. Checking now spares the slow hashing for a forbidden
+    // request.
     call.authorize(AccessTarget::Account(user.into()))?;
     let user = user.to_owned();
     let password = password.to_owned();
@@ -176,8 +223,14 @@ fn with_password(
     let api = call.context.api.clone();
     let principal = call.principal.clone();
     Ok(NextStep::Wait(Box::pin(async move {
-        let user = api.authorizer.user_with(&user, &password, &principal).await?;
-        Ok(NextStep::propose_for(Proposal::Access(operation(user)), done(version, text)))
+        let user = api
+            .authorizer
+            .user_with(&user, &password, &principal)
+            .await?;
+        Ok(NextStep::propose_for(
+            Proposal::Access(operation(user)),
+            done(version, text),
+        ))
     })))
 }
 
@@ -185,24 +238,40 @@ fn with_password(
 fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.name("username")?;
     let password = call.single("password", "String")?;
-    with_password(call, user, password, AccessOperation::CreateUser, "create user ok!")
+    with_password(
+        call,
+        user,
+        password,
+        AccessOperation::CreateUser,
+        "create user ok!",
+    )
 }
 
 /// Sets the password of the user in `username` to `newPassword`, without asking for the old one.
 fn set_password(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.name("username")?;
     let password = call.single("newPassword", "String")?;
-    with_password(call, user, password, AccessOperation::SetPassword, "update user ok!")
+    with_password(
+        call,
+        user,
+        password,
+        AccessOperation::SetPassword,
+        "update user ok!",
+    )
 }
 
 /// Deletes the user in `username` through Raft, and with it that user's roles.
 fn delete_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.single("username", "String")?;
-    Ok(propose(call, AccessOperation::DeleteUser(user.into()), "delete user ok!"))
+    Ok(propose(
+        call,
+        AccessOperation::DeleteUser(user.into()),
+        "delete user ok!",
+    ))
 }
 
-/// Creates the first admin, with the given password or a random one that the response reveals. Answers with code 409 in
-/// the body if an admin exists.
+/// Creates the first admin, with the given password or a random one that the response reveals.
+/// Answers with code 409 in the body if an admin exists.
 fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let authorizer = call.api.authorizer.clone();
     let group = call.api.group.clone();
@@ -215,10 +284,16 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             Some(password) => password,
             None => Authorizer::random_password().map_err(PasswordError::from)?,
         };
-        let admin = authorizer.user_with(roster_model::FIRST_ADMIN, &password, &principal).await?;
-        let created = json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
+        let admin = authorizer
+            .user_with(roster_model::FIRST_ADMIN, &password, &principal)
+            .await?;
+        let created =
+            json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
         let exists = RegistryError::Access(AccessError::AdminExists);
-        match group.propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin))).await {
+        match group
+            .propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin)))
+            .await
+        {
             Ok(_) => Ok(NacosAnswer::of(&created)),
             Err(GroupError::Rejected(NodeError::Registry(why))) if why == exists => {
                 Ok(NacosAnswer::bare(&match version {
@@ -233,14 +308,23 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Gives a role to a user.
 fn add_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let member = RoleMember { role: call.name("role")?.into(), user: call.name("username")?.into() };
-    Ok(propose(call, AccessOperation::AddRole(member), "add role ok!"))
+    let member = RoleMember {
+        role: call.name("role")?.into(),
+        user: call.name("username")?.into(),
+    };
+    Ok(propose(
+        call,
+        AccessOperation::AddRole(member),
+        "add role ok!",
+    ))
 }
 
 /// Takes a role from the user in `username`, or from all users if none is given.
 fn remove_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let operation =
-        AccessOperation::RemoveRole(call.single("role", "String")?.into(), call.given("username").map(Into::into));
+    let operation = AccessOperation::RemoveRole(
+        call.single("role", "String")?.into(),
+        call.given("username").map(Into::into),
+    );
     Ok(propose(call, operation, "delete role ok!"))
 }
 
@@ -248,15 +332,24 @@ fn remove_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn permission(call: &NacosCall<'_>) -> Result<Permission, NacosError> {
     Ok(Permission {
         role: call.name("role")?.into(),
-        resource: call.single("resource", "String")?.parse().map_err(NacosError::validation)?,
-        action: call.single("action", "String")?.parse().map_err(NacosError::validation)?,
+        resource: call
+            .single("resource", "String")?
+            .parse()
+            .map_err(NacosError::validation)?,
+        action: call
+            .single("action", "String")?
+            .parse()
+            .map_err(NacosError::validation)?,
     })
 }
 
 /// Answers whether exactly this permission is stored. Wider permissions that cover it do not count.
 fn has_permission(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let asked = permission(call)?;
-    let found = call.rules()?.permissions().any(|permission| *permission == asked);
+    let found = call
+        .rules()?
+        .permissions()
+        .any(|permission| *permission == asked);
     // The v1 API has the wrapper of v3 here.
     Ok(match call.version {
         V1 => NacosAnswer::bare(&json!({"code": 0, "message": "success", "data": found})).into(),
@@ -266,32 +359,53 @@ fn has_permission(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// All users as JSON, with masked passwords.
 fn users(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
-    Ok(call.rules()?.users().map(|name| json!({"username": name, "password": "***"})).collect())
+    Ok(call
+        .rules()?
+        .users()
+        .map(|name| json!({"username": name, "password": "***"}))
+        .collect())
 }
 
 /// All pairs of a role and its user, as JSON.
 fn roles(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
-    Ok(call.rules()?.members().map(|member| json!({"role": member.role, "username": member.user})).collect())
+    Ok(call
+        .rules()?
+        .members()
+        .map(|member| json!({"role": member.role, "username": member.user}))
+        .collect())
 }
 
 /// All permissions of all roles, as JSON.
 fn permissions(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
-    let shown =
-        |one: &Permission| json!({"role": one.role, "resource": one.resource.as_str(), "action": one.action.text()});
+    let shown = |one: &Permission| json!({"role": one.role, "resource": one.resource.as_str(), "action": one.action.text()});
     Ok(call.rules()?.permissions().map(shown).collect())
 }
 
-/// Answers with a page of `all`, filtered by the request's parameters that `fields` names. `search=blur` matches
-/// substrings.
-fn list(call: &NacosCall<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<NextStep, NacosError> {
+/// Answers with a page of `all`, filtered by the request's parameters that `fields` names.
+/// `search=blur` matches substrings.
+fn list(
+    call: &NacosCall<'_>,
+    mut all: Vec<Value>,
+    fields: &[&str],
+) -> Result<NextStep, NacosError> {
     let page = call.required_page(1)?;
     let is_blur = call.params.text("search") == "blur";
     for field in fields {
-        let Some(given) = call.given(field) else { continue };
-        let given = if is_blur { given.trim_matches('*') } else { given };
+        let Some(given) = call.given(field) else {
+            continue;
+        };
+        let given = if is_blur {
+            given.trim_matches('*')
+        } else {
+            given
+        };
         all.retain(|entry| {
             let value = entry[field].as_str().unwrap_or_default();
-            if is_blur { value.contains(given) } else { value == given }
+            if is_blur {
+                value.contains(given)
+            } else {
+                value == given
+            }
         });
     }
     let count = all.len();
@@ -303,11 +417,14 @@ fn list(call: &NacosCall<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<Ne
     }))
 }
 
-/// Answers with the values of `field` in `all` that contain the request's parameter of the same name. Consecutive
-/// duplicates are dropped.
+/// Answers with the values of `field` in `all` that contain the request's parameter of the same
+/// name. Consecutive duplicates are dropped.
 fn names(call: &NacosCall<'_>, all: &[Value], field: &'static str) -> Result<NextStep, NacosError> {
     let given = call.single(field, "String")?;
-    let mut names: Vec<&str> = all.iter().filter_map(|entry| entry[field].as_str()).collect();
+    let mut names: Vec<&str> = all
+        .iter()
+        .filter_map(|entry| entry[field].as_str())
+        .collect();
     names.retain(|name| name.contains(given));
     names.dedup();
     Ok(NacosAnswer::json(&names))
@@ -319,7 +436,9 @@ impl From<AuthError> for NacosError {
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),
-            AuthError::Oidc(OidcError::Unavailable(_)) => NodeError::Unavailable(error.to_string().into()).into(),
+            AuthError::Oidc(OidcError::Unavailable(_)) => {
+                NodeError::Unavailable(error.to_string().into()).into()
+            }
             _ => Self::Forbidden(error),
         }
     }

@@ -36,7 +36,8 @@ pub(super) enum NacosAnswer {
 }
 
 impl NacosAnswer {
-    /// Encodes `data` as a JSON result. The v1 API sends it as it is, and v2 and v3 wrap it with `code` and `message`.
+    /// Encodes `data` as a JSON result. The v1 API sends it as it is, and v2 and v3 wrap it with
+    /// `code` and `message`.
     pub(super) fn of(data: &impl Serialize) -> Self {
         Self::Data(encoded(data))
     }
@@ -51,15 +52,20 @@ impl NacosAnswer {
         Self::of(data).into()
     }
 
-    /// Ends a handler with `data` in the wrapper `{"code": 200, …}` that some v1 operations use (Nacos `RestResult`).
+    /// Ends a handler with `data` in the wrapper `{"code": 200, …}` that some v1 operations use
+    /// (Nacos `RestResult`).
     pub(super) fn rest(data: &Value) -> NextStep {
         Self::bare(&rest(data)).into()
     }
 
-    /// Ends a handler with `data` in the wrapper of this API version: a `RestResult` in v1, and the usual wrapper with
-    /// code 0 in v2 and v3.
+    /// Ends a handler with `data` in the wrapper of this API version: a `RestResult` in v1, and the
+    /// usual wrapper with code 0 in v2 and v3.
     pub(super) fn wrapped(version: ApiVersion, data: &Value) -> NextStep {
-        if version == ApiVersion::V1 { Self::rest(data) } else { Self::json(data) }
+        if version == ApiVersion::V1 {
+            Self::rest(data)
+        } else {
+            Self::json(data)
+        }
     }
 
     /// Converts the result to the HTTP response of this API version, with status 200.
@@ -67,24 +73,34 @@ impl NacosAnswer {
         match (self, version) {
             (NacosAnswer::Done, ApiVersion::V1) => text("ok".into()),
             (NacosAnswer::Done, _) => json_bytes(enveloped(br#""ok""#)),
-            (NacosAnswer::Data(body), ApiVersion::V1) | (NacosAnswer::Bare(body), _) => json_bytes(body),
+            (NacosAnswer::Data(body), ApiVersion::V1) | (NacosAnswer::Bare(body), _) => {
+                json_bytes(body)
+            }
             (NacosAnswer::Data(body), _) => json_bytes(enveloped(&body)),
             (NacosAnswer::Text(body), _) => text(body),
-            (NacosAnswer::Config(config), ApiVersion::V1) => described(&config, text(config.content.text().into())),
-            (NacosAnswer::Config(config), _) => described(&config, Self::of(&config.content.text()).render(version)),
-            (NacosAnswer::Zip(zip), _) => {
-                ([(CONTENT_DISPOSITION, "attachment;filename=configs.zip")], zip).into_response()
+            (NacosAnswer::Config(config), ApiVersion::V1) => {
+                described(&config, text(config.content.text().into()))
             }
+            (NacosAnswer::Config(config), _) => {
+                described(&config, Self::of(&config.content.text()).render(version))
+            }
+            (NacosAnswer::Zip(zip), _) => (
+                [(CONTENT_DISPOSITION, "attachment;filename=configs.zip")],
+                zip,
+            )
+                .into_response(),
         }
     }
 }
 
-/// Wraps data as `{"code": 200, "message": null, "data": …}`, as some v1 operations do (Nacos `RestResult`).
+/// Wraps data as `{"code": 200, "message": null, "data": …}`, as some v1 operations do (Nacos
+/// `RestResult`).
 pub(super) fn rest(data: &Value) -> Value {
     json!({"code": 200, "message": null, "data": data})
 }
 
-/// Adds the headers from which Nacos clients learn a config's format, MD5, time of change, data key and gray release.
+/// Adds the headers from which Nacos clients learn a config's format, MD5, time of change, data key
+/// and gray release.
 fn described(config: &Config, response: Response) -> Response {
     let modified = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(config.changed.at));
     let headers = [
@@ -93,20 +109,43 @@ fn described(config: &Config, response: Response) -> Response {
         ("Last-Modified", Some(&modified)),
         ("Cache-Control", Some("no-cache,no-store")),
         ("Encrypted-Data-Key", config.attributes.data_key.as_deref()),
-        ("isBeta", matches!(config.audience, Audience::Beta(_)).then_some("true")),
-        ("Vipserver-Tag", if let Audience::Tag(tag) = &config.audience { Some(tag) } else { None }),
+        (
+            "isBeta",
+            matches!(config.audience, Audience::Beta(_)).then_some("true"),
+        ),
+        (
+            "Vipserver-Tag",
+            if let Audience::Tag(tag) = &config.audience {
+                Some(tag)
+            } else {
+                None
+            },
+        ),
     ];
-    (AppendHeaders(headers.into_iter().filter_map(|(name, value)| Some((name, value?)))), response).into_response()
+    (
+        AppendHeaders(
+            headers
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?))),
+        ),
+        response,
+    )
+        .into_response()
 }
 
 /// Serializes `data` as JSON. Panics if that fails, which the types of responses never cause.
 fn encoded(data: &impl Serialize) -> Bytes {
-    serde_json::to_vec(data).expect("own types have text keys and finite numbers").into()
+    serde_json::to_vec(data)
+        .expect("own types have text keys and finite numbers")
+        .into()
 }
 
-/// Puts encoded JSON into the success wrapper of the v2 and v3 APIs: `{"code":0,"message":"success","data":…}`.
+/// Puts encoded JSON into the success wrapper of the v2 and v3 APIs:
+/// `{"code":0,"message":"success","data":…}`.
 fn enveloped(data: &[u8]) -> Bytes {
-    [br#"{"code":0,"message":"success","data":"#, data, b"}"].concat().into()
+    [br#"{"code":0,"message":"success","data":"#, data, b"}"]
+        .concat()
+        .into()
 }
 
 /// A successful response with a plain text body.

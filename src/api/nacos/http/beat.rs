@@ -8,52 +8,76 @@ use serde::Serialize;
 
 use super::{
     instance,
-    param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
+    param::{
+        CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT,
+    },
     prelude::*,
 };
 
-pub(super) const ROUTES: &[Route] =
-    &[Route::nacos(Put, "/v1/ns/instance/beat", V1, &BEAT), Route::nacos(Put, "/v2/ns/instance/beat", V2, &BEAT)];
+pub(super) const ROUTES: &[Route] = &[
+    Route::nacos(Put, "/v1/ns/instance/beat", V1, &BEAT),
+    Route::nacos(Put, "/v2/ns/instance/beat", V2, &BEAT),
+];
 
 const BEAT_BODY: Param = Param::json(
     "beat",
-    "{\"ip\":\"10.0.0.1\",\"port\":8080,\"cluster\":\"DEFAULT\",\"weight\":1.0,\"metadata\":{\"zone\":\"a\"}}",
-    "The instance. It is registered if it is unknown; otherwise only its address is used. Without `beat`, the request must \
-         have `ip` and `port`.",
+    "{\"ip\":\"10.0.0.1\",\"port\":8080,\"cluster\":\"DEFAULT\",\"weight\":1.0,\"metadata\":{\"\
+     zone\":\"a\"}}",
+    "The instance. It is registered if it is unknown; otherwise only its address is used. Without \
+     `beat`, the request must have `ip` and `port`.",
 );
 
 const BEAT: Operation = Operation::new(OperationId::BeatInstance, beat).params(&[
-    Param { example: "DEFAULT_GROUP@@orders", ..SERVICE },
+    Param {
+        example: "DEFAULT_GROUP@@orders",
+        ..SERVICE
+    },
     NAMESPACE,
     GROUP,
     BEAT_BODY,
-    Param { required: false, ..IP },
-    Param { required: false, ..PORT },
+    Param {
+        required: false,
+        ..IP
+    },
+    Param {
+        required: false,
+        ..PORT
+    },
 ]);
 
 const HEART_BEAT: Param = Param::boolean(
     "heartBeat",
     "false",
-    "With `true`, the request is a heartbeat: it registers nothing, and uses only service, address and `ephemeral`.",
+    "With `true`, the request is a heartbeat: it registers nothing, and uses only service, \
+     address and `ephemeral`.",
 );
 
-pub(super) const REGISTER_OR_BEAT: Operation = Operation::new(OperationId::RegisterOrBeatInstance, register_or_beat)
-    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA, HEART_BEAT])
-    .faults(&[503, 504]);
+pub(super) const REGISTER_OR_BEAT: Operation =
+    Operation::new(OperationId::RegisterOrBeatInstance, register_or_beat)
+        .params(&[
+            SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL,
+            METADATA, HEART_BEAT,
+        ])
+        .faults(&[503, 504]);
 
 /// Result codes of heartbeats (Nacos `NamingResponseCode`).
 const BEAT_OK: u32 = 10_200;
 const BEAT_UNKNOWN: u32 = 20_404;
 
-/// Registers an instance, or with `heartBeat=true` only records its heartbeat, because the v3 API has no separate
-/// operation for that. The heartbeat of an unknown instance is an error, and registers nothing.
+/// Registers an instance, or with `heartBeat=true` only records its heartbeat, because the v3 API
+/// has no separate operation for that. The heartbeat of an unknown instance is an error, and
+/// registers nothing.
 fn register_or_beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if !call.flag("heartBeat", false)? {
         return instance::register(call);
     }
     let service = call.service()?;
     let (ip, port) = call.address()?;
-    let input = Input::write(ClientId::address(ip, port), service, WriteOperation::Beat(None));
+    let input = Input::write(
+        ClientId::address(ip, port),
+        service,
+        WriteOperation::Beat(None),
+    );
     let answer = |reply| match beat_outcome(&reply) {
         Beat::Alive { .. } => Ok(NacosAnswer::Done),
         Beat::Unknown => Err(NacosError::UnknownInstance),
@@ -61,25 +85,35 @@ fn register_or_beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NextStep::Write(Box::new(input), Box::new(answer)))
 }
 
-/// Handles a heartbeat of the v1 or v2 API. An unknown instance is registered if the parameter `beat` describes it.
-/// Otherwise, and if the address is missing, the response has the code that makes the client register again.
+/// Handles a heartbeat of the v1 or v2 API. An unknown instance is registered if the parameter
+/// `beat` describes it. Otherwise, and if the address is missing, the response has the code that
+/// makes the client register again.
 fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
     let switches = call.api.switches();
     let full = match call.given("beat") {
-        Some(given) => wire::decode_beat(given.as_bytes(), call.metadata_limit()).map_err(NacosError::validation)?,
+        Some(given) => wire::decode_beat(given.as_bytes(), call.metadata_limit())
+            .map_err(NacosError::validation)?,
         None => None,
     };
     let (client, instance, illegal) = match full {
-        Some(FullBeat { ip, port, instance: Ok(instance) }) => {
-            (ClientId::address(&ip, port), Some(Box::new(instance)), None)
-        }
+        Some(FullBeat {
+            ip,
+            port,
+            instance: Ok(instance),
+        }) => (ClientId::address(&ip, port), Some(Box::new(instance)), None),
         // An invalid instance is an error only if it has to be registered.
-        Some(FullBeat { ip, port, instance: Err(illegal) }) => (ClientId::address(&ip, port), None, Some(illegal)),
+        Some(FullBeat {
+            ip,
+            port,
+            instance: Err(illegal),
+        }) => (ClientId::address(&ip, port), None, Some(illegal)),
         None => match call.address() {
             Ok((ip, port)) => (ClientId::address(ip, port), None, None),
             Err(NacosError::Missing { .. }) => {
-                return call.authorize(service).map(|_| beat_response(Beat::Unknown, &switches).into());
+                return call
+                    .authorize(service)
+                    .map(|_| beat_response(Beat::Unknown, &switches).into());
             }
             Err(fault) => return Err(fault),
         },
@@ -88,10 +122,18 @@ fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         (Beat::Unknown, Some(illegal)) => Err(NacosError::validation(illegal)),
         (beat, _) => Ok(beat_response(beat, &switches)),
     };
-    Ok(NextStep::Write(Box::new(Input::write(client, service, WriteOperation::Beat(instance))), Box::new(answer)))
+    Ok(NextStep::Write(
+        Box::new(Input::write(
+            client,
+            service,
+            WriteOperation::Beat(instance),
+        )),
+        Box::new(answer),
+    ))
 }
 
-/// Extracts the outcome of a heartbeat from the engine's reply. Any other reply counts as an unknown instance.
+/// Extracts the outcome of a heartbeat from the engine's reply. Any other reply counts as an
+/// unknown instance.
 fn beat_outcome(reply: &Reply) -> Beat {
     match reply {
         Reply::Beat(beat) => *beat,
@@ -100,7 +142,8 @@ fn beat_outcome(reply: &Reply) -> Beat {
     }
 }
 
-/// The response to a heartbeat: whether the instance is known, and the interval until the next heartbeat.
+/// The response to a heartbeat: whether the instance is known, and the interval until the next
+/// heartbeat.
 fn beat_response(beat: Beat, switches: &Switches) -> NacosAnswer {
     let (code, interval) = match beat {
         Beat::Alive { interval } => (BEAT_OK, interval),

@@ -1,7 +1,7 @@
 //! Lists of services and their instances for operators.
 //!
-//! The page size is not limited, so that a caller can read everything in one request. Services are read one by one,
-//! without the lock of the node.
+//! The page size is not limited, so that a caller can read everything in one request. Services are
+//! read one by one, without the lock of the node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -31,14 +31,30 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Any, "/v3/console/ns/instance/list", V3, &CONSOLE_INSTANCES),
 ];
 
-const NAME_PATTERN: Param =
-    Param::text("serviceNameParam", "ord*rs", "Only services whose name contains this; `*` matches anything.");
-const GROUP_PATTERN: Param =
-    Param::text("groupNameParam", "DEFAULT", "Only services whose group contains this; `*` matches anything.");
-const WITH_INSTANCES: Param =
-    Param::boolean("withInstances", "false", "Return the instances of each service instead of their number.");
-const HIDE_EMPTY: Param = Param::boolean("hasIpCount", "false", "Leave out services without instances.");
-const HIDE_EMPTY_3: Param = Param { name: "ignoreEmptyService", ..HIDE_EMPTY };
+const NAME_PATTERN: Param = Param::text(
+    "serviceNameParam",
+    "ord*rs",
+    "Only services whose name contains this; `*` matches anything.",
+);
+const GROUP_PATTERN: Param = Param::text(
+    "groupNameParam",
+    "DEFAULT",
+    "Only services whose group contains this; `*` matches anything.",
+);
+const WITH_INSTANCES: Param = Param::boolean(
+    "withInstances",
+    "false",
+    "Return the instances of each service instead of their number.",
+);
+const HIDE_EMPTY: Param = Param::boolean(
+    "hasIpCount",
+    "false",
+    "Leave out services without instances.",
+);
+const HIDE_EMPTY_3: Param = Param {
+    name: "ignoreEmptyService",
+    ..HIDE_EMPTY
+};
 
 const SERVICES: Operation = Operation::new(OperationId::ListServices, services).params(&[
     NAMESPACE,
@@ -54,13 +70,20 @@ const SERVICES: Operation = Operation::new(OperationId::ListServices, services).
     PAGE_SIZE.only(&[V3]),
 ]);
 
-const CATALOG_SERVICE: Operation =
-    Operation::new(OperationId::GetService, service).params(&[SERVICE, NAMESPACE, GROUP]).faults(&[404]);
+const CATALOG_SERVICE: Operation = Operation::new(OperationId::GetService, service)
+    .params(&[SERVICE, NAMESPACE, GROUP])
+    .faults(&[404]);
 
-const ENABLED_ONLY: Param =
-    Param::boolean("enabledOnly", "true", "`true` for enabled instances, `false` for disabled ones.");
-const HEALTHY_IS: Param =
-    Param { example: "true", about: "`true` for healthy instances, `false` for unhealthy ones.", ..HEALTHY_ONLY };
+const ENABLED_ONLY: Param = Param::boolean(
+    "enabledOnly",
+    "true",
+    "`true` for enabled instances, `false` for disabled ones.",
+);
+const HEALTHY_IS: Param = Param {
+    example: "true",
+    about: "`true` for healthy instances, `false` for unhealthy ones.",
+    ..HEALTHY_ONLY
+};
 
 const CATALOG_INSTANCES: Operation = Operation::new(OperationId::ListAllInstances, instances)
     .params(&[
@@ -76,19 +99,42 @@ const CATALOG_INSTANCES: Operation = Operation::new(OperationId::ListAllInstance
     ])
     .faults(&[404, 503]);
 
-const CONSOLE_INSTANCES: Operation = Operation::new(OperationId::ListAllInstances, console_instances)
-    .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG])
-    .faults(&[404, 503]);
+const CONSOLE_INSTANCES: Operation =
+    Operation::new(OperationId::ListAllInstances, console_instances)
+        .params(&[
+            SERVICE,
+            NAMESPACE,
+            GROUP,
+            ONE_CLUSTER,
+            HEALTHY_ONLY,
+            PAGE,
+            PAGE_SIZE,
+            STRONG,
+        ])
+        .faults(&[404, 503]);
 
-/// Answers with a page of the services that match the name patterns, each with its counts or with its instances.
+/// Answers with a page of the services that match the name patterns, each with its counts or with
+/// its instances.
 fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let v1 = call.version == V1;
     // In the v1 API numbers below 1 mean 1.
-    let page = if v1 { call.required_page(1)? } else { call.page()? };
-    let filled = call.read_flag(if v1 { HIDE_EMPTY.name } else { HIDE_EMPTY_3.name })?;
+    let page = if v1 {
+        call.required_page(1)?
+    } else {
+        call.page()?
+    };
+    let filled = call.read_flag(if v1 {
+        HIDE_EMPTY.name
+    } else {
+        HIDE_EMPTY_3.name
+    })?;
     let search = NamePatterns {
         within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
-        wanted: if filled { |view| view.instances > 0 } else { |view| view.listed },
+        wanted: if filled {
+            |view| view.instances > 0
+        } else {
+            |view| view.listed
+        },
         group: call.params.text(GROUP_PATTERN.name).trim(),
         name: call.params.text(NAME_PATTERN.name).trim(),
     };
@@ -104,12 +150,20 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(if call.read_flag(WITH_INSTANCES.name)? {
         let read: Vec<ServiceWithInstances> = found.map(ServiceWithInstances::from).collect();
         let shown: Vec<_> = read.iter().map(|whole| whole.shown(v1)).collect();
-        if v1 { NacosAnswer::json(&shown) } else { NacosAnswer::json(&PagedList::new(page, count, shown)) }
-    } else {
-        let shown: Vec<CatalogEntry> =
-            found.map(|(service, view)| CatalogEntry::new(&service.key, view.summary())).collect();
         if v1 {
-            NacosAnswer::json(&CatalogPage { count, service_list: shown })
+            NacosAnswer::json(&shown)
+        } else {
+            NacosAnswer::json(&PagedList::new(page, count, shown))
+        }
+    } else {
+        let shown: Vec<CatalogEntry> = found
+            .map(|(service, view)| CatalogEntry::new(&service.key, view.summary()))
+            .collect();
+        if v1 {
+            NacosAnswer::json(&CatalogPage {
+                count,
+                service_list: shown,
+            })
         } else {
             NacosAnswer::json(&PagedList::new(page, count, shown))
         }
@@ -131,15 +185,23 @@ struct CatalogEntry {
     cluster_count: usize,
     ip_count: usize,
     healthy_instance_count: usize,
-    /// Whether protection is active, as a string. Without a threshold it is computed with threshold 0, as in Nacos.
+    /// Whether protection is active, as a string. Without a threshold it is computed with threshold
+    /// 0, as in Nacos.
     trigger_flag: String,
 }
 
 impl CatalogEntry {
-    /// The row of a service in the catalog: its counts, and whether its protection threshold is reached.
+    /// The row of a service in the catalog: its counts, and whether its protection threshold is
+    /// reached.
     fn new(service: &ServiceKey, summary: ServiceSummary) -> Self {
-        let ServiceSummary { clusters, instances, healthy, threshold } = summary;
-        let protects = instances > 0 && healthy as f64 / instances as f64 <= threshold.unwrap_or(0.0);
+        let ServiceSummary {
+            clusters,
+            instances,
+            healthy,
+            threshold,
+        } = summary;
+        let protects =
+            instances > 0 && healthy as f64 / instances as f64 <= threshold.unwrap_or(0.0);
         Self {
             name: service.name.to_string(),
             group_name: service.group.to_string(),
@@ -191,18 +253,30 @@ struct ClusterView<'a> {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum HostView<'a> {
-    Short { ip: &'a str, port: u16, weight: f64, enabled: bool, valid: bool, metadata: MetadataJson<'a> },
+    Short {
+        ip: &'a str,
+        port: u16,
+        weight: f64,
+        enabled: bool,
+        valid: bool,
+        metadata: MetadataJson<'a>,
+    },
     Full(wire::HostJson<'a>),
 }
 
 impl From<(Arc<Service>, ServiceView)> for ServiceWithInstances {
     fn from((service, view): (Arc<Service>, ServiceView)) -> Self {
-        Self { service: service.key.clone(), detail: view.detail(), instances: PublishedInstance::all(&view) }
+        Self {
+            service: service.key.clone(),
+            detail: view.detail(),
+            instances: PublishedInstance::all(&view),
+        }
     }
 }
 
 impl ServiceWithInstances {
-    /// The JSON form of the service, with its instances grouped by cluster, for the v1 or the v3 API.
+    /// The JSON form of the service, with its instances grouped by cluster, for the v1 or the v3
+    /// API.
     fn shown(&self, v1: bool) -> ServiceWithInstancesView<'_> {
         let empty = |settings: &ClusterMetadata| ClusterView {
             cluster_name: (),
@@ -216,11 +290,17 @@ impl ServiceWithInstances {
         let mut clusters = BTreeMap::new();
         for it in &self.instances {
             let instance = &it.instance;
-            let cluster = clusters.entry(&*instance.cluster).or_insert_with(|| match settings(&instance.cluster) {
-                Some(settings) => empty(settings),
-                None => empty(&ClusterMetadata::default()),
+            let cluster = clusters.entry(&*instance.cluster).or_insert_with(|| {
+                match settings(&instance.cluster) {
+                    Some(settings) => empty(settings),
+                    None => empty(&ClusterMetadata::default()),
+                }
             });
-            cluster.hosts.push(if v1 { HostView::short(instance) } else { HostView::Full(it.host(&self.service)) });
+            cluster.hosts.push(if v1 {
+                HostView::short(instance)
+            } else {
+                HostView::Full(it.host(&self.service))
+            });
         }
         ServiceWithInstancesView {
             namespace: v1.then_some(()),
@@ -239,7 +319,15 @@ impl ServiceWithInstances {
 impl<'a> HostView<'a> {
     /// The reduced JSON form of an instance in the v1 catalog.
     fn short(instance: &'a Instance) -> Self {
-        let Instance { ip, port, weight, enabled, healthy, metadata, .. } = instance;
+        let Instance {
+            ip,
+            port,
+            weight,
+            enabled,
+            healthy,
+            metadata,
+            ..
+        } = instance;
         Self::Short {
             ip,
             port: *port,
@@ -257,7 +345,9 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return Err(NacosError::absent("service @@ is not found!"));
     }
     let service = call.service()?;
-    let detail = call.detail(&service)?.ok_or_else(|| NacosError::absent_service(&service))?;
+    let detail = call
+        .detail(&service)?
+        .ok_or_else(|| NacosError::absent_service(&service))?;
     let cluster = |(name, settings): (&compact_str::CompactString, &ClusterMetadata)| {
         json!({
             "serviceName": service.grouped().to_string(),
@@ -281,8 +371,8 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })))
 }
 
-/// Answers with a page of a service's instances: those of one cluster in v1, and filtered by health and `enabled` in
-/// v2.
+/// Answers with a page of a service's instances: those of one cluster in v1, and filtered by health
+/// and `enabled` in v2.
 fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     call.required_single("serviceName", "String")?;
     if call.version == V1 {
@@ -307,7 +397,10 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if chosen.is_empty() {
         return Ok(NacosAnswer::json(&json!({"count": count})));
     }
-    Ok(NacosAnswer::json(&CatalogInstancesV2 { instances: hosts(&service, &chosen), count }))
+    Ok(NacosAnswer::json(&CatalogInstancesV2 {
+        instances: hosts(&service, &chosen),
+        count,
+    }))
 }
 
 /// The response in the v2 API.
@@ -318,7 +411,10 @@ struct CatalogInstancesV2<'a> {
 }
 
 /// The JSON forms of instances, as operators see them.
-fn hosts<'a>(service: &'a ServiceKey, instances: &'a [PublishedInstance]) -> Vec<wire::HostJson<'a>> {
+fn hosts<'a>(
+    service: &'a ServiceKey,
+    instances: &'a [PublishedInstance],
+) -> Vec<wire::HostJson<'a>> {
     instances.iter().map(|it| it.host(service)).collect()
 }
 
@@ -335,7 +431,10 @@ fn instances_of_cluster(call: &NacosCall<'_>, page: PageRange) -> Result<NextSte
     if page.number == 0 {
         chosen.clear();
     }
-    Ok(NacosAnswer::json(&List { list: hosts(&service, &page.of(chosen)), count }))
+    Ok(NacosAnswer::json(&List {
+        list: hosts(&service, &page.of(chosen)),
+        count,
+    }))
 }
 
 /// Answers with a page of a service's instances, including disabled ones, for the v3 console API.
@@ -347,5 +446,8 @@ fn console_instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let items = hosts(&service, &chosen);
     // Nacos computes the number of pages correctly only in this list.
     let pages_available = count.div_ceil(page.size);
-    Ok(NacosAnswer::json(&PagedList { pages_available, ..PagedList::new(page, count, items) }))
+    Ok(NacosAnswer::json(&PagedList {
+        pages_available,
+        ..PagedList::new(page, count, items)
+    }))
 }

@@ -20,29 +20,60 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v2/ns/client/subscribe/list", V2, &SUBSCRIBED),
     Route::nacos(Get, "/v3/admin/ns/client/subscribe/list", V3, &SUBSCRIBED),
     Route::nacos(Get, "/v2/ns/client/service/publisher/list", V2, &PUBLISHERS),
-    Route::nacos(Get, "/v3/admin/ns/client/service/publisher/list", V3, &PUBLISHERS),
-    Route::nacos(Get, "/v2/ns/client/service/subscriber/list", V2, &SUBSCRIBERS),
-    Route::nacos(Get, "/v3/admin/ns/client/service/subscriber/list", V3, &SUBSCRIBERS),
+    Route::nacos(
+        Get,
+        "/v3/admin/ns/client/service/publisher/list",
+        V3,
+        &PUBLISHERS,
+    ),
+    Route::nacos(
+        Get,
+        "/v2/ns/client/service/subscriber/list",
+        V2,
+        &SUBSCRIBERS,
+    ),
+    Route::nacos(
+        Get,
+        "/v3/admin/ns/client/service/subscriber/list",
+        V3,
+        &SUBSCRIBERS,
+    ),
     Route::nacos(Get, "/v1/ns/operator/distro/client", V1, &RESPONSIBLE),
     Route::nacos(Get, "/v1/ns/ops/distro/client", V1, &RESPONSIBLE),
     Route::nacos(Get, "/v2/ns/client/distro", V2, &RESPONSIBLE),
     Route::nacos(Get, "/v3/admin/ns/client/distro", V3, &RESPONSIBLE),
 ];
 
-const CLIENT_ID: Param =
-    Param::text("clientId", "10.0.0.1:8080#true", "Id of the client, as in the list of clients.").required();
-const ANY_IP: Param = Param { required: false, about: "Only this IP address.", ..IP };
-const ANY_PORT: Param = Param { required: false, about: "Only this port.", ..PORT };
+const CLIENT_ID: Param = Param::text(
+    "clientId",
+    "10.0.0.1:8080#true",
+    "Id of the client, as in the list of clients.",
+)
+.required();
+const ANY_IP: Param = Param {
+    required: false,
+    about: "Only this IP address.",
+    ..IP
+};
+const ANY_PORT: Param = Param {
+    required: false,
+    about: "Only this port.",
+    ..PORT
+};
 
 const CLIENTS: Operation = Operation::new(OperationId::ListClients, clients);
 
-const CLIENT: Operation = Operation::new(OperationId::GetClient, client).params(&[CLIENT_ID]).faults(&[404]);
+const CLIENT: Operation = Operation::new(OperationId::GetClient, client)
+    .params(&[CLIENT_ID])
+    .faults(&[404]);
 
-const PUBLISHED: Operation =
-    Operation::new(OperationId::ListPublishedByClient, published).params(&[CLIENT_ID]).faults(&[404]);
+const PUBLISHED: Operation = Operation::new(OperationId::ListPublishedByClient, published)
+    .params(&[CLIENT_ID])
+    .faults(&[404]);
 
-const SUBSCRIBED: Operation =
-    Operation::new(OperationId::ListSubscribedByClient, subscribed).params(&[CLIENT_ID]).faults(&[404]);
+const SUBSCRIBED: Operation = Operation::new(OperationId::ListSubscribedByClient, subscribed)
+    .params(&[CLIENT_ID])
+    .faults(&[404]);
 
 const PUBLISHERS: Operation = Operation::new(OperationId::ListPublishers, publishers).params(&[
     SERVICE,
@@ -56,27 +87,39 @@ const PUBLISHERS: Operation = Operation::new(OperationId::ListPublishers, publis
 const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribingClients, subscribers)
     .params(&[SERVICE, NAMESPACE, GROUP, ANY_IP, ANY_PORT]);
 
-const RESPONSIBLE: Operation = Operation::new(OperationId::GetResponsibleNode, responsible).params(&[IP, PORT]);
+const RESPONSIBLE: Operation =
+    Operation::new(OperationId::GetResponsibleNode, responsible).params(&[IP, PORT]);
 
 /// Answers with the ids of all clients that this node knows.
 fn clients(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let all = call.api.reader(&call.authorize(AllServices(None))?).complete()?.clients();
+    let all = call
+        .api
+        .reader(&call.authorize(AllServices(None))?)
+        .complete()?
+        .clients();
     let ids: Vec<String> = all.map(|client| client.id.to_string()).collect();
     Ok(NacosAnswer::json(&ids))
 }
 
-/// Looks up the client in `clientId`: its id, its details, and when it last changed. Fails if it is unknown, or if the
-/// sender lacks the permission for all namespaces.
+/// Looks up the client in `clientId`: its id, its details, and when it last changed. Fails if it is
+/// unknown, or if the sender lacks the permission for all namespaces.
 fn requested_client(call: &NacosCall<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
     let id = ClientId::from(call.single(CLIENT_ID.name, "String")?);
     let now = call.api.connections.runtime().clock().now();
-    match call.api.reader(&call.authorize(AllServices(None))?).client(now, &id)? {
+    match call
+        .api
+        .reader(&call.authorize(AllServices(None))?)
+        .client(now, &id)?
+    {
         Some((detail, updated)) => Ok((id, detail, updated)),
-        None => Err(NacosError::not_found(format!("clientId [ {id} ] not exist"))),
+        None => Err(NacosError::not_found(format!(
+            "clientId [ {id} ] not exist"
+        ))),
     }
 }
 
-/// Answers with the details of the client in `clientId`: its kind, its address and, for a connection, its SDK.
+/// Answers with the details of the client in `clientId`: its kind, its address and, for a
+/// connection, its SDK.
 fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (id, detail, updated) = requested_client(call)?;
     let (ip, port) = id.host_port();
@@ -104,9 +147,14 @@ fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&shown))
 }
 
-/// The JSON entry for one service of a client, with the instance that it has registered there (`publisher`) or its
-/// subscription (`subscriber`). Before v3, the one that is null is left out.
-fn service_of(call: &NacosCall<'_>, service: &ServiceKey, publisher: Value, subscriber: Value) -> Value {
+/// The JSON entry for one service of a client, with the instance that it has registered there
+/// (`publisher`) or its subscription (`subscriber`). Before v3, the one that is null is left out.
+fn service_of(
+    call: &NacosCall<'_>,
+    service: &ServiceKey,
+    publisher: Value,
+    subscriber: Value,
+) -> Value {
     if call.version == V3 {
         return json!({
             "namespaceId": service.namespace,
@@ -117,7 +165,10 @@ fn service_of(call: &NacosCall<'_>, service: &ServiceKey, publisher: Value, subs
         });
     }
     let mut shown = json!({"namespace": service.namespace, "group": service.group, "serviceName": service.name});
-    for (name, value) in [("registeredInstance", publisher), ("subscriberInfo", subscriber)] {
+    for (name, value) in [
+        ("registeredInstance", publisher),
+        ("subscriberInfo", subscriber),
+    ] {
         if !value.is_null() {
             shown[name] = value;
         }
@@ -129,17 +180,18 @@ fn service_of(call: &NacosCall<'_>, service: &ServiceKey, publisher: Value, subs
 fn published(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (_, detail, _) = requested_client(call)?;
     let instances = detail.publishes.iter().flat_map(|(service, content)| {
-        content
-            .instances()
-            .iter()
-            .map(move |instance| service_of(call, service, address_json(call, instance), Value::Null))
+        content.instances().iter().map(move |instance| {
+            service_of(call, service, address_json(call, instance), Value::Null)
+        })
     });
     Ok(NacosAnswer::json(&instances.collect::<Vec<_>>()))
 }
 
 /// The IP, port and cluster of an instance, as JSON of the request's API version.
 fn address_json(call: &NacosCall<'_>, instance: &Instance) -> Value {
-    let Instance { ip, port, cluster, .. } = instance;
+    let Instance {
+        ip, port, cluster, ..
+    } = instance;
     if call.version == V3 {
         return json!({"clientId": null, "ip": ip, "port": port, "clusterName": cluster});
     }
@@ -155,17 +207,23 @@ fn subscribed(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         V3 => json!({"clientId": null, "appName": of.app, "agent": of.agent, "address": address}),
         _ => json!({"app": of.app, "agent": of.agent, "addr": address}),
     };
-    let services =
-        subscribes.iter().map(|(service, attributes)| service_of(call, service, Value::Null, subscriber(attributes)));
+    let services = subscribes.iter().map(|(service, attributes)| {
+        service_of(call, service, Value::Null, subscriber(attributes))
+    });
     Ok(NacosAnswer::json(&services.collect::<Vec<_>>()))
 }
 
-/// Answers with the clients that have registered instances of a service, optionally filtered by IP and port.
+/// Answers with the clients that have registered instances of a service, optionally filtered by IP
+/// and port.
 fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.any_address()?;
     // The v3 API returns both kinds of instances.
-    let ephemeral = if call.version == V2 { Some(call.flag("ephemeral", true)?) } else { None };
+    let ephemeral = if call.version == V2 {
+        Some(call.flag("ephemeral", true)?)
+    } else {
+        None
+    };
     let mut all = call.publishers(&service)?.unwrap_or_default();
     all.retain(|it| {
         ip.is_none_or(|ip| it.instance.ip == ip)
@@ -180,12 +238,16 @@ fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
 }
 
-/// Answers with this node's clients that subscribe to a service, optionally filtered by IP and port.
+/// Answers with this node's clients that subscribe to a service, optionally filtered by IP and
+/// port.
 fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (wanted_ip, wanted_port) = call.any_address()?;
     let found = call.api.service(&call.authorize(&service)?)?;
-    let all = found.as_ref().map(|(_, view)| view.subscriptions()).unwrap_or_default();
+    let all = found
+        .as_ref()
+        .map(|(_, view)| view.subscriptions())
+        .unwrap_or_default();
     let shown = all.iter().filter_map(|subscription| {
         let client = &subscription.client.id;
         let (ip, port) = client.host_port();

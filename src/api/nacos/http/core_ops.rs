@@ -20,12 +20,16 @@ pub(super) const ROUTES: &[Route] = &[
 
 const RAFT: Operation = Operation::new(OperationId::CommandRaft, raft)
     .params(&[
-        Param::text("groupId", "naming_persistent_service_v2", "Ignored: there is only one Raft group."),
+        Param::text(
+            "groupId",
+            "naming_persistent_service_v2",
+            "Ignored: there is only one Raft group.",
+        ),
         Param::text(
             "command",
             "doSnapshot",
-            "`doSnapshot` writes a snapshot on this node, `transferLeader` makes the node in `value` the leader, and \
-                         `removePeer` removes the node in `value`.",
+            "`doSnapshot` writes a snapshot on this node, `transferLeader` makes the node in \
+             `value` the leader, and `removePeer` removes the node in `value`.",
         ),
         Param::text(
             "value",
@@ -39,7 +43,12 @@ const IDS: Operation = Operation::new(OperationId::ListIdGenerators, ids);
 
 const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
     Param::text("logName", "core", "`core`, or `roster` for all loggers.").required(),
-    Param::text("logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.").required(),
+    Param::text(
+        "logLevel",
+        "INFO",
+        "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.",
+    )
+    .required(),
 ]);
 
 /// The names of the Raft groups of Nacos. Here they all mean the same group.
@@ -52,7 +61,8 @@ pub(super) const GROUPS: [&str; 4] = [
 /// Raft commands of Nacos that are not supported.
 const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 
-/// Runs a Raft command of Nacos: `doSnapshot`, `transferLeader` or `removePeer`. Other commands are refused.
+/// Runs a Raft command of Nacos: `doSnapshot`, `transferLeader` or `removePeer`. Other commands are
+/// refused.
 fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name);
@@ -79,8 +89,9 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
     let member = || -> Result<String, NacosError> {
         let given = text("value").unwrap_or_default().trim().parse::<HostPort>();
-        let given =
-            given.map_err(|why| NacosError::validation(format!("value is to be the main address of a node: {why}")))?;
+        let given = given.map_err(|why| {
+            NacosError::validation(format!("value is to be the main address of a node: {why}"))
+        })?;
         Ok(given.to_string())
     };
     // A snapshot changes no member.
@@ -90,7 +101,9 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             if text("value").is_some_and(|value| !value.trim().is_empty()) {
                 let asked = member()?;
                 if asked != this {
-                    return refused(format!("{this} makes no snapshot on {asked}; send the command to {asked} itself"));
+                    return refused(format!(
+                        "{this} makes no snapshot on {asked}; send the command to {asked} itself"
+                    ));
                 }
             }
             None
@@ -98,7 +111,10 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         "transferLeader" => Some(MemberChange::Transfer(Some(member()?))),
         "removePeer" => Some(MemberChange::Remove(member()?)),
         disabled if DISABLED.contains(&disabled) => {
-            let text = format!("{disabled} is not supported; use `roster cluster join` and `roster cluster remove`");
+            let text = format!(
+                "{disabled} is not supported; use `roster cluster join` and `roster cluster \
+                 remove`"
+            );
             return Err(NacosError::disabled(&text));
         }
         unknown => return refused(format!("Not support command : {unknown}")),
@@ -110,7 +126,11 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             None => consensus.snapshot().await?,
             Some(change) => consensus.change_members(change).await.map(drop)?,
         }
-        Ok(if version == V3 { NacosAnswer::of(&Value::Null) } else { NacosAnswer::bare(&rest(&Value::Null)) })
+        Ok(if version == V3 {
+            NacosAnswer::of(&Value::Null)
+        } else {
+            NacosAnswer::bare(&rest(&Value::Null))
+        })
     }))
 }
 
@@ -123,8 +143,8 @@ fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Sets the level of a logger on this node, from a JSON body or from parameters. An unknown logger or level changes
-/// nothing, but the request still succeeds.
+/// Sets the level of a logger on this node, from a JSON body or from parameters. An unknown logger
+/// or level changes nothing, but the request still succeeds.
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name).filter(|text| !text.is_empty());

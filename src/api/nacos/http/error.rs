@@ -9,7 +9,8 @@ use roster_auth::AuthError;
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
 use roster_model::{
-    ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError, ServiceKey,
+    ConfigError, DEFAULT_NAMESPACE, IdGeneratorError, InstanceError, ParamError, RegistryError,
+    ServiceKey,
 };
 use roster_ops::OpsError;
 use serde_json::json;
@@ -29,7 +30,8 @@ pub(super) enum NacosError {
         /// Java type of the parameter, which is part of the error text.
         kind: &'static str,
     },
-    /// The same for operations that read their parameters one by one. Nacos uses another text for them.
+    /// The same for operations that read their parameters one by one. Nacos uses another text for
+    /// them.
     MissingSingle {
         /// Name of the parameter.
         name: &'static str,
@@ -60,12 +62,19 @@ pub(super) enum NacosError {
 impl NacosError {
     /// The error with status 400 for a parameter that cannot be read or has an invalid value.
     pub(super) fn validation(text: impl std::fmt::Display) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 20_002, "parameter validate error", text.to_string())
+        Self::Refused(
+            StatusCode::BAD_REQUEST,
+            20_002,
+            "parameter validate error",
+            text.to_string(),
+        )
     }
 
     /// Parses a number. The error has the text of Java's `NumberFormatException`, as in Nacos.
     pub(super) fn parsed<T: std::str::FromStr>(given: &str) -> Result<T, Self> {
-        given.parse().map_err(|_| Self::validation(format!("For input string: \"{given}\"")))
+        given
+            .parse()
+            .map_err(|_| Self::validation(format!("For input string: \"{given}\"")))
     }
 
     /// The error with status 400 for an instance whose weight is not from 0 to 10,000.
@@ -74,30 +83,41 @@ impl NacosError {
         Self::Refused(StatusCode::BAD_REQUEST, 21_001, "weight error", text.into())
     }
 
-    /// The error with status 400 for a wrong request for which Nacos has no special code. It gets the general code
-    /// 30000.
+    /// The error with status 400 for a wrong request for which Nacos has no special code. It gets
+    /// the general code 30000.
     pub(super) fn bad_request(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 30_000, "server error", text.into())
     }
 
     /// The error with status 500, for failures that Nacos reports as internal errors.
     pub(super) fn server_error(text: String) -> Self {
-        Self::Refused(StatusCode::INTERNAL_SERVER_ERROR, 30_000, "server error", text)
+        Self::Refused(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            30_000,
+            "server error",
+            text,
+        )
     }
 
-    /// The error with status 503 while the node is loading or catching up, with the text of a Nacos server that is
-    /// starting.
+    /// The error with status 503 while the node is loading or catching up, with the text of a Nacos
+    /// server that is starting.
     pub(super) fn starting() -> Self {
         Self::unavailable(STARTING.into())
     }
 
-    /// The error with status 503 for an operation that is not possible at the moment. The caller may try again.
+    /// The error with status 503 for an operation that is not possible at the moment. The caller
+    /// may try again.
     pub(super) fn unavailable(text: String) -> Self {
-        Self::Refused(StatusCode::SERVICE_UNAVAILABLE, 30_000, "server error", text)
+        Self::Refused(
+            StatusCode::SERVICE_UNAVAILABLE,
+            30_000,
+            "server error",
+            text,
+        )
     }
 
-    /// The error with status 400 and the Nacos code "instance error": an instance is invalid, or its service does not
-    /// exist.
+    /// The error with status 400 and the Nacos code "instance error": an instance is invalid, or
+    /// its service does not exist.
     pub(super) fn instance(text: String) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 21_004, "instance error", text)
     }
@@ -117,26 +137,37 @@ impl NacosError {
         Self::Refused(StatusCode::NOT_FOUND, 21_008, "service not exist", text)
     }
 
-    /// The error with status 400 for metadata that is neither a flat JSON object nor a list of pairs. Nacos itself
-    /// answers this with status 500.
+    /// The error with status 400 for metadata that is neither a flat JSON object nor a list of
+    /// pairs. Nacos itself answers this with status 500.
     pub(super) fn metadata(given: &str) -> Self {
         let text = format!("metadata format incorrect:{given}");
-        Self::Refused(StatusCode::BAD_REQUEST, 21_002, "instance metadata error", text)
+        Self::Refused(
+            StatusCode::BAD_REQUEST,
+            21_002,
+            "instance metadata error",
+            text,
+        )
     }
 
-    /// The error with status 404 and the Nacos code "resource not found", for a missing instance, client, config or
-    /// history entry.
+    /// The error with status 404 and the Nacos code "resource not found", for a missing instance,
+    /// client, config or history entry.
     pub(super) fn not_found(text: impl Into<String>) -> Self {
-        Self::Refused(StatusCode::NOT_FOUND, 20_004, "resource not found", text.into())
+        Self::Refused(
+            StatusCode::NOT_FOUND,
+            20_004,
+            "resource not found",
+            text.into(),
+        )
     }
 
-    /// The error with status 404 and the general code 30000, for a missing service or cluster in operations for
-    /// operators.
+    /// The error with status 404 and the general code 30000, for a missing service or cluster in
+    /// operations for operators.
     pub(super) fn absent(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::NOT_FOUND, 30_000, "server error", text.into())
     }
 
-    /// The error with status 404 and the general code 30000, for a missing service in operations for operators.
+    /// The error with status 404 and the general code 30000, for a missing service in operations
+    /// for operators.
     pub(super) fn absent_service(service: &ServiceKey) -> Self {
         Self::absent(format!("service {} is not found!", service.grouped()))
     }
@@ -147,63 +178,107 @@ impl NacosError {
         Self::Refused(StatusCode::NOT_FOUND, 22_001, "namespace not exist", text)
     }
 
-    /// The error with status 400 when the list of nodes is filtered by a state that Nacos does not have.
+    /// The error with status 400 when the list of nodes is filtered by a state that Nacos does not
+    /// have.
     pub(super) fn illegal_state(given: &str) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 23_000, "illegal state", format!("Illegal state: {given}"))
+        Self::Refused(
+            StatusCode::BAD_REQUEST,
+            23_000,
+            "illegal state",
+            format!("Illegal state: {given}"),
+        )
     }
 
-    /// The error with status 400 and the Nacos code "parameter missing", with a text of the caller's choice.
+    /// The error with status 400 and the Nacos code "parameter missing", with a text of the
+    /// caller's choice.
     pub(super) fn parameter_missing(text: impl Into<String>) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 10_000, "parameter missing", text.into())
+        Self::Refused(
+            StatusCode::BAD_REQUEST,
+            10_000,
+            "parameter missing",
+            text.into(),
+        )
     }
 
-    /// The error with status 400 for the missing parameter `name`, with the text that Nacos uses in operations on
-    /// namespaces and nodes.
+    /// The error with status 400 for the missing parameter `name`, with the text that Nacos uses in
+    /// operations on namespaces and nodes.
     pub(super) fn lacking(name: &str) -> Self {
         Self::parameter_missing(format!("required parameter '{name}' is missing"))
     }
 
     /// The error with status 400 for a feature of Nacos that Roster does not support.
     pub(super) fn disabled(text: &str) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 40_001, "API function disabled.", text.into())
+        Self::Refused(
+            StatusCode::BAD_REQUEST,
+            40_001,
+            "API function disabled.",
+            text.into(),
+        )
     }
 
-    /// Converts the error to the HTTP response of this API version: mostly plain text in v1, and JSON with the Nacos
-    /// code in v2 and v3. A few errors get status 200, as in Nacos.
+    /// Converts the error to the HTTP response of this API version: mostly plain text in v1, and
+    /// JSON with the Nacos code in v2 and v3. A few errors get status 200, as in Nacos.
     pub(super) fn render(self, version: ApiVersion) -> Response {
         let v1 = version == ApiVersion::V1;
         match self {
-            // Nacos checks these parameters before its handlers run, and answers with plain text in all versions.
-            NacosError::Illegal(illegal) => (StatusCode::BAD_REQUEST, format!("{illegal}\r\n")).into_response(),
-            NacosError::Missing { name, .. } if v1 => {
-                text(StatusCode::BAD_REQUEST, format!("Param '{name}' is required."))
+            // Nacos checks these parameters before its handlers run, and answers with plain text in
+            // all versions.
+            NacosError::Illegal(illegal) => {
+                (StatusCode::BAD_REQUEST, format!("{illegal}\r\n")).into_response()
             }
-            NacosError::Missing { name, kind } => missing(&format!("parameter '{name}' type {kind} is not present")),
-            NacosError::MissingSingle { name, .. } if v1 => {
-                text(StatusCode::BAD_REQUEST, format!("Parameter '{name}' is missing"))
+            NacosError::Missing { name, .. } if v1 => text(
+                StatusCode::BAD_REQUEST,
+                format!("Param '{name}' is required."),
+            ),
+            NacosError::Missing { name, kind } => {
+                missing(&format!("parameter '{name}' type {kind} is not present"))
             }
-            NacosError::MissingSingle { name, kind } => {
-                missing(&format!("request parameter '{name}' for method parameter type {kind} is not present"))
-            }
-            NacosError::EmptySingle { name, kind } => missing(&format!(
-                "request parameter '{name}' for method parameter type {kind} is present but converted to null"
+            NacosError::MissingSingle { name, .. } if v1 => text(
+                StatusCode::BAD_REQUEST,
+                format!("Parameter '{name}' is missing"),
+            ),
+            NacosError::MissingSingle { name, kind } => missing(&format!(
+                "request parameter '{name}' for method parameter type {kind} is not present"
             )),
-            NacosError::Forbidden(why) => {
-                Self::Refused(StatusCode::FORBIDDEN, 10_403, "access denied", why.to_string()).render(version)
-            }
+            NacosError::EmptySingle { name, kind } => missing(&format!(
+                "request parameter '{name}' for method parameter type {kind} is present but \
+                 converted to null"
+            )),
+            NacosError::Forbidden(why) => Self::Refused(
+                StatusCode::FORBIDDEN,
+                10_403,
+                "access denied",
+                why.to_string(),
+            )
+            .render(version),
             NacosError::Refused(status, _, _, why) if v1 => text(status, why),
-            NacosError::Refused(status, code, message, why) => enveloped(status, code, message, Some(&why)),
-            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => json_response(&false),
+            NacosError::Refused(status, code, message, why) => {
+                enveloped(status, code, message, Some(&why))
+            }
+            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => {
+                json_response(&false)
+            }
             NacosError::IllegalNamespace(why) => illegal_namespace(&why),
             NacosError::NamespaceExists(id) if version == ApiVersion::V2 => {
                 illegal_namespace(&format!("the namespaceId is existed, namespaceId: {id}"))
             }
             NacosError::NamespaceExists(id) => {
-                let default = if id == DEFAULT_NAMESPACE { "is default namespace id and " } else { "" };
+                let default = if id == DEFAULT_NAMESPACE {
+                    "is default namespace id and "
+                } else {
+                    ""
+                };
                 let why = format!("namespaceId [{id}] {default}already exist.");
-                enveloped(StatusCode::BAD_REQUEST, 22_002, "namespace already exist", Some(&why))
+                enveloped(
+                    StatusCode::BAD_REQUEST,
+                    22_002,
+                    "namespace already exist",
+                    Some(&why),
+                )
             }
-            NacosError::UnknownInstance => enveloped(StatusCode::OK, 21_003, "instance not found", None),
+            NacosError::UnknownInstance => {
+                enveloped(StatusCode::OK, 21_003, "instance not found", None)
+            }
         }
     }
 }
@@ -230,7 +305,12 @@ impl From<GroupError> for NacosError {
     fn from(failure: GroupError) -> Self {
         match failure {
             GroupError::Rejected(rejection) => rejection.into(),
-            _ => Self::Refused(failure.status(), 30_000, "server error", failure.to_string()),
+            _ => Self::Refused(
+                failure.status(),
+                30_000,
+                "server error",
+                failure.to_string(),
+            ),
         }
     }
 }
@@ -250,10 +330,14 @@ impl From<NodeError> for NacosError {
         let refused = match &rejection {
             NodeError::Registry(refused) => refused,
             NodeError::Recovering => return Self::starting(),
-            NodeError::Unavailable(_) | NodeError::Late => return Self::unavailable(rejection.to_string()),
+            NodeError::Unavailable(_) | NodeError::Late => {
+                return Self::unavailable(rejection.to_string());
+            }
             NodeError::TooLong(_) => return Self::bad_request(rejection.to_string()),
         };
-        let bad = |code, message| Self::Refused(StatusCode::BAD_REQUEST, code, message, refused.to_string());
+        let bad = |code, message| {
+            Self::Refused(StatusCode::BAD_REQUEST, code, message, refused.to_string())
+        };
         match refused {
             RegistryError::NamespaceExists(id) => Self::NamespaceExists(id.clone()),
             RegistryError::TooManyNamespaces(_) => Self::bad_request(refused.to_string()),
@@ -268,7 +352,9 @@ impl From<NodeError> for NacosError {
             | RegistryError::NeedsUpgrade(..)
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
-            RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => Self::server_error(rejection.to_string()),
+            RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => {
+                Self::server_error(rejection.to_string())
+            }
             RegistryError::Config(ConfigError::Changed(..)) => Self::Refused(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 20_005,
@@ -287,23 +373,48 @@ impl From<NodeError> for NacosError {
     }
 }
 
-/// The response of the v2 and v3 APIs, with status 400, for a namespace that is invalid for the reason `why`.
+/// The response of the v2 and v3 APIs, with status 400, for a namespace that is invalid for the
+/// reason `why`.
 fn illegal_namespace(why: &str) -> Response {
-    enveloped(StatusCode::BAD_REQUEST, 22_000, "illegal namespace", Some(why))
+    enveloped(
+        StatusCode::BAD_REQUEST,
+        22_000,
+        "illegal namespace",
+        Some(why),
+    )
 }
 
 /// The response of the v2 and v3 APIs for a missing parameter.
 fn missing(what: &str) -> Response {
     let data = format!("Required {what}");
-    enveloped(StatusCode::BAD_REQUEST, 10_000, "parameter missing", Some(&data))
+    enveloped(
+        StatusCode::BAD_REQUEST,
+        10_000,
+        "parameter missing",
+        Some(&data),
+    )
 }
 
 /// An error response in plain text, as the v1 API sends it.
 fn text(status: StatusCode, body: String) -> Response {
-    (status, [(axum::http::header::CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
+    (
+        status,
+        [(axum::http::header::CONTENT_TYPE, "text/plain;charset=UTF-8")],
+        body,
+    )
+        .into_response()
 }
 
 /// An error response in the JSON wrapper of the v2 and v3 APIs.
-pub(crate) fn enveloped(status: StatusCode, code: u32, message: &str, data: Option<&str>) -> Response {
-    (status, json_response(&json!({"code": code, "message": message, "data": data}))).into_response()
+pub(crate) fn enveloped(
+    status: StatusCode,
+    code: u32,
+    message: &str,
+    data: Option<&str>,
+) -> Response {
+    (
+        status,
+        json_response(&json!({"code": code, "message": message, "data": data})),
+    )
+        .into_response()
 }

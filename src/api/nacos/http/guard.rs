@@ -1,5 +1,6 @@
-//! Refuses requests before they reach their handler. This happens while the node is loading. In the v1 API
-//! it also happens when a switch limits the path or sets the server to down, and for unknown methods.
+//! Refuses requests before they reach their handler. This happens while the node is loading. In the
+//! v1 API it also happens when a switch limits the path or sets the server to down, and for unknown
+//! methods.
 
 use axum::{
     extract::Request,
@@ -24,9 +25,9 @@ const GUARDED: [(&str, ApiVersion); 5] = [
     (prometheus::ROOT, ApiVersion::V1),
 ];
 
-/// The response that refuses a Nacos request because the node is loading or, in the v1 naming API, because of a switch
-/// or the method HEAD. Counts the refusal in the metrics. `None` if the request may pass. This is no layer of the
-/// router, because a layer would cost each request more.
+/// The response that refuses a Nacos request because the node is loading or, in the v1 naming API,
+/// because of a switch or the method HEAD. Counts the refusal in the metrics. `None` if the request
+/// may pass. This is no layer of the router, because a layer would cost each request more.
 pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
     let phase = api.cluster().phase;
     let (version, refusal) = if http::is_v1(api, request.uri()) {
@@ -37,33 +38,46 @@ pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
         refused_while(phase, api.settings.context.strip(path).unwrap_or(path))?
     };
     let counter = api.metrics.http("refused", version.name(), UNKNOWN);
-    counter.begin(request.method().as_str()).answered(refusal.status().as_u16());
+    counter
+        .begin(request.method().as_str())
+        .answered(refusal.status().as_u16());
     Some(refusal)
 }
 
-/// The server status for Nacos clients: `Starting` while the node is loading, and otherwise what the switches say.
+/// The server status for Nacos clients: `Starting` while the node is loading, and otherwise what
+/// the switches say.
 pub(super) fn status(switches: &Switches, phase: Phase) -> ServerStatus {
-    if phase == Phase::Loading { ServerStatus::Starting } else { switches.server_status() }
+    if phase == Phase::Loading {
+        ServerStatus::Starting
+    } else {
+        switches.server_status()
+    }
 }
 
-/// While the node is loading, the 503 response and its API version for a path of the v2 or v3 naming API or of
-/// Prometheus discovery. `None` in other phases, for other paths, and for the metrics of operators.
+/// While the node is loading, the 503 response and its API version for a path of the v2 or v3
+/// naming API or of Prometheus discovery. `None` in other phases, for other paths, and for the
+/// metrics of operators.
 fn refused_while(phase: Phase, path: &str) -> Option<(ApiVersion, Response)> {
     if phase != Phase::Loading {
         return None;
     }
-    let (_, version) = GUARDED.into_iter().find(|(beginning, _)| path.starts_with(beginning))?;
+    let (_, version) = GUARDED
+        .into_iter()
+        .find(|(beginning, _)| path.starts_with(beginning))?;
     (!is_status_path(path)).then(|| (version, NacosError::starting().render(version)))
 }
 
-/// Whether the path ends with `/operator/metrics` or `/ops/metrics`. These report the server status, so they are served
-/// while the node is loading.
+/// Whether the path ends with `/operator/metrics` or `/ops/metrics`. These report the server
+/// status, so they are served while the node is loading.
 fn is_status_path(path: &str) -> bool {
-    ["/operator/metrics", "/ops/metrics"].iter().any(|end| path.trim_end_matches('/').ends_with(end))
+    ["/operator/metrics", "/ops/metrics"]
+        .iter()
+        .any(|end| path.trim_end_matches('/').ends_with(end))
 }
 
-/// The refusal of a v1 naming request: a switch limits its URL, the server status excludes it, or its method is HEAD.
-/// `None` if the request may pass. The server status does not exclude other Nacos servers.
+/// The refusal of a v1 naming request: a switch limits its URL, the server status excludes it, or
+/// its method is HEAD. `None` if the request may pass. The server status does not exclude other
+/// Nacos servers.
 fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Response> {
     if let Some(status) = limited(switches, request.uri()) {
         return Some(status.into_response());
@@ -72,7 +86,8 @@ fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Re
     let reads = request.method() == Method::GET;
     // Other servers are always served. Otherwise a Nacos cluster could never start.
     let is_server = || caller::agent(request.headers()).starts_with("Nacos-Server");
-    let answers = status.serves(reads) || (phase == Phase::Loading && is_status_path(request.uri().path()));
+    let answers =
+        status.serves(reads) || (phase == Phase::Loading && is_status_path(request.uri().path()));
     if !answers && !is_server() {
         let text = format!("server is {}now, please try again later!", status.name());
         return Some((StatusCode::SERVICE_UNAVAILABLE, text).into_response());
@@ -81,11 +96,13 @@ fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Re
     (request.method() == Method::HEAD).then(|| http::no_such_api(request.method(), request.uri()))
 }
 
-/// The HTTP status with which to refuse this request, if an operator has blocked a prefix of its path and query with a
-/// switch. `None` if it is not blocked.
+/// The HTTP status with which to refuse this request, if an operator has blocked a prefix of its
+/// path and query with a switch. `None` if it is not blocked.
 fn limited(switches: &Switches, uri: &Uri) -> Option<StatusCode> {
     let asked = uri.path_and_query().map_or("", |asked| asked.as_str());
-    let (_, status) = switches.limited_urls().find(|(beginning, _)| asked.starts_with(beginning))?;
+    let (_, status) = switches
+        .limited_urls()
+        .find(|(beginning, _)| asked.starts_with(beginning))?;
     StatusCode::from_u16(status).ok()
 }
 
@@ -96,7 +113,10 @@ mod tests {
     use super::*;
 
     fn request(path: &str, agent: &str) -> Request {
-        Request::get(path).header("user-agent", agent).body(Body::empty()).expect("legal")
+        Request::get(path)
+            .header("user-agent", agent)
+            .body(Body::empty())
+            .expect("legal")
     }
 
     async fn text(response: Response) -> String {
@@ -110,7 +130,10 @@ mod tests {
         let list = request("/nacos/v1/ns/instance/list?serviceName=s", "");
         let refused = refused_by(&switches, Phase::Loading, &list).expect("refused");
         assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(text(refused).await, "server is STARTINGnow, please try again later!");
+        assert_eq!(
+            text(refused).await,
+            "server is STARTINGnow, please try again later!"
+        );
         assert!(refused_by(&switches, Phase::Serving, &list).is_none());
         assert!(refused_by(&switches, Phase::Leaving, &list).is_none());
         let from_server = request("/nacos/v1/ns/instance/list", "Nacos-Server:v2");
@@ -122,12 +145,21 @@ mod tests {
             "/v3/console/ns/service/list",
         ] {
             let (version, refused) = refused_while(Phase::Loading, path).expect(path);
-            assert_eq!((refused.status(), version == ApiVersion::V1), (StatusCode::SERVICE_UNAVAILABLE, false));
+            assert_eq!(
+                (refused.status(), version == ApiVersion::V1),
+                (StatusCode::SERVICE_UNAVAILABLE, false)
+            );
             let body: serde_json::Value = serde_json::from_str(&text(refused).await).expect("JSON");
-            assert_eq!(body["data"], "server is STARTING now, please try again later!");
+            assert_eq!(
+                body["data"],
+                "server is STARTING now, please try again later!"
+            );
             assert!(refused_while(Phase::Serving, path).is_none());
         }
-        assert!(refused_while(Phase::Loading, "/prometheus").is_some(), "Prometheus keeps its targets then");
+        assert!(
+            refused_while(Phase::Loading, "/prometheus").is_some(),
+            "Prometheus keeps its targets then"
+        );
     }
 
     #[test]
@@ -136,7 +168,10 @@ mod tests {
         assert_eq!(status(&switches, Phase::Loading).name(), "STARTING");
         assert_eq!(status(&switches, Phase::Serving).name(), "UP");
         for path in ["/nacos/v1/ns/operator/metrics", "/nacos/v1/ns/ops/metrics/"] {
-            assert!(refused_by(&switches, Phase::Loading, &request(path, "")).is_none(), "{path}");
+            assert!(
+                refused_by(&switches, Phase::Loading, &request(path, "")).is_none(),
+                "{path}"
+            );
         }
         for path in [
             "/v2/ns/operator/metrics",

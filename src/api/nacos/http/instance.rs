@@ -1,14 +1,15 @@
 //! Registers, deregisters and lists instances.
 //!
-//! An instance that is registered over HTTP belongs to the client `ip:port`. An ephemeral instance needs heartbeats. A
-//! persistent one is kept by the Raft group until it is deregistered.
+//! An instance that is registered over HTTP belongs to the client `ip:port`. An ephemeral instance
+//! needs heartbeats. A persistent one is kept by the Raft group until it is deregistered.
 
 use roster_engine::{
     node::{Input, Poll, WriteOperation},
     registry::{Selection, ServiceView},
 };
 use roster_model::{
-    Address, ClientId, ClusterFilter, DEFAULT_CLUSTER, Instance, PersistentOperation, Proposal, ServiceKey,
+    Address, ClientId, ClusterFilter, DEFAULT_CLUSTER, Instance, PersistentOperation, Proposal,
+    ServiceKey,
 };
 use roster_wire as wire;
 use roster_wire::ServiceInfo;
@@ -17,8 +18,8 @@ use serde_json::{Value, json};
 use super::{
     beat,
     param::{
-        CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, HEALTHY_ONLY, IP, METADATA, NAMESPACE, PORT, SERVICE, STRONG,
-        WEIGHT,
+        CLUSTER, ENABLED, EPHEMERAL, GROUP, HEALTHY, HEALTHY_ONLY, IP, METADATA, NAMESPACE, PORT,
+        SERVICE, STRONG, WEIGHT,
     },
     prelude::*,
 };
@@ -43,7 +44,9 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 const REGISTER: Operation = Operation::new(OperationId::RegisterInstance, register)
-    .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA])
+    .params(&[
+        SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, WEIGHT, HEALTHY, ENABLED, EPHEMERAL, METADATA,
+    ])
     .faults(&[500, 503, 504]);
 
 const DEREGISTER: Operation = Operation::new(OperationId::DeregisterInstance, deregister)
@@ -51,7 +54,18 @@ const DEREGISTER: Operation = Operation::new(OperationId::DeregisterInstance, de
     .faults(&[503, 504]);
 
 const CONSOLE_DEREGISTER: Operation = Operation {
-    params: &[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, Param { example: "false", ..EPHEMERAL }],
+    params: &[
+        SERVICE,
+        IP,
+        PORT,
+        NAMESPACE,
+        GROUP,
+        CLUSTER,
+        Param {
+            example: "false",
+            ..EPHEMERAL
+        },
+    ],
     run: console_deregister,
     ..DEREGISTER
 };
@@ -60,18 +74,35 @@ const DETAIL: Operation = Operation::new(OperationId::GetInstance, detail)
     .params(&[SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER, STRONG])
     .faults(&[404, 503]);
 
-const CLUSTERS: Param = Param::text("clusters", "DEFAULT", "Only these clusters, separated by commas.");
-const CLUSTERS_2: Param = Param { name: "clusterName", ..CLUSTERS };
+const CLUSTERS: Param = Param::text(
+    "clusters",
+    "DEFAULT",
+    "Only these clusters, separated by commas.",
+);
+const CLUSTERS_2: Param = Param {
+    name: "clusterName",
+    ..CLUSTERS
+};
 
-const CLIENT_IP: Param =
-    Param::text("clientIP", "10.0.0.9", "IP address for pushes over UDP. Default: the address of the caller.");
-const CLIENT_IP_2: Param = Param { name: "ip", ..CLIENT_IP };
+const CLIENT_IP: Param = Param::text(
+    "clientIP",
+    "10.0.0.9",
+    "IP address for pushes over UDP. Default: the address of the caller.",
+);
+const CLIENT_IP_2: Param = Param {
+    name: "ip",
+    ..CLIENT_IP
+};
 const UDP_PORT: Param = Param::integer(
     "udpPort",
     "55000",
-    "Port for pushes over UDP. If it is above 0, a client of the Nacos 1.x SDKs is subscribed for 30 s.",
+    "Port for pushes over UDP. If it is above 0, a client of the Nacos 1.x SDKs is subscribed for \
+     30 s.",
 );
-const UDP_PORT_2: Param = Param { name: "port", ..UDP_PORT };
+const UDP_PORT_2: Param = Param {
+    name: "port",
+    ..UDP_PORT
+};
 const APP: Param = Param::text("app", "shop", "Name of the calling application.");
 
 const LIST: Operation = Operation::new(OperationId::ListInstances, list)
@@ -92,26 +123,34 @@ const LIST: Operation = Operation::new(OperationId::ListInstances, list)
     .faults(&[503]);
 
 /// Optional filter of lists.
-pub(super) const ONE_CLUSTER: Param =
-    Param { about: "Only instances of this cluster. Default: all clusters.", ..CLUSTER };
+pub(super) const ONE_CLUSTER: Param = Param {
+    about: "Only instances of this cluster. Default: all clusters.",
+    ..CLUSTER
+};
 
 const LIST_ALL: Operation = Operation::new(OperationId::ListAllInstances, list_all)
     .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, STRONG])
     .faults(&[404, 503]);
 
-/// Registers an instance: a persistent one through Raft, and an ephemeral one at its responsible node, where this also
-/// counts as a heartbeat.
+/// Registers an instance: a persistent one through Raft, and an ephemeral one at its responsible
+/// node, where this also counts as a heartbeat.
 pub(super) fn register(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (client, instance) = call.instance()?;
     if call.ephemeral()? {
-        return Ok(NextStep::write(Input::write(client, service, WriteOperation::RegisterBeating(instance))));
+        return Ok(NextStep::write(Input::write(
+            client,
+            service,
+            WriteOperation::RegisterBeating(instance),
+        )));
     }
-    Ok(NextStep::propose(Proposal::Instance(PersistentOperation::Register { service, instance })))
+    Ok(NextStep::propose(Proposal::Instance(
+        PersistentOperation::Register { service, instance },
+    )))
 }
 
-/// Deregisters the instance at `ip` and `port`: an ephemeral one at its responsible node, a persistent one through
-/// Raft.
+/// Deregisters the instance at `ip` and `port`: an ephemeral one at its responsible node, a
+/// persistent one through Raft.
 fn deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
@@ -137,34 +176,44 @@ fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Deregisters a persistent instance. As in Nacos 3.2.2, an ephemeral one is refused: its client would register it
-/// again.
+/// Deregisters a persistent instance. As in Nacos 3.2.2, an ephemeral one is refused: its client
+/// would register it again.
 fn console_deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
     if call.flag("ephemeral", false)? {
-        let text = "the console removes persistent instances only; an ephemeral one goes with its client";
+        let text =
+            "the console removes persistent instances only; an ephemeral one goes with its client";
         return Err(NacosError::validation(text));
     }
     Ok(deregister_persistent(service, ip, port))
 }
 
-/// Builds the step that proposes to Raft to remove the persistent instance at `ip` and `port`, and then answers `ok`.
+/// Builds the step that proposes to Raft to remove the persistent instance at `ip` and `port`, and
+/// then answers `ok`.
 fn deregister_persistent(service: ServiceKey, ip: &str, port: u16) -> NextStep {
-    NextStep::propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port }))
+    NextStep::propose(Proposal::Instance(PersistentOperation::Deregister {
+        service,
+        ip: ip.into(),
+        port,
+    }))
 }
 
-/// Answers with the instances of one service for operators, optionally filtered by cluster and health. Disabled ones
-/// are included, and the protection threshold does not hide their real health.
+/// Answers with the instances of one service for operators, optionally filtered by cluster and
+/// health. Disabled ones are included, and the protection threshold does not hide their real
+/// health.
 fn list_all(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (service, instances) = listed(call)?;
     let hosts: Vec<_> = instances.iter().map(|it| it.host(&service)).collect();
     Ok(NacosAnswer::json(&hosts))
 }
 
-/// The service of the request and its instances, including disabled ones, filtered by `clusterName` and `healthyOnly`,
-/// and sorted by cluster. Fails with status 404 if the service does not exist, or the named cluster has no instance.
-pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedInstance>), NacosError> {
+/// The service of the request and its instances, including disabled ones, filtered by `clusterName`
+/// and `healthyOnly`, and sorted by cluster. Fails with status 404 if the service does not exist,
+/// or the named cluster has no instance.
+pub(super) fn listed(
+    call: &NacosCall<'_>,
+) -> Result<(ServiceKey, Vec<PublishedInstance>), NacosError> {
     let service = call.service()?;
     let cluster = call.given_cluster()?;
     let healthy_only = call.read_flag("healthyOnly")?;
@@ -172,7 +221,9 @@ pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedI
     let mut chosen = all.ok_or_else(|| NacosError::absent_service(&service))?;
     chosen.retain(|it| cluster.is_none_or(|cluster| it.instance.cluster == cluster));
     if let Some(cluster) = cluster.filter(|_| chosen.is_empty()) {
-        return Err(NacosError::absent(format!("cluster {cluster} is not found!")));
+        return Err(NacosError::absent(format!(
+            "cluster {cluster} is not found!"
+        )));
     }
     chosen.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
     chosen.retain(|it| it.instance.healthy || !healthy_only);
@@ -181,9 +232,16 @@ pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedI
 
 /// The JSON form of a single instance in the v1 and v2 APIs.
 fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Value {
-    let name = if version == V1 { "service" } else { "serviceName" };
-    let metadata: serde_json::Map<String, Value> =
-        instance.metadata.iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
+    let name = if version == V1 {
+        "service"
+    } else {
+        "serviceName"
+    };
+    let metadata: serde_json::Map<String, Value> = instance
+        .metadata
+        .iter()
+        .map(|(key, value)| (key.to_owned(), value.into()))
+        .collect();
     json!({
         name: service.grouped().to_string(),
         "ip": instance.ip,
@@ -196,8 +254,9 @@ fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Va
     })
 }
 
-/// Answers with the instances that clients can use. An old client that names a UDP port is also subscribed to pushes.
-/// Records the read, so that a drain waits until the caller's cached list has expired.
+/// Answers with the instances that clients can use. An old client that names a UDP port is also
+/// subscribed to pushes. Records the read, so that a drain waits until the caller's cached list has
+/// expired.
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.authorize(call.service()?)?;
     let clusters = match call.version {
@@ -218,10 +277,20 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             let attributes = call.attributes();
             let service = ServiceKey::clone(&service);
             let clusters = clusters.into();
-            call.api.poll(call.authorize(Poll { from, attributes, service, clusters, healthy_only })?)?
+            call.api.poll(call.authorize(Poll {
+                from,
+                attributes,
+                service,
+                clusters,
+                healthy_only,
+            })?)?
         }
         None => {
-            let selection = Selection { filter: ClusterFilter::parse(clusters), healthy_only, ..Selection::default() };
+            let selection = Selection {
+                filter: ClusterFilter::parse(clusters),
+                healthy_only,
+                ..Selection::default()
+            };
             let consumer = ClientId::address(&call.principal.address().to_string(), 0);
             call.api.query(&service, Some(&consumer), selection)?
         }
@@ -229,7 +298,15 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.version == V3 {
         return Ok(NacosAnswer::Data(list.hosts).into());
     }
-    Ok(NacosAnswer::Data(ServiceInfo { service: &service, clusters, list: &list }.to_grouped_json()).into())
+    Ok(NacosAnswer::Data(
+        ServiceInfo {
+            service: &service,
+            clusters,
+            list: &list,
+        }
+        .to_grouped_json(),
+    )
+    .into())
 }
 
 /// An instance with the client that publishes it.
@@ -239,10 +316,16 @@ pub(super) struct PublishedInstance {
 }
 
 impl PublishedInstance {
-    /// Copies the instances of a service as operators see them, including disabled ones, each with its client.
+    /// Copies the instances of a service as operators see them, including disabled ones, each with
+    /// its client.
     pub(super) fn all(view: &ServiceView) -> Vec<Self> {
         let visible = view.visible();
-        visible.map(|(client, instance)| Self { client: client.clone(), instance: instance.into_owned() }).collect()
+        visible
+            .map(|(client, instance)| Self {
+                client: client.clone(),
+                instance: instance.into_owned(),
+            })
+            .collect()
     }
 
     /// Whether the instance is ephemeral.
@@ -252,36 +335,57 @@ impl PublishedInstance {
 
     /// The instance in the JSON form for operators.
     pub(super) fn host<'a>(&'a self, service: &'a ServiceKey) -> wire::HostJson<'a> {
-        wire::HostJson::new(service, &self.instance, self.instance.healthy, self.is_ephemeral())
+        wire::HostJson::new(
+            service,
+            &self.instance,
+            self.instance.healthy,
+            self.is_ephemeral(),
+        )
     }
 }
 
 impl NacosCall<'_> {
-    /// Checks the sender's permission for a service, and finds its instance with this IP, port and cluster. Fails with
-    /// status 404 if there is none.
+    /// Checks the sender's permission for a service, and finds its instance with this IP, port and
+    /// cluster. Fails with status 404 if there is none.
     pub(super) fn find(
         &self,
         service: &ServiceKey,
         address: (&str, u16, &str),
     ) -> Result<PublishedInstance, NacosError> {
         let (ip, port, cluster) = address;
-        let address = Address { ip: ip.into(), port, cluster: cluster.into() };
-        match self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.instances > 0) {
+        let address = Address {
+            ip: ip.into(),
+            port,
+            cluster: cluster.into(),
+        };
+        match self
+            .api
+            .service(&self.authorize(service)?)?
+            .filter(|(_, view)| view.instances > 0)
+        {
             Some((_, view)) => match view.instance(&address) {
                 Some((client, instance)) => Ok(PublishedInstance { client, instance }),
                 None => Err(NacosError::not_found("no matched ip found!")),
             },
             None => {
                 let service = service.grouped();
-                Err(NacosError::not_found(format!("no ips found for cluster {cluster} in service {service}")))
+                Err(NacosError::not_found(format!(
+                    "no ips found for cluster {cluster} in service {service}"
+                )))
             }
         }
     }
 
-    /// Checks the sender's permission for a service, and returns its instances, including disabled ones, each with its
-    /// client. `None` if the service does not exist.
-    pub(super) fn publishers(&self, service: &ServiceKey) -> Result<Option<Vec<PublishedInstance>>, NacosError> {
-        let found = self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.listed);
+    /// Checks the sender's permission for a service, and returns its instances, including disabled
+    /// ones, each with its client. `None` if the service does not exist.
+    pub(super) fn publishers(
+        &self,
+        service: &ServiceKey,
+    ) -> Result<Option<Vec<PublishedInstance>>, NacosError> {
+        let found = self
+            .api
+            .service(&self.authorize(service)?)?
+            .filter(|(_, view)| view.listed);
         Ok(found.map(|(_, view)| PublishedInstance::all(&view)))
     }
 }

@@ -17,16 +17,24 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/ns/service/names", V1, &NAMES),
 ];
 
-const STATUSES: Operation = Operation::new(OperationId::ListStatuses, statuses).params(&[Param::text(
-    "key",
-    "public##DEFAULT_GROUP@@orders",
-    "The service as `namespace##group@@name`.",
-)
-.required()]);
+const STATUSES: Operation =
+    Operation::new(OperationId::ListStatuses, statuses).params(&[Param::text(
+        "key",
+        "public##DEFAULT_GROUP@@orders",
+        "The service as `namespace##group@@name`.",
+    )
+    .required()]);
 
 const NAMES: Operation = Operation::new(OperationId::ListAllServiceNames, names).params(&[
-    Param { about: "Namespace. Default: all namespaces.", ..NAMESPACE },
-    Param::text("expr", "orders", "Only services whose name contains this; `*` matches anything."),
+    Param {
+        about: "Namespace. Default: all namespaces.",
+        ..NAMESPACE
+    },
+    Param::text(
+        "expr",
+        "orders",
+        "Only services whose name contains this; `*` matches anything.",
+    ),
 ]);
 
 /// Answers with the health of each instance of a service, as `ip:port_true` or `ip:port_false`.
@@ -34,16 +42,29 @@ fn statuses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.required_single("key", "String")?;
     let (namespace, grouped) = key.split_once("##").unwrap_or(("", key));
     let (group, name) = grouped.split_once("@@").unwrap_or(("", grouped));
-    let all = call.publishers(&ServiceKey::new(namespace, group, name)?)?.unwrap_or_default();
-    let ips: Vec<_> =
-        all.iter().map(|it| format!("{}:{}_{}", it.instance.ip, it.instance.port, it.instance.healthy)).collect();
+    let all = call
+        .publishers(&ServiceKey::new(namespace, group, name)?)?
+        .unwrap_or_default();
+    let ips: Vec<_> = all
+        .iter()
+        .map(|it| {
+            format!(
+                "{}:{}_{}",
+                it.instance.ip, it.instance.port, it.instance.healthy
+            )
+        })
+        .collect();
     Ok(NacosAnswer::bare(&json!({"ips": ips})).into())
 }
 
 /// Answers with the `group@@name` of all services that match `expr`, by namespace.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.params.text("namespaceId").trim();
-    let namespace = if given.is_empty() { None } else { Some(ServiceKey::new(given, "", "")?.namespace) };
+    let namespace = if given.is_empty() {
+        None
+    } else {
+        Some(ServiceKey::new(given, "", "")?.namespace)
+    };
     let pattern = call.params.text("expr").trim();
     let mut names = BTreeMap::new();
     if let Some(namespace) = &namespace {
@@ -59,9 +80,14 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     for (service, _) in call.api.matching_services(&search)? {
         let grouped = service.key.grouped().to_string();
         if matches(pattern, &grouped) {
-            names.entry(service.key.namespace.clone()).or_default().push(grouped);
+            names
+                .entry(service.key.namespace.clone())
+                .or_default()
+                .push(grouped);
             count += 1;
         }
     }
-    Ok(NacosAnswer::json(&json!({"META-INF/services": names, "count": count})))
+    Ok(NacosAnswer::json(
+        &json!({"META-INF/services": names, "count": count}),
+    ))
 }

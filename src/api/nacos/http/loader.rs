@@ -17,7 +17,12 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/admin/core/loader/cluster", V3, &CLUSTER),
     Route::nacos(Post, "/v3/admin/core/loader/reloadCurrent", V3, &RELOAD),
     Route::nacos(Post, "/v3/admin/core/loader/reloadClient", V3, &RELOAD_ONE),
-    Route::nacos(Post, "/v3/admin/core/loader/smartReloadCluster", V3, &BALANCE),
+    Route::nacos(
+        Post,
+        "/v3/admin/core/loader/smartReloadCluster",
+        V3,
+        &BALANCE,
+    ),
 ];
 
 const TARGET: Param = Param::text(
@@ -30,11 +35,18 @@ const CURRENT: Operation = Operation::new(OperationId::ListConnections, current)
 
 const CLUSTER: Operation = Operation::new(OperationId::GetConnectionCounts, cluster);
 
-const RELOAD: Operation = Operation::new(OperationId::LimitConnections, reload)
-    .params(&[Param::integer("count", "1000", "Number of clients that stay.").required(), TARGET]);
+const RELOAD: Operation = Operation::new(OperationId::LimitConnections, reload).params(&[
+    Param::integer("count", "1000", "Number of clients that stay.").required(),
+    TARGET,
+]);
 
 const RELOAD_ONE: Operation = Operation::new(OperationId::MoveConnection, reload_one).params(&[
-    Param::text("connectionId", "1756713600000_127.0.0.1_52100", "Id of the connection.").required(),
+    Param::text(
+        "connectionId",
+        "1756713600000_127.0.0.1_52100",
+        "Id of the connection.",
+    )
+    .required(),
     TARGET,
 ]);
 
@@ -52,18 +64,33 @@ fn current(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         let id = id.to_string();
         (id.clone(), json!({"connectionId": id, "version": version}))
     };
-    let all = Value::Object(call.api.connections.list().into_iter().map(shown).collect::<Map<_, _>>());
+    let all = Value::Object(
+        call.api
+            .connections
+            .list()
+            .into_iter()
+            .map(shown)
+            .collect::<Map<_, _>>(),
+    );
     Ok(bare_in_v2(call.version, &all).into())
 }
 
 /// Answers with `data`: as it is in the v2 API, and in the usual wrapper in v3.
 fn bare_in_v2(version: ApiVersion, data: &Value) -> NacosAnswer {
-    if version == V2 { NacosAnswer::bare(data) } else { NacosAnswer::of(data) }
+    if version == V2 {
+        NacosAnswer::bare(data)
+    } else {
+        NacosAnswer::of(data)
+    }
 }
 
 /// The response to a successful request to move clients.
 fn done(version: ApiVersion) -> NacosAnswer {
-    if version == V2 { NacosAnswer::Text("success".into()) } else { NacosAnswer::of(&Value::Null) }
+    if version == V2 {
+        NacosAnswer::Text("success".into())
+    } else {
+        NacosAnswer::of(&Value::Null)
+    }
 }
 
 /// Answers with the number of connections and the load of each node.
@@ -71,11 +98,16 @@ fn cluster(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let ops = call.api.ops.clone();
     let version = call.version;
     let members = 1 + ops.cluster().peers.len();
-    Ok(NextStep::wait(async move { Ok(bare_in_v2(version, &summary(&ops.connection_counts().await, members))) }))
+    Ok(NextStep::wait(async move {
+        Ok(bare_in_v2(
+            version,
+            &summary(&ops.connection_counts().await, members),
+        ))
+    }))
 }
 
-/// The JSON with the connections and the load of each node that responded, and their totals. `members` is the number of
-/// all nodes. Panics if `nodes` is empty.
+/// The JSON with the connections and the load of each node that responded, and their totals.
+/// `members` is the number of all nodes. Panics if `nodes` is empty.
 fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Value {
     let node = |(address, node): &(CompactString, ConnectionsAnswer)| {
         json!({
@@ -102,42 +134,58 @@ fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Valu
     })
 }
 
-/// Asks clients of this node to reconnect, so that `count` of them stay. They go to `redirectAddress`, or to a node of
-/// their choice. Does not wait until they have moved.
+/// Asks clients of this node to reconnect, so that `count` of them stay. They go to
+/// `redirectAddress`, or to a node of their choice. Does not wait until they have moved.
 fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.single("count", "Integer")?;
     let count = NacosError::parsed(given.trim())?;
-    call.api.connections.reset_surplus(count, target(call)?.as_slice());
+    call.api
+        .connections
+        .reset_surplus(count, target(call)?.as_slice());
     Ok(done(call.version).into())
 }
 
-/// Asks the client with `connectionId` to reconnect to `redirectAddress`, or to a node of its choice. Answers with
-/// success even if this node has no such connection.
+/// Asks the client with `connectionId` to reconnect to `redirectAddress`, or to a node of its
+/// choice. Answers with success even if this node has no such connection.
 fn reload_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.single("connectionId", "String")?;
-    call.api.connections.reset(&ClientId::from(id), target(call)?);
+    call.api
+        .connections
+        .reset(&ClientId::from(id), target(call)?);
     Ok(done(call.version).into())
 }
 
-/// Makes all nodes that are more than `loaderFactor` above the average number of connections ask their surplus clients
-/// to move. Does not wait for the clients. Fails with status 503 if a node that is not down is silent or not ready.
+/// Makes all nodes that are more than `loaderFactor` above the average number of connections ask
+/// their surplus clients to move. Does not wait for the clients. Fails with status 503 if a node
+/// that is not down is silent or not ready.
 fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // The maintainer SDK uses the second name.
-    let factor = ["loaderFactor", "loaderFactorStr"].into_iter().find_map(|name| call.given(name));
-    let factor = factor.map(NacosError::parsed::<f64>).transpose()?.unwrap_or(0.1);
+    let factor = ["loaderFactor", "loaderFactorStr"]
+        .into_iter()
+        .find_map(|name| call.given(name));
+    let factor = factor
+        .map(NacosError::parsed::<f64>)
+        .transpose()?
+        .unwrap_or(0.1);
     let ops = call.api.ops.clone();
     let version = call.version;
     Ok(NextStep::wait(async move {
-        ops.balance_connections(factor).await.map_err(|error| NacosError::unavailable(error.to_string()))?;
+        ops.balance_connections(factor)
+            .await
+            .map_err(|error| NacosError::unavailable(error.to_string()))?;
         Ok(done(version))
     }))
 }
 
-/// Parses `redirectAddress` into the host and port of the node that clients shall connect to. `None` if it is missing,
-/// and an error if it is not `host:port`.
+/// Parses `redirectAddress` into the host and port of the node that clients shall connect to.
+/// `None` if it is missing, and an error if it is not `host:port`.
 fn target<'a>(call: &'a NacosCall<'_>) -> Result<Option<(&'a str, &'a str)>, NacosError> {
-    let Some(given) = call.given("redirectAddress") else { return Ok(None) };
-    let parts = given.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let Some(given) = call.given("redirectAddress") else {
+        return Ok(None);
+    };
+    let parts = given
+        .rsplit_once(':')
+        .filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     let illegal = || NacosError::validation(format!("redirectAddress '{given}' is not host:port"));
     parts.map(Some).ok_or_else(illegal)
 }

@@ -41,13 +41,22 @@ const SEARCH: Operation = Operation::new(OperationId::ListNodes, search).params(
 )]);
 
 const LIST: Operation = Operation::new(OperationId::ListNodes, list).params(&[
-    Param::text("address", "127.0.0.1", "Only nodes whose address starts with this."),
+    Param::text(
+        "address",
+        "127.0.0.1",
+        "Only nodes whose address starts with this.",
+    ),
     Param::text("state", "UP", "Only nodes in this state."),
 ]);
 
 const ADDRESSES: Operation = Operation::new(OperationId::ListNodeAddresses, addresses);
 
-const NODES: Param = Param::json("nodes", "[{\"ip\":\"127.0.0.1\",\"port\":8848}]", "Array of nodes.").required();
+const NODES: Param = Param::json(
+    "nodes",
+    "[{\"ip\":\"127.0.0.1\",\"port\":8848}]",
+    "Array of nodes.",
+)
+.required();
 
 const UPDATE: Operation = Operation::new(OperationId::UpdateNodes, update).params(&[NODES]);
 
@@ -85,13 +94,20 @@ impl NacosCall<'_> {
 
     /// All nodes of the cluster as this node sees them, including itself, sorted by address.
     fn members(&self) -> Vec<NacosMember> {
-        members(&self.api.cluster(), &self.api.connections.runtime().members(), self.now())
+        members(
+            &self.api.cluster(),
+            &self.api.connections.runtime().members(),
+            self.now(),
+        )
     }
 }
 
 /// Describes this node and the `others` for the Nacos list of nodes, sorted by address.
 fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<NacosMember> {
-    let mut all: Vec<NacosMember> = others.iter().map(|other| NacosMember::other(other, now)).collect();
+    let mut all: Vec<NacosMember> = others
+        .iter()
+        .map(|other| NacosMember::other(other, now))
+        .collect();
     all.push(NacosMember::this(cluster, now));
     all.sort_unstable_by(|one, other| one.address.cmp(&other.address));
     all
@@ -116,16 +132,25 @@ pub(super) fn host_and_port(address: &str) -> (&str, &str) {
 impl NacosMember {
     /// Describes the local node, which always counts as reachable.
     fn this(cluster: &Cluster, now: Millis) -> Self {
-        Self { address: cluster.address.clone(), state: state(MemberState::Up, cluster.phase), refreshed: now }
+        Self {
+            address: cluster.address.clone(),
+            state: state(MemberState::Up, cluster.phase),
+            refreshed: now,
+        }
     }
 
     /// Describes a peer, as the local failure detector sees it.
     fn other(detail: &MemberDetail, now: Millis) -> Self {
         let refreshed = detail.heard.map_or(0, |heard| now.saturating_sub(heard));
-        Self { address: detail.peer.address.clone(), state: state(detail.peer.state, detail.peer.phase), refreshed }
+        Self {
+            address: detail.peer.address.clone(),
+            state: state(detail.peer.state, detail.peer.phase),
+            refreshed,
+        }
     }
 
-    /// The node in the JSON form of a Nacos `Member`. `raft` is the status of the Raft group, from [`raft_groups`].
+    /// The node in the JSON form of a Nacos `Member`. `raft` is the status of the Raft group, from
+    /// [`raft_groups`].
     fn shown(&self, version: ApiVersion, raft: &Value) -> Value {
         let (host, port) = host_and_port(&self.address);
         json!({
@@ -136,7 +161,8 @@ impl NacosMember {
             "extendInfo": {
                 "lastRefreshTime": self.refreshed,
                 "raftMetaData": {"metaDataMap": raft},
-                // In Nacos, operators use this port to name nodes in Raft commands. Roster uses the main port for that.
+                // In Nacos, operators use this port to name nodes in Raft commands. Roster uses the
+                // main port for that.
                 "raftPort": port,
                 "version": version.release(),
                 "readyToUpgrade": true,
@@ -153,20 +179,27 @@ impl NacosMember {
     }
 }
 
-/// Leader, members and term of the Raft group. It is repeated under the name of each Raft group of Nacos, because
-/// operators and tools look for these names. Empty if this node is not a member of the group.
+/// Leader, members and term of the Raft group. It is repeated under the name of each Raft group of
+/// Nacos, because operators and tools look for these names. Empty if this node is not a member of
+/// the group.
 fn raft_groups(status: &Status) -> Value {
-    let Some(member) = &status.member else { return json!({}) };
+    let Some(member) = &status.member else {
+        return json!({});
+    };
     let group = json!({
         "leader": member.leader.as_ref().filter(|_| member.is_led()),
         "raftGroupMember": member.members.iter().map(|other| &other.address).collect::<Vec<_>>(),
         "term": member.term,
     });
-    GROUPS.iter().map(|name| ((*name).to_owned(), group.clone())).collect::<Map<_, _>>().into()
+    GROUPS
+        .iter()
+        .map(|name| ((*name).to_owned(), group.clone()))
+        .collect::<Map<_, _>>()
+        .into()
 }
 
-/// Ends a handler with an error that only the body reports, as `code` and `message` of a Nacos `RestResult`. The HTTP
-/// status is 200.
+/// Ends a handler with an error that only the body reports, as `code` and `message` of a Nacos
+/// `RestResult`. The HTTP status is 200.
 pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
     NacosAnswer::bare(&json!({"code": code, "message": message, "data": null})).into()
 }
@@ -174,17 +207,27 @@ pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
 /// Answers with the details of this node.
 fn this(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let raft = raft_groups(&call.api.group.status());
-    Ok(NacosAnswer::wrapped(call.version, &call.this_member().shown(call.version, &raft)))
+    Ok(NacosAnswer::wrapped(
+        call.version,
+        &call.this_member().shown(call.version, &raft),
+    ))
 }
 
 /// Answers with the state of this node, such as `UP`.
 fn health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    Ok(NacosAnswer::wrapped(call.version, &call.this_member().state.into()))
+    Ok(NacosAnswer::wrapped(
+        call.version,
+        &call.this_member().state.into(),
+    ))
 }
 
 /// Answers with the main addresses of all nodes.
 fn addresses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let all: Value = call.members().iter().map(|member| member.address.as_str()).collect();
+    let all: Value = call
+        .members()
+        .iter()
+        .map(|member| member.address.as_str())
+        .collect();
     Ok(NacosAnswer::wrapped(call.version, &all))
 }
 
@@ -198,25 +241,37 @@ fn search(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let beginning = call.params.text("address").trim();
     let given = call.params.text("state").trim();
-    let state = STATES.into_iter().find(|state| state.eq_ignore_ascii_case(given));
+    let state = STATES
+        .into_iter()
+        .find(|state| state.eq_ignore_ascii_case(given));
     if state.is_none() && !given.is_empty() {
         return Err(NacosError::illegal_state(given));
     }
-    chosen(call, |member| member.address.starts_with(beginning) && state.is_none_or(|state| state == member.state))
+    chosen(call, |member| {
+        member.address.starts_with(beginning) && state.is_none_or(|state| state == member.state)
+    })
 }
 
 /// Answers with the details of the nodes that `is_chosen` selects.
-fn chosen(call: &NacosCall<'_>, is_chosen: impl Fn(&NacosMember) -> bool) -> Result<NextStep, NacosError> {
+fn chosen(
+    call: &NacosCall<'_>,
+    is_chosen: impl Fn(&NacosMember) -> bool,
+) -> Result<NextStep, NacosError> {
     let members = call.members();
     let raft = raft_groups(&call.api.group.status());
-    let shown = members.iter().filter(|member| is_chosen(member)).map(|member| member.shown(call.version, &raft));
+    let shown = members
+        .iter()
+        .filter(|member| is_chosen(member))
+        .map(|member| member.shown(call.version, &raft));
     Ok(NacosAnswer::wrapped(call.version, &shown.collect()))
 }
 
-/// Handles the Nacos request to update the list of nodes. It changes nothing, and only answers whether all given nodes
-/// are members already.
+/// Handles the Nacos request to update the list of nodes. It changes nothing, and only answers
+/// whether all given nodes are members already.
 fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let Some(Value::Array(nodes)) = json_body::value(call, NODES.name)?.filter(|nodes| *nodes != json!([])) else {
+    let Some(Value::Array(nodes)) =
+        json_body::value(call, NODES.name)?.filter(|nodes| *nodes != json!([]))
+    else {
         return Err(NacosError::lacking(NODES.name));
     };
     let members = call.members();
@@ -224,7 +279,8 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         let port = node["port"].as_u64();
         members.iter().any(|member| {
             let (host, own_port) = host_and_port(&member.address);
-            node["address"] == *member.address || node["ip"] == *host && port == own_port.parse().ok()
+            node["address"] == *member.address
+                || node["ip"] == *host && port == own_port.parse().ok()
         })
     };
     Ok(NacosAnswer::json(&json!(nodes.iter().all(is_member))))
@@ -232,19 +288,35 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Always refuses to remove nodes, with the error text of Nacos.
 fn leave(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let path = if call.version == V1 { "/v1/core/cluster/server/leave" } else { "/v2/core/cluster/nodes" };
-    Ok(rest_fault(405, &format!("{path} API not allow to use temporarily.")))
+    let path = if call.version == V1 {
+        "/v1/core/cluster/server/leave"
+    } else {
+        "/v2/core/cluster/nodes"
+    };
+    Ok(rest_fault(
+        405,
+        &format!("{path} API not allow to use temporarily."),
+    ))
 }
 
-/// Answers a request to switch how members are discovered. It accepts only `file`, and changes nothing.
+/// Answers a request to switch how members are discovered. It accepts only `file`, and changes
+/// nothing.
 fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     match (call.present("type")?, call.version) {
         ("file", V1) => Ok(NacosAnswer::rest(&Value::Null)),
         ("file", _) => Ok(NacosAnswer::json(&json!(true))),
-        ("address-server", _) => Err(NacosError::disabled("nodes are not looked up at an address server")),
+        ("address-server", _) => Err(NacosError::disabled(
+            "nodes are not looked up at an address server",
+        )),
         (unknown, version) => {
-            let text = format!("The addressing mode exists : {unknown}, just support : [[file, address-server]]");
-            if version == V1 { Ok(rest_fault(500, &text)) } else { Err(NacosError::validation(text)) }
+            let text = format!(
+                "The addressing mode exists : {unknown}, just support : [[file, address-server]]"
+            );
+            if version == V1 {
+                Ok(rest_fault(500, &text))
+            } else {
+                Err(NacosError::validation(text))
+            }
         }
     }
 }
@@ -259,7 +331,10 @@ mod tests {
 
     #[test]
     fn members_are_sorted_and_have_the_states_of_nacos() {
-        let this = Incarnation { node: NodeId(1), since: 0 };
+        let this = Incarnation {
+            node: NodeId(1),
+            since: 0,
+        };
         let cluster = Cluster {
             this,
             address: "n2:1".into(),
@@ -268,7 +343,11 @@ mod tests {
             peers: Vec::new(),
         };
         let other = |address: &str, state, phase, heard| MemberDetail {
-            peer: Peer { state, phase, ..Peer::unheard(address.into()) },
+            peer: Peer {
+                state,
+                phase,
+                ..Peer::unheard(address.into())
+            },
             linked: false,
             heard,
             owns: 0,
@@ -283,7 +362,10 @@ mod tests {
             other("n0:1", MemberState::Up, Phase::Loading, Some(0)),
         ];
         let all = members(&cluster, &others, 100);
-        let shown: Vec<_> = all.iter().map(|one| (one.address.as_str(), one.state, one.refreshed)).collect();
+        let shown: Vec<_> = all
+            .iter()
+            .map(|one| (one.address.as_str(), one.state, one.refreshed))
+            .collect();
         assert_eq!(
             shown,
             [
@@ -315,12 +397,22 @@ mod tests {
             ..MemberStatus::default()
         };
         let shown = |member: &MemberStatus| {
-            raft_groups(&Status { part: "member", member: Some(member.clone()), ..Status::default() })
+            raft_groups(&Status {
+                part: "member",
+                member: Some(member.clone()),
+                ..Status::default()
+            })
         };
         let group = &shown(&member)["naming_persistent_service"];
-        assert_eq!(*group, json!({"leader": "n2:8848", "raftGroupMember": ["n1:8848", "n2:8848"], "term": 7}));
+        assert_eq!(
+            *group,
+            json!({"leader": "n2:8848", "raftGroupMember": ["n1:8848", "n2:8848"], "term": 7})
+        );
         member.leader_ago = Some(60_000);
-        assert_eq!(shown(&member)["naming_persistent_service"]["leader"], Value::Null);
+        assert_eq!(
+            shown(&member)["naming_persistent_service"]["leader"],
+            Value::Null
+        );
         assert_eq!(raft_groups(&Status::default()), json!({}));
     }
 
@@ -328,7 +420,11 @@ mod tests {
     fn the_host_may_be_a_name_or_an_ipv6_address() {
         assert_eq!(host_and_port("n1:8848"), ("n1", "8848"));
         assert_eq!(host_and_port("[::1]:7"), ("::1", "7"));
-        let member = NacosMember { address: "n1:8848".into(), state: "UP", refreshed: 1 };
+        let member = NacosMember {
+            address: "n1:8848".into(),
+            state: "UP",
+            refreshed: 1,
+        };
         let shown = member.shown(V3, &json!({}));
         assert_eq!((&shown["ip"], &shown["port"]), (&json!("n1"), &json!(8848)));
     }

@@ -1,4 +1,5 @@
-//! Parses the parameter `metadata`: a flat JSON object, or pairs `k=v,k2=v2` (Nacos `UtilsAndCommons.parseMetadata`).
+//! Parses the parameter `metadata`: a flat JSON object, or pairs `k=v,k2=v2` (Nacos
+//! `UtilsAndCommons.parseMetadata`).
 
 use compact_str::CompactString;
 use roster_model::Metadata;
@@ -6,8 +7,9 @@ use serde_json::{Map, Value};
 
 use crate::nacos::http::NacosError;
 
-/// Parses metadata that is a flat JSON object or pairs `k=v,k2=v2`. An empty text and `null` give no entries. Fails if
-/// the text is malformed, or if the metadata takes more than `max_bytes` bytes.
+/// Parses metadata that is a flat JSON object or pairs `k=v,k2=v2`. An empty text and `null` give
+/// no entries. Fails if the text is malformed, or if the metadata takes more than `max_bytes`
+/// bytes.
 pub(super) fn parse(given: &str, max_bytes: usize) -> Result<Metadata, NacosError> {
     let pairs = match given {
         "" | "null" => Some(Metadata::default()),
@@ -18,7 +20,8 @@ pub(super) fn parse(given: &str, max_bytes: usize) -> Result<Metadata, NacosErro
     Ok(metadata)
 }
 
-/// Parses a flat JSON object. Numbers and booleans become strings, and nulls are dropped. `None` for anything else.
+/// Parses a flat JSON object. Numbers and booleans become strings, and nulls are dropped. `None`
+/// for anything else.
 fn object(given: &str) -> Option<Metadata> {
     let members: Map<String, Value> = serde_json::from_str(given).ok()?;
     let texts = members.into_iter().filter_map(|(key, value)| match value {
@@ -30,7 +33,12 @@ fn object(given: &str) -> Option<Metadata> {
         Value::Array(_) | Value::Object(_) => Some(None),
     });
     let texts: Option<Vec<(String, String)>> = texts.collect();
-    Some(texts?.into_iter().map(|(key, value)| (CompactString::from(key), CompactString::from(value))).collect())
+    Some(
+        texts?
+            .into_iter()
+            .map(|(key, value)| (CompactString::from(key), CompactString::from(value)))
+            .collect(),
+    )
 }
 
 /// Parses `k=v,k2=v2`. `None` if a pair has no value or a second `=`.
@@ -51,7 +59,12 @@ mod tests {
     fn shown(given: &str) -> String {
         parse(given, 100).map_or_else(
             |_| "refused".to_owned(),
-            |metadata| metadata.iter().map(|(key, value)| format!("[{key}|{value}]")).collect(),
+            |metadata| {
+                metadata
+                    .iter()
+                    .map(|(key, value)| format!("[{key}|{value}]"))
+                    .collect()
+            },
         )
     }
 
@@ -73,7 +86,16 @@ mod tests {
 
     #[test]
     fn nested_or_broken_metadata_is_refused() {
-        for given in ["a", "a=", "a=b=c", "a=b,c", r#"{"a":{"b":"c"}}"#, r#"{"a":[1]}"#, r#"["a"]"#, r#"{"a":"b""#] {
+        for given in [
+            "a",
+            "a=",
+            "a=b=c",
+            "a=b,c",
+            r#"{"a":{"b":"c"}}"#,
+            r#"{"a":[1]}"#,
+            r#"["a"]"#,
+            r#"{"a":"b""#,
+        ] {
             assert_eq!(shown(given), "refused", "{given}");
         }
     }

@@ -21,23 +21,39 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Put, "/v3/admin/ns/ops/log", V3, &LOG),
 ];
 
-const METRICS: Operation = Operation::new(OperationId::GetMetrics, metrics).params(&[Param::boolean(
-    "onlyStatus",
-    "true",
-    "Return only the status.",
-)]);
+const METRICS: Operation =
+    Operation::new(OperationId::GetMetrics, metrics).params(&[Param::boolean(
+        "onlyStatus",
+        "true",
+        "Return only the status.",
+    )]);
 
 const PUSHES: Operation = Operation::new(OperationId::GetPushState, pushes).params(&[
-    Param::boolean("detail", "true", "Also return how long acknowledgements took."),
+    Param::boolean(
+        "detail",
+        "true",
+        "Also return how long acknowledgements took.",
+    ),
     Param::boolean("reset", "false", "Ignored: the numbers are never reset."),
 ]);
 
 const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
-    Param::text("logName", "naming-main", "`naming-main`, or `roster` for all loggers.").required(),
-    Param::text("logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.").required(),
+    Param::text(
+        "logName",
+        "naming-main",
+        "`naming-main`, or `roster` for all loggers.",
+    )
+    .required(),
+    Param::text(
+        "logLevel",
+        "INFO",
+        "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.",
+    )
+    .required(),
 ]);
 
-/// Answers with the server status. With `onlyStatus=false` it adds the numbers of services, instances and clients.
+/// Answers with the server status. With `onlyStatus=false` it adds the numbers of services,
+/// instances and clients.
 fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;
     let status = guard::status(&call.api.switches(), call.api.cluster().phase).name();
@@ -71,10 +87,17 @@ fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&all))
 }
 
-/// Answers with how many pushes this node has sent and how many were acknowledged, optionally with their delays.
+/// Answers with how many pushes this node has sent and how many were acknowledged, optionally with
+/// their delays.
 fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let pushes = call.api.connections.runtime().stats().pushes;
-    let share = |part: u64| if pushes.sent == 0 { 0.0 } else { part as f64 / pushes.sent as f64 };
+    let share = |part: u64| {
+        if pushes.sent == 0 {
+            0.0
+        } else {
+            part as f64 / pushes.sent as f64
+        }
+    };
     let mut all = json!({
         "succeed": pushes.acked,
         "total": pushes.sent,
@@ -82,13 +105,17 @@ fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         "reset": false,
     });
     if call.read_flag("detail")? {
-        let average = pushes.acked_millis.checked_div(pushes.acked).map_or(Value::Null, Value::from);
+        let average = pushes
+            .acked_millis
+            .checked_div(pushes.acked)
+            .map_or(Value::Null, Value::from);
         all["detail"] = json!({"avgPushCost": average, "maxPushCost": pushes.slowest_ack});
     }
     Ok(NacosAnswer::json(&all))
 }
 
-/// Sets the level of a logger on this node. An unknown logger or level changes nothing, but the response is still `ok`.
+/// Sets the level of a logger on this node. An unknown logger or level changes nothing, but the
+/// response is still `ok`.
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let logger = call.single("logName", "String")?;
     let level = call.single("logLevel", "String")?;

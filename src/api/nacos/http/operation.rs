@@ -29,25 +29,31 @@ pub(super) enum NextStep {
 pub(super) type Continuation = Box<dyn FnOnce(Reply) -> Result<NacosAnswer, NacosError> + Send>;
 
 impl NextStep {
-    /// Tells the dispatcher to authorize and apply `input`, usually a change of an ephemeral instance, and then to
-    /// answer `ok`.
+    /// Tells the dispatcher to authorize and apply `input`, usually a change of an ephemeral
+    /// instance, and then to answer `ok`.
     pub(super) fn write(input: Input) -> Self {
         Self::Write(Box::new(input), Box::new(|_| Ok(NacosAnswer::Done)))
     }
 
-    /// Tells the dispatcher to await `answer` and to respond with its result. Handlers are synchronous, so this is how
-    /// they wait for other nodes or for slow work.
-    pub(super) fn wait(answer: impl Future<Output = Result<NacosAnswer, NacosError>> + Send + 'static) -> Self {
-        Self::Wait(Box::pin(futures_util::TryFutureExt::map_ok(answer, Self::Answer)))
+    /// Tells the dispatcher to await `answer` and to respond with its result. Handlers are
+    /// synchronous, so this is how they wait for other nodes or for slow work.
+    pub(super) fn wait(
+        answer: impl Future<Output = Result<NacosAnswer, NacosError>> + Send + 'static,
+    ) -> Self {
+        Self::Wait(Box::pin(futures_util::TryFutureExt::map_ok(
+            answer,
+            Self::Answer,
+        )))
     }
 
-    /// Tells the dispatcher to authorize a change, to propose it to Raft, and to answer `ok` once it is applied.
+    /// Tells the dispatcher to authorize a change, to propose it to Raft, and to answer `ok` once
+    /// it is applied.
     pub(super) fn propose(proposal: Proposal) -> Self {
         Self::propose_for(proposal, NacosAnswer::Done)
     }
 
-    /// Tells the dispatcher to authorize a change, to propose it to Raft, and to respond with `answer` once it is
-    /// applied.
+    /// Tells the dispatcher to authorize a change, to propose it to Raft, and to respond with
+    /// `answer` once it is applied.
     pub(super) fn propose_for(proposal: Proposal, answer: NacosAnswer) -> Self {
         Self::Propose(Box::new(proposal), Box::new(|_| Ok(answer)))
     }
@@ -59,23 +65,33 @@ impl From<NacosAnswer> for NextStep {
     }
 }
 
-/// An operation. All API versions that have it share this description. Parameters may be limited to some versions.
+/// An operation. All API versions that have it share this description. Parameters may be limited to
+/// some versions.
 pub(crate) struct Operation {
     /// Its entry in the table of all operations.
     pub(crate) id: OperationId,
     /// The parameters, in the order in which they are checked.
     pub(crate) params: &'static [Param],
-    /// HTTP statuses of errors, in addition to 400 for wrong parameters. For the OpenAPI description.
+    /// HTTP statuses of errors, in addition to 400 for wrong parameters. For the OpenAPI
+    /// description.
     pub(crate) faults: &'static [u16],
     /// The function that handles a request.
     pub(super) run: fn(&NacosCall<'_>) -> Result<NextStep, NacosError>,
 }
 
 impl Operation {
-    /// An operation that `run` handles. It declares no parameters and no error statuses yet: `params` and `faults` add
-    /// them.
-    pub(super) const fn new(id: OperationId, run: fn(&NacosCall<'_>) -> Result<NextStep, NacosError>) -> Self {
-        Self { id, params: &[], faults: &[], run }
+    /// An operation that `run` handles. It declares no parameters and no error statuses yet:
+    /// `params` and `faults` add them.
+    pub(super) const fn new(
+        id: OperationId,
+        run: fn(&NacosCall<'_>) -> Result<NextStep, NacosError>,
+    ) -> Self {
+        Self {
+            id,
+            params: &[],
+            faults: &[],
+            run,
+        }
     }
 
     /// Declares the parameters of the operation.
@@ -88,8 +104,8 @@ impl Operation {
         Self { faults, ..self }
     }
 
-    /// Whether the operation has the parameter `pageSize`. Such operations run one at a time, so that large pages do
-    /// not starve other requests.
+    /// Whether the operation has the parameter `pageSize`. Such operations run one at a time, so
+    /// that large pages do not starve other requests.
     pub(super) fn is_paged(&self) -> bool {
         self.params.iter().any(|param| param.name == "pageSize")
     }

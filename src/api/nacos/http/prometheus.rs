@@ -17,20 +17,43 @@ pub(super) const ROOT: &str = "/prometheus";
 
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, ROOT, V1, &TARGETS),
-    Route::nacos(Get, "/prometheus/namespaceId/{namespaceId}", V1, &TARGETS_OF_NAMESPACE),
-    Route::nacos(Get, "/prometheus/namespaceId/{namespaceId}/service/{serviceName}", V1, &TARGETS_OF_SERVICE),
+    Route::nacos(
+        Get,
+        "/prometheus/namespaceId/{namespaceId}",
+        V1,
+        &TARGETS_OF_NAMESPACE,
+    ),
+    Route::nacos(
+        Get,
+        "/prometheus/namespaceId/{namespaceId}/service/{serviceName}",
+        V1,
+        &TARGETS_OF_SERVICE,
+    ),
 ];
 
-const TARGETS: Operation = Operation::new(OperationId::ListTargets, |call| targets(call, None, None));
+const TARGETS: Operation =
+    Operation::new(OperationId::ListTargets, |call| targets(call, None, None));
 
 const TARGETS_OF_NAMESPACE: Operation =
-    Operation::new(OperationId::ListTargetsOfNamespace, |call| targets(call, Some(namespace(call)?), None))
-        .params(&[NAMESPACE.required()]);
+    Operation::new(OperationId::ListTargetsOfNamespace, |call| {
+        targets(call, Some(namespace(call)?), None)
+    })
+    .params(&[NAMESPACE.required()]);
 
 const TARGETS_OF_SERVICE: Operation = Operation::new(OperationId::ListTargetsOfNamespace, |call| {
-    targets(call, Some(namespace(call)?), Some(call.params.text(SERVICE.name)))
+    targets(
+        call,
+        Some(namespace(call)?),
+        Some(call.params.text(SERVICE.name)),
+    )
 })
-.params(&[NAMESPACE.required(), Param { about: "Name of the service, without its group.", ..SERVICE }]);
+.params(&[
+    NAMESPACE.required(),
+    Param {
+        about: "Name of the service, without its group.",
+        ..SERVICE
+    },
+]);
 
 /// One target with its labels.
 #[derive(Serialize)]
@@ -47,16 +70,22 @@ impl PrometheusTarget {
         } else {
             format!("{}:{}", instance.ip, instance.port)
         };
-        Self { targets: [address], labels: labels(instance) }
+        Self {
+            targets: [address],
+            labels: labels(instance),
+        }
     }
 }
 
-/// Cluster and metadata of an instance as labels. Prometheus refuses the whole response if one label name is invalid,
-/// so invalid keys are changed.
+/// Cluster and metadata of an instance as labels. Prometheus refuses the whole response if one
+/// label name is invalid, so invalid keys are changed.
 fn labels(instance: &Instance) -> BTreeMap<String, CompactString> {
     let mut labels = BTreeMap::from([("__meta_clusterName".to_owned(), instance.cluster.clone())]);
     // Valid keys first, so that they keep their names.
-    let (legal, others): (Vec<_>, Vec<_>) = instance.metadata.iter().partition(|(key, _)| label_name(key) == *key);
+    let (legal, others): (Vec<_>, Vec<_>) = instance
+        .metadata
+        .iter()
+        .partition(|(key, _)| label_name(key) == *key);
     for (key, value) in legal.into_iter().chain(others) {
         let mut name = label_name(key);
         if labels.contains_key(&name) {
@@ -74,7 +103,8 @@ fn is_label_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Whether Prometheus accepts this as a label name: ASCII letters, digits and `_`, not empty, and with no digit first.
+/// Whether Prometheus accepts this as a label name: ASCII letters, digits and `_`, not empty, and
+/// with no digit first.
 fn is_label_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_label_char)
 }
@@ -84,12 +114,16 @@ fn hides(name: &str) -> bool {
     name.starts_with("__")
 }
 
-/// Converts a metadata key to a label name. Invalid characters become `_`. If the result is invalid or hidden, or the
-/// key has letters outside ASCII, the key is escaped instead.
+/// Converts a metadata key to a label name. Invalid characters become `_`. If the result is invalid
+/// or hidden, or the key has letters outside ASCII, the key is escaped instead.
 fn label_name(key: &str) -> String {
     let name = key.replace(|c| !is_label_char(c), "_");
     let hidden = hides(&name) && !hides(key);
-    if key.is_ascii() && is_label_name(&name) && !hidden { name } else { escaped(key) }
+    if key.is_ascii() && is_label_name(&name) && !hidden {
+        name
+    } else {
+        escaped(key)
+    }
 }
 
 /// Escapes a key like Prometheus does: `U__`, and then `_hex_` for each invalid character.
@@ -110,9 +144,13 @@ fn namespace(call: &NacosCall<'_>) -> Result<CompactString, NacosError> {
     Ok(ServiceKey::new(call.params.text(NAMESPACE.name), "", "")?.namespace)
 }
 
-/// Answers with a Prometheus target for each instance, including unhealthy and disabled ones. `namespace` and the exact
-/// service `name` restrict them, and `None` means all.
-fn targets(call: &NacosCall<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<NextStep, NacosError> {
+/// Answers with a Prometheus target for each instance, including unhealthy and disabled ones.
+/// `namespace` and the exact service `name` restrict them, and `None` means all.
+fn targets(
+    call: &NacosCall<'_>,
+    namespace: Option<CompactString>,
+    name: Option<&str>,
+) -> Result<NextStep, NacosError> {
     let mut targets = Vec::new();
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
@@ -120,10 +158,15 @@ fn targets(call: &NacosCall<'_>, namespace: Option<CompactString>, name: Option<
         group: "",
         name: "",
     };
-    for (_, view) in
-        call.api.matching_services(&search)?.filter(|(service, _)| name.is_none_or(|name| service.key.name == name))
+    for (_, view) in call
+        .api
+        .matching_services(&search)?
+        .filter(|(service, _)| name.is_none_or(|name| service.key.name == name))
     {
-        targets.extend(view.visible().map(|(_, instance)| PrometheusTarget::new(&instance)));
+        targets.extend(
+            view.visible()
+                .map(|(_, instance)| PrometheusTarget::new(&instance)),
+        );
     }
     Ok(NacosAnswer::json(&targets))
 }
@@ -133,15 +176,29 @@ mod tests {
     use super::*;
 
     fn target(metadata: &[(&str, &str)]) -> PrometheusTarget {
-        let metadata = metadata.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        PrometheusTarget::new(&Instance { ip: "10.0.0.1".into(), port: 80, metadata, ..Instance::default() })
+        let metadata = metadata
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        PrometheusTarget::new(&Instance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            metadata,
+            ..Instance::default()
+        })
     }
 
     /// The labels of one instance, except its cluster.
     fn labels_of(metadata: &[(&str, &str)]) -> Vec<(String, String)> {
         let mut labels = target(metadata).labels;
-        assert_eq!(labels.remove("__meta_clusterName").as_deref(), Some("DEFAULT"));
-        labels.into_iter().map(|(name, value)| (name, value.into())).collect()
+        assert_eq!(
+            labels.remove("__meta_clusterName").as_deref(),
+            Some("DEFAULT")
+        );
+        labels
+            .into_iter()
+            .map(|(name, value)| (name, value.into()))
+            .collect()
     }
 
     #[test]
@@ -159,7 +216,11 @@ mod tests {
             ("区域", "U___533a__57df_"),
             ("café", "U__caf_e9_"),
         ] {
-            assert_eq!(labels_of(&[(key, "v")]), [(name.to_owned(), "v".to_owned())], "{key}");
+            assert_eq!(
+                labels_of(&[(key, "v")]),
+                [(name.to_owned(), "v".to_owned())],
+                "{key}"
+            );
         }
     }
 
@@ -177,14 +238,24 @@ mod tests {
         let mut values: Vec<&str> = labels.iter().map(|(_, value)| value.as_str()).collect();
         values.sort_unstable();
         assert_eq!(values, ["1", "2", "3", "4", "5", "6"], "{labels:?}");
-        assert!(labels.contains(&("a_b".into(), "3".into())), "a legal key keeps its name: {labels:?}");
-        assert!(labels.iter().all(|(name, _)| is_label_name(name)), "{labels:?}");
+        assert!(
+            labels.contains(&("a_b".into(), "3".into())),
+            "a legal key keeps its name: {labels:?}"
+        );
+        assert!(
+            labels.iter().all(|(name, _)| is_label_name(name)),
+            "{labels:?}"
+        );
     }
 
     #[test]
     fn an_ipv6_address_is_written_in_brackets() {
         assert_eq!(target(&[]).targets, ["10.0.0.1:80"]);
-        let target = PrometheusTarget::new(&Instance { ip: "fe80::1".into(), port: 80, ..Instance::default() });
+        let target = PrometheusTarget::new(&Instance {
+            ip: "fe80::1".into(),
+            port: 80,
+            ..Instance::default()
+        });
         assert_eq!(target.targets, ["[fe80::1]:80"]);
     }
 }

@@ -30,42 +30,53 @@ pub(super) const ROUTES: &[Route] = &[
 
 /// Without this answer, Java 3.3.0 reports a network problem instead of a missing feature.
 const AI_CAPABILITIES: Operation = Operation::new(OperationId::GetAiCapabilities, |_| {
-    let capabilities = json!({"radV1": false, "mcp": false, "skill": false, "prompt": false, "agentSpec": false});
-    Ok(NacosAnswer::json(&json!({"schemaVersion": 1, "capabilities": capabilities})))
+    let capabilities =
+        json!({"radV1": false, "mcp": false, "skill": false, "prompt": false, "agentSpec": false});
+    Ok(NacosAnswer::json(
+        &json!({"schemaVersion": 1, "capabilities": capabilities}),
+    ))
 });
 
-const STATE: Operation = Operation::new(OperationId::GetServerState, |call| Ok(NacosAnswer::json(&state(call))));
+const STATE: Operation = Operation::new(OperationId::GetServerState, |call| {
+    Ok(NacosAnswer::json(&state(call)))
+});
 
-const CONSOLE_STATE: Operation = Operation { run: |call| Ok(NacosAnswer::bare(&state(call)).into()), ..STATE };
+const CONSOLE_STATE: Operation = Operation {
+    run: |call| Ok(NacosAnswer::bare(&state(call)).into()),
+    ..STATE
+};
 
-const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, announcement).params(&[Param::text(
-    "language",
-    "en-US",
-    "`en-US` or `zh-CN`.",
-)]);
+const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, announcement)
+    .params(&[Param::text("language", "en-US", "`en-US` or `zh-CN`.")]);
 
-const GUIDE: Operation =
-    Operation::new(OperationId::GetGuide, |call| Ok(NacosAnswer::wrapped(call.version, &Value::Null)));
+const GUIDE: Operation = Operation::new(OperationId::GetGuide, |call| {
+    Ok(NacosAnswer::wrapped(call.version, &Value::Null))
+});
 
 const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| {
     if call.api.connections.runtime().is_live() {
         Ok(healthy_answer(call))
     } else {
-        Err(NacosError::server_error("the engine hangs; restart the node".to_owned()))
+        Err(NacosError::server_error(
+            "the engine hangs; restart the node".to_owned(),
+        ))
     }
 })
 .faults(&[500]);
 
 const READINESS: Operation = Operation::new(OperationId::IsReady, readiness).faults(&[500]);
 /// Start scripts wait for this text.
-const CONFIG_HEALTH: Operation =
-    Operation { run: |call| readiness(call).map(|_| NacosAnswer::Text("UP".into()).into()), ..READINESS };
+const CONFIG_HEALTH: Operation = Operation {
+    run: |call| readiness(call).map(|_| NacosAnswer::Text("UP".into()).into()),
+    ..READINESS
+};
 
 const LANGUAGES: [&str; 2] = ["zh-CN", "en-US"];
 const TEXT: &str = "Roster serves the naming and config APIs of Nacos.";
 
 impl ApiVersion {
-    /// The Nacos version that this API version imitates. Clients and consoles choose their requests by it.
+    /// The Nacos version that this API version imitates. Clients and consoles choose their requests
+    /// by it.
     pub(super) fn release(self) -> &'static str {
         match self {
             V1 | V2 => "2.5.1",
@@ -74,11 +85,15 @@ impl ApiVersion {
     }
 }
 
-/// The server state that Nacos consoles read: version, mode and whether authentication is on. All values are strings.
-/// Those about configs are the defaults of Nacos.
+/// The server state that Nacos consoles read: version, mode and whether authentication is on. All
+/// values are strings. Those about configs are the defaults of Nacos.
 fn state(call: &NacosCall<'_>) -> Value {
     let cluster = call.api.cluster();
-    let mode = if cluster.peers.is_empty() { "standalone" } else { "cluster" };
+    let mode = if cluster.peers.is_empty() {
+        "standalone"
+    } else {
+        "cluster"
+    };
     let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
     json!({
         "version": call.version.release(),
@@ -112,7 +127,11 @@ fn state(call: &NacosCall<'_>) -> Value {
 /// Answers with the fixed announcement for Nacos consoles, if the requested language is supported.
 fn announcement(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let language = call.params.get("language").unwrap_or(LANGUAGES[0]);
-    let text = if LANGUAGES.contains(&language) { json!(TEXT) } else { Value::Null };
+    let text = if LANGUAGES.contains(&language) {
+        json!(TEXT)
+    } else {
+        Value::Null
+    };
     Ok(match call.version {
         V1 => NacosAnswer::rest(&text),
         V2 | V3 if text.is_null() => {
@@ -138,8 +157,16 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
     // Anybody may ask, so the answer names only the kind of the cause.
     let status = call.api.group.status();
-    let cause = status.problems.iter().find(|problem| problem.stops_serving()).map(GroupProblem::kind);
+    let cause = status
+        .problems
+        .iter()
+        .find(|problem| problem.stops_serving())
+        .map(GroupProblem::kind);
     let cause = cause.or((status.part == "broken").then_some("store_failed"));
-    let hint = cause.map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)")).unwrap_or_default();
-    Err(NacosError::server_error(format!("naming not in readiness{hint}")))
+    let hint = cause
+        .map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)"))
+        .unwrap_or_default();
+    Err(NacosError::server_error(format!(
+        "naming not in readiness{hint}"
+    )))
 }

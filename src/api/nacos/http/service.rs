@@ -1,7 +1,9 @@
 //! Creates, changes, deletes and lists services.
 
 use roster_engine::registry::ServiceDetail;
-use roster_model::{ClusterMetadata, MetadataOperation, Proposal, Selector, ServiceKey, ServiceMetadata};
+use roster_model::{
+    ClusterMetadata, MetadataOperation, Proposal, Selector, ServiceKey, ServiceMetadata,
+};
 use roster_wire as wire;
 use roster_wire::{CheckerJson, MetadataJson, SelectorError, SelectorJson};
 use serde_json::{Map, Value, json};
@@ -31,8 +33,18 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/admin/ns/service", V3, &DETAIL),
     Route::nacos(Get, "/v3/console/ns/service", V3, &CONSOLE_DETAIL),
     Route::nacos(Get, "/v1/ns/service/selector/types", V1, &SELECTOR_TYPES),
-    Route::nacos(Get, "/v3/admin/ns/service/selector/types", V3, &SELECTOR_TYPES),
-    Route::nacos(Get, "/v3/console/ns/service/selector/types", V3, &SELECTOR_TYPES),
+    Route::nacos(
+        Get,
+        "/v3/admin/ns/service/selector/types",
+        V3,
+        &SELECTOR_TYPES,
+    ),
+    Route::nacos(
+        Get,
+        "/v3/console/ns/service/selector/types",
+        V3,
+        &SELECTOR_TYPES,
+    ),
 ];
 
 const NAMES: Operation = Operation::new(OperationId::ListServiceNames, names).params(&[
@@ -45,7 +57,10 @@ const NAMES: Operation = Operation::new(OperationId::ListServiceNames, names).pa
 ]);
 
 /// The service of examples that need a service without instances.
-const EMPTY: Param = Param { example: "billing", ..SERVICE };
+const EMPTY: Param = Param {
+    example: "billing",
+    ..SERVICE
+};
 const THRESHOLD: Param = Param::number(
     "protectThreshold",
     "0.5",
@@ -56,49 +71,93 @@ const SELECTOR: Param = Param::json(
     "{\"type\":\"none\"}",
     "Filter for subscribers. It is stored and returned, but has no effect.",
 );
-const EPHEMERAL: Param =
-    Param::boolean("ephemeral", "true", "Whether the instances of the service are ephemeral. Default: `false`.")
-        .only(&[V2, V3]);
+const EPHEMERAL: Param = Param::boolean(
+    "ephemeral",
+    "true",
+    "Whether the instances of the service are ephemeral. Default: `false`.",
+)
+.only(&[V2, V3]);
 
 const CREATE: Operation = Operation::new(OperationId::CreateService, create)
-    .params(&[EMPTY, NAMESPACE, GROUP, THRESHOLD, METADATA, SELECTOR, EPHEMERAL])
+    .params(&[
+        EMPTY, NAMESPACE, GROUP, THRESHOLD, METADATA, SELECTOR, EPHEMERAL,
+    ])
     .faults(&[500, 503, 504]);
 
 const UPDATE: Operation = Operation::new(OperationId::UpdateService, update)
-    .params(&[EMPTY, THRESHOLD.required().only(&[V1]), THRESHOLD.only(&[V2, V3]), NAMESPACE, GROUP, METADATA, SELECTOR])
+    .params(&[
+        EMPTY,
+        THRESHOLD.required().only(&[V1]),
+        THRESHOLD.only(&[V2, V3]),
+        NAMESPACE,
+        GROUP,
+        METADATA,
+        SELECTOR,
+    ])
     .faults(&[500, 503, 504]);
 
-const CONSOLE_UPDATE: Operation = Operation { faults: &[404, 500, 503, 504], run: console_update, ..UPDATE };
+const CONSOLE_UPDATE: Operation = Operation {
+    faults: &[404, 500, 503, 504],
+    run: console_update,
+    ..UPDATE
+};
 
-const REMOVE: Operation =
-    Operation::new(OperationId::RemoveService, remove).params(&[EMPTY, NAMESPACE, GROUP]).faults(&[503, 504]);
+const REMOVE: Operation = Operation::new(OperationId::RemoveService, remove)
+    .params(&[EMPTY, NAMESPACE, GROUP])
+    .faults(&[503, 504]);
 
-const DETAIL: Operation = Operation::new(OperationId::GetService, detail).params(&[SERVICE, NAMESPACE, GROUP]);
+const DETAIL: Operation =
+    Operation::new(OperationId::GetService, detail).params(&[SERVICE, NAMESPACE, GROUP]);
 
-const CONSOLE_DETAIL: Operation = Operation { faults: &[404], run: console_detail, ..DETAIL };
+const CONSOLE_DETAIL: Operation = Operation {
+    faults: &[404],
+    run: console_detail,
+    ..DETAIL
+};
 
 const SELECTOR_TYPES: Operation = Operation::new(OperationId::ListSelectorTypes, selector_types);
 
 /// Answers with a page of the names of the services in one group, and their total number.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (names, page, size) = match call.version {
-        V1 => ("doms", call.number("pageNo", None)?, call.number("pageSize", None)?),
-        _ => ("services", call.number("pageNo", Some(1))?, call.number("pageSize", Some(20))?),
+        V1 => (
+            "doms",
+            call.number("pageNo", None)?,
+            call.number("pageSize", None)?,
+        ),
+        _ => (
+            "services",
+            call.number("pageNo", Some(1))?,
+            call.number("pageSize", Some(20))?,
+        ),
     };
     let page = usize::try_from(page).unwrap_or(1).max(1);
-    let size = usize::try_from(size).map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
+    let size = usize::try_from(size)
+        .map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
     let group = call.authorize(call.group()?)?;
-    let (count, page) = call.api.reader(&group).available()?.names(&group, page, size);
+    let (count, page) = call
+        .api
+        .reader(&group)
+        .available()?
+        .names(&group, page, size);
     Ok(NacosAnswer::json(&json!({"count": count, names: page})))
 }
 
 /// Creates a service without instances, with its protection threshold, selector and metadata.
 fn create(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let service = if call.version == V1 { call.single_service()? } else { call.service()? };
+    let service = if call.version == V1 {
+        call.single_service()?
+    } else {
+        call.service()?
+    };
     let ephemeral = call.version != V1 && call.flag("ephemeral", false)?;
     let threshold = call.threshold(true)?;
     let metadata = call.service_metadata(threshold)?;
-    Ok(propose(MetadataOperation::Create { service, ephemeral, metadata }))
+    Ok(propose(MetadataOperation::Create {
+        service,
+        ephemeral,
+        metadata,
+    }))
 }
 
 /// Replaces the protection threshold, the selector and the metadata of a service.
@@ -112,12 +171,16 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(MetadataOperation::Update { service, metadata }))
 }
 
-/// Replaces the settings of a service like [`update`], but answers with status 404 if the service does not exist.
+/// Replaces the settings of a service like [`update`], but answers with status 404 if the service
+/// does not exist.
 fn console_update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
         Some(_) => update(call),
-        None => Err(NacosError::no_console_service(format!("service {} not found!", service.grouped()))),
+        None => Err(NacosError::no_console_service(format!(
+            "service {} not found!",
+            service.grouped()
+        ))),
     }
 }
 
@@ -133,7 +196,9 @@ fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let Some(detail) = call.detail(&service)? else {
         let namespace = &service.namespace;
         let name = service.grouped();
-        return Err(NacosError::no_service(format!("service not found, namespace: {namespace}, serviceName: {name}")));
+        return Err(NacosError::no_service(format!(
+            "service not found, namespace: {namespace}, serviceName: {name}"
+        )));
     };
     Ok(shown(call, &service, &detail))
 }
@@ -149,18 +214,21 @@ fn console_detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Answers with the types of selectors that a service can have.
 fn selector_types(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    Ok(NacosAnswer::wrapped(call.version, &json!(wire::SELECTOR_TYPES)))
+    Ok(NacosAnswer::wrapped(
+        call.version,
+        &json!(wire::SELECTOR_TYPES),
+    ))
 }
 
-/// Builds the step that proposes a change of a service, a cluster or an instance's overrides to Raft, and then answers
-/// `ok`.
+/// Builds the step that proposes a change of a service, a cluster or an instance's overrides to
+/// Raft, and then answers `ok`.
 pub(super) fn propose(operation: MetadataOperation) -> NextStep {
     NextStep::propose(Proposal::Metadata(operation))
 }
 
 impl NacosCall<'_> {
-    /// Checks the sender's permission for a service, and returns its settings and those of its clusters. `None` if the
-    /// service does not exist.
+    /// Checks the sender's permission for a service, and returns its settings and those of its
+    /// clusters. `None` if the service does not exist.
     pub(super) fn detail(&self, service: &ServiceKey) -> Result<Option<ServiceDetail>, NacosError> {
         Ok(self.listed(service)?.map(|view| view.detail()))
     }
@@ -170,18 +238,25 @@ impl NacosCall<'_> {
         CheckerJson::new(&cluster.checker, cluster.pace).with_secrets(self.principal.is_admin())
     }
 
-    /// Parses the parameter `protectThreshold`, 0 if it is missing. As in Nacos, it need not be between 0 and 1, but
-    /// infinity and NaN are errors. A text that is no number is an error if `strict`, and otherwise counts as 0.
+    /// Parses the parameter `protectThreshold`, 0 if it is missing. As in Nacos, it need not be
+    /// between 0 and 1, but infinity and NaN are errors. A text that is no number is an error if
+    /// `strict`, and otherwise counts as 0.
     fn threshold(&self, strict: bool) -> Result<f64, NacosError> {
-        match self.given("protectThreshold").map_or(Ok(0.0), NacosError::parsed::<f64>) {
+        match self
+            .given("protectThreshold")
+            .map_or(Ok(0.0), NacosError::parsed::<f64>)
+        {
             Ok(threshold) if threshold.is_finite() => Ok(threshold),
-            Ok(_) => Err(NacosError::validation("protectThreshold is not a finite number")),
+            Ok(_) => Err(NacosError::validation(
+                "protectThreshold is not a finite number",
+            )),
             Err(_) if !strict => Ok(0.0),
             Err(fault) => Err(fault),
         }
     }
 
-    /// Builds the settings of a service from this threshold and the parameters `selector` and `metadata`.
+    /// Builds the settings of a service from this threshold and the parameters `selector` and
+    /// `metadata`.
     fn service_metadata(&self, threshold: f64) -> Result<ServiceMetadata, NacosError> {
         Ok(ServiceMetadata {
             protect_threshold: Some(threshold),
@@ -190,8 +265,8 @@ impl NacosCall<'_> {
         })
     }
 
-    /// Parses the parameter `selector` of a service, which may be percent-encoded twice. An empty text means no
-    /// selector, and so does the `null` that consoles send.
+    /// Parses the parameter `selector` of a service, which may be percent-encoded twice. An empty
+    /// text means no selector, and so does the `null` that consoles send.
     fn selector(&self) -> Result<Selector, NacosError> {
         let given = self.params.text("selector").trim();
         if matches!(given, "" | "null") {
@@ -235,9 +310,15 @@ fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> 
             "clusters": clusters,
         }));
     }
-    let namespace = if call.version == V2 { "namespace" } else { "namespaceId" };
-    let clusters: Map<String, Value> =
-        clusters.iter().map(|(name, set)| (name.to_string(), cluster(call, name, set))).collect();
+    let namespace = if call.version == V2 {
+        "namespace"
+    } else {
+        "namespaceId"
+    };
+    let clusters: Map<String, Value> = clusters
+        .iter()
+        .map(|(name, set)| (name.to_string(), cluster(call, name, set)))
+        .collect();
     NacosAnswer::json(&json!({
         namespace: service.namespace,
         "serviceName": service.name,

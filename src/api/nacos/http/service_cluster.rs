@@ -1,6 +1,8 @@
 //! Settings of the clusters of a service, and the health of persistent instances.
 
-use roster_model::{ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal};
+use roster_model::{
+    ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal,
+};
 use roster_wire as wire;
 use roster_wire::CheckerJson;
 use serde_json::{Map, Value, json};
@@ -26,23 +28,49 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Any, "/v1/ns/health/server", V1, &GREETING),
 ];
 
-const CHECK_PORT: Param =
-    Param::integer("checkPort", "80", "Port for health checks, if it is not the port of the instance.").required();
-const USE_INSTANCE_PORT: Param =
-    Param::boolean("useInstancePort4Check", "true", "Whether health checks use the port of the instance.").required();
+const CHECK_PORT: Param = Param::integer(
+    "checkPort",
+    "80",
+    "Port for health checks, if it is not the port of the instance.",
+)
+.required();
+const USE_INSTANCE_PORT: Param = Param::boolean(
+    "useInstancePort4Check",
+    "true",
+    "Whether health checks use the port of the instance.",
+)
+.required();
 const CHECKER: Param = Param::json(
     "healthChecker",
     "{\"type\":\"NONE\"}",
-    "Type of the health check: `TCP`, `HTTP`, `MYSQL`, or `NONE` if the health is set with `setHealth`.",
+    "Type of the health check: `TCP`, `HTTP`, `MYSQL`, or `NONE` if the health is set with \
+     `setHealth`.",
 )
 .required();
 
 const UPDATE: Operation = Operation::new(OperationId::UpdateCluster, update)
-    .params(&[SERVICE, CLUSTER.required(), CHECK_PORT, USE_INSTANCE_PORT, CHECKER, NAMESPACE, GROUP, METADATA])
+    .params(&[
+        SERVICE,
+        CLUSTER.required(),
+        CHECK_PORT,
+        USE_INSTANCE_PORT,
+        CHECKER,
+        NAMESPACE,
+        GROUP,
+        METADATA,
+    ])
     .faults(&[503, 504]);
 
 const SET_HEALTH: Operation = Operation::new(OperationId::SetHealth, set_health)
-    .params(&[HEALTHY.required(), SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER])
+    .params(&[
+        HEALTHY.required(),
+        SERVICE,
+        IP,
+        PORT,
+        NAMESPACE,
+        GROUP,
+        CLUSTER,
+    ])
     .faults(&[503, 504]);
 
 const CHECKERS: Operation = Operation::new(OperationId::ListHealthCheckers, checkers);
@@ -56,8 +84,8 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let check_port = port(call.required("checkPort", "Integer")?)?;
     call.required("useInstancePort4Check", "Boolean")?;
     let use_instance_port = call.flag("useInstancePort4Check", true)?;
-    let (checker, pace) =
-        wire::decode_checker(call.required("healthChecker", "String")?).map_err(NacosError::validation)?;
+    let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)
+        .map_err(NacosError::validation)?;
     if call.detail(&service)?.is_none() {
         return Err(match call.version {
             V1 => NacosError::validation(format!("service not found:{}", service.grouped())),
@@ -67,37 +95,66 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             )),
         });
     }
-    let metadata = ClusterMetadata { checker, check_port, use_instance_port, metadata: call.metadata()?, pace };
-    Ok(propose(MetadataOperation::UpdateCluster { service, cluster: cluster.into(), metadata }))
+    let metadata = ClusterMetadata {
+        checker,
+        check_port,
+        use_instance_port,
+        metadata: call.metadata()?,
+        pace,
+    };
+    Ok(propose(MetadataOperation::UpdateCluster {
+        service,
+        cluster: cluster.into(),
+        metadata,
+    }))
 }
 
-/// Sets the health of a persistent instance by hand. Refused unless the checker of its cluster is `NONE`, because a
-/// probe would overwrite the value. For an ephemeral service with that checker it answers `ok`, and changes nothing.
+/// Sets the health of a persistent instance by hand. Refused unless the checker of its cluster is
+/// `NONE`, because a probe would overwrite the value. For an ephemeral service with that checker it
+/// answers `ok`, and changes nothing.
 fn set_health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let v1 = call.version == V1;
-    let healthy = ["healthy", "valid"].into_iter().find(|name| v1 && call.given(name).is_some());
+    let healthy = ["healthy", "valid"]
+        .into_iter()
+        .find(|name| v1 && call.given(name).is_some());
     if !v1 {
         call.required("healthy", "Boolean")?;
     }
     let service = call.service()?;
     let (ip, port) = call.address()?;
-    let healthy = if v1 { healthy.ok_or(NacosError::Missing { name: "healthy", kind: "Boolean" })? } else { "healthy" };
+    let healthy = if v1 {
+        healthy.ok_or(NacosError::Missing {
+            name: "healthy",
+            kind: "Boolean",
+        })?
+    } else {
+        "healthy"
+    };
     let healthy = call.flag(healthy, true)?;
     let cluster = call.cluster()?;
     let detail = call.detail(&service)?;
-    let set = detail.as_ref().and_then(|detail| Some((detail.ephemeral, &detail.clusters.get(cluster)?.checker)));
+    let set = detail
+        .as_ref()
+        .and_then(|detail| Some((detail.ephemeral, &detail.clusters.get(cluster)?.checker)));
     match set {
-        // The health of an ephemeral instance depends on its heartbeats, so there is nothing to change.
+        // The health of an ephemeral instance depends on its heartbeats, so there is nothing to
+        // change.
         Some((true, HealthChecker::None)) => Ok(NacosAnswer::Done.into()),
-        // The instance is found by IP and port when the change is applied. This node may not know the instance yet.
-        Some((false, HealthChecker::None)) => Ok(NextStep::propose(Proposal::Instance(PersistentOperation::Health {
-            service,
-            ip: ip.into(),
-            port,
-            healthy,
-        }))),
+        // The instance is found by IP and port when the change is applied. This node may not know
+        // the instance yet.
+        Some((false, HealthChecker::None)) => Ok(NextStep::propose(Proposal::Instance(
+            PersistentOperation::Health {
+                service,
+                ip: ip.into(),
+                port,
+                healthy,
+            },
+        ))),
         _ => {
-            let text = format!("health check is still working, service: {}, cluster: {cluster}", service.grouped());
+            let text = format!(
+                "health check is still working, service: {}, cluster: {cluster}",
+                service.grouped()
+            );
             Err(NacosError::bad_request(text))
         }
     }
@@ -105,21 +162,35 @@ fn set_health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Answers with the types of health checks and their default settings.
 fn checkers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let http = HealthChecker::Http { path: "".into(), headers: "".into(), expected_response_code: 200 };
-    let mysql = HealthChecker::Mysql { user: None, password: None, command: None };
+    let http = HealthChecker::Http {
+        path: "".into(),
+        headers: "".into(),
+        expected_response_code: 200,
+    };
+    let mysql = HealthChecker::Mysql {
+        user: None,
+        password: None,
+        command: None,
+    };
     let all = [HealthChecker::Tcp, http, mysql, HealthChecker::None];
     let by_type: Map<String, Value> = all
         .iter()
-        .filter_map(|checker| match json!(CheckerJson::new(checker, ProbePace::default())) {
-            Value::Object(mut settings) => {
-                let name = settings.remove("type")?.as_str()?.to_owned();
-                Some((name, Value::Object(settings)))
-            }
-            _ => None,
-        })
+        .filter_map(
+            |checker| match json!(CheckerJson::new(checker, ProbePace::default())) {
+                Value::Object(mut settings) => {
+                    let name = settings.remove("type")?.as_str()?.to_owned();
+                    Some((name, Value::Object(settings)))
+                }
+                _ => None,
+            },
+        )
         .collect();
     let by_type = Value::Object(by_type);
-    Ok(if call.version == V1 { NacosAnswer::bare(&by_type).into() } else { NacosAnswer::json(&by_type) })
+    Ok(if call.version == V1 {
+        NacosAnswer::bare(&by_type).into()
+    } else {
+        NacosAnswer::json(&by_type)
+    })
 }
 
 /// Answers the old server health check of Nacos with a greeting and the number of services.

@@ -18,8 +18,11 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/ns/service/subscribers", V3, &SUBSCRIBERS),
 ];
 
-const AGGREGATION: Param =
-    Param::boolean("aggregation", "true", "`true` for the subscribers of all nodes, `false` for those of this node.");
+const AGGREGATION: Param = Param::boolean(
+    "aggregation",
+    "true",
+    "`true` for the subscribers of all nodes, `false` for those of this node.",
+);
 
 const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribers, subscribers).params(&[
     SERVICE,
@@ -33,21 +36,28 @@ const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribers, subs
 /// Default page size of the v1 API.
 const SIZE_V1: i32 = 1_000;
 
-/// Answers with a page of a service's subscribers on all nodes, or only on this one with `aggregation=false`. In v1 the
-/// name of the service is a pattern.
+/// Answers with a page of a service's subscribers on all nodes, or only on this one with
+/// `aggregation=false`. In v1 the name of the service is a pattern.
 fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let version = call.version;
-    let wanted = SubscriberQuery { service: call.service()?, patterns: version == V1 };
+    let wanted = SubscriberQuery {
+        service: call.service()?,
+        patterns: version == V1,
+    };
     call.authorize(AllServices(Some(wanted.service.namespace.clone())))?;
     let page = if version == V1 {
         let number = |name, default| -> Result<usize, NacosError> {
             Ok(usize::try_from(call.number(name, Some(default))?).unwrap_or(0))
         };
-        PageRange { number: number("pageNo", 1)?, size: number("pageSize", SIZE_V1)? }
+        PageRange {
+            number: number("pageNo", 1)?,
+            size: number("pageSize", SIZE_V1)?,
+        }
     } else {
         call.page()?
     };
-    let of_all_nodes = call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
+    let of_all_nodes =
+        call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
     let mut all = call.api.local_subscribers(call.principal, &wanted)?;
     if !of_all_nodes {
         return Ok(to_json(version, page, all).into());
@@ -59,7 +69,8 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
-/// Sorts the subscribers, drops duplicates of polling clients, and encodes one page for this API version.
+/// Sorts the subscribers, drops duplicates of polling clients, and encodes one page for this API
+/// version.
 fn to_json(version: ApiVersion, page: PageRange, mut all: Vec<SubscriberSummary>) -> NacosAnswer {
     if version != V1 {
         // The cluster filter is not part of this response.
@@ -68,7 +79,8 @@ fn to_json(version: ApiVersion, page: PageRange, mut all: Vec<SubscriberSummary>
         }
     }
     all.sort_unstable();
-    // A client that polls may be known to several nodes. Each connection is a subscriber of its own.
+    // A client that polls may be known to several nodes. Each connection is a subscriber of its
+    // own.
     all.dedup_by(|a, b| a.port != 0 && a == b);
     let count = all.len();
     let chosen = page.of(all);
@@ -78,7 +90,11 @@ fn to_json(version: ApiVersion, page: PageRange, mut all: Vec<SubscriberSummary>
             count,
         });
     }
-    NacosAnswer::of(&PagedList::new(page, count, chosen.iter().map(SubscriberV3::new).collect()))
+    NacosAnswer::of(&PagedList::new(
+        page,
+        count,
+        chosen.iter().map(SubscriberV3::new).collect(),
+    ))
 }
 
 #[derive(Serialize)]
@@ -96,7 +112,14 @@ struct SubscriberV3<'a> {
 
 impl<'a> SubscriberV3<'a> {
     fn new(subscriber: &'a SubscriberSummary) -> Self {
-        let SubscriberSummary { service, ip, port, agent, app, clusters: _ } = subscriber;
+        let SubscriberSummary {
+            service,
+            ip,
+            port,
+            agent,
+            app,
+            clusters: _,
+        } = subscriber;
         Self {
             namespace_id: &service.namespace,
             group_name: &service.group,
@@ -131,10 +154,21 @@ struct SubscriberV1<'a> {
 
 impl<'a> SubscriberV1<'a> {
     fn new(subscriber: &'a SubscriberSummary) -> Self {
-        let SubscriberSummary { service, ip, port, agent, app, clusters } = subscriber;
+        let SubscriberSummary {
+            service,
+            ip,
+            port,
+            agent,
+            app,
+            clusters,
+        } = subscriber;
         Self {
             // The v1 API shows only the IP address of clients over gRPC.
-            addr_str: if *port == 0 { ip.to_string() } else { format!("{ip}:{port}") },
+            addr_str: if *port == 0 {
+                ip.to_string()
+            } else {
+                format!("{ip}:{port}")
+            },
             agent,
             app,
             ip,

@@ -34,14 +34,19 @@ fn show(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&shown(call.version, &switches)))
 }
 
-/// Sets a switch for the whole cluster through Raft, or only on this node with `debug=true`. Unknown names are ignored.
+/// Sets a switch for the whole cluster through Raft, or only on this node with `debug=true`.
+/// Unknown names are ignored.
 fn set(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let entry = call.single("entry", "String")?;
     let value = call.single("value", "String")?;
     let this_node_only = call.read_flag("debug")?;
     let switch = read(entry, value).map_err(NacosError::validation)?;
     if SWITCHES.iter().any(|row| row.entry == entry && !row.acts) {
-        tracing::info!(switch = entry, value, "this switch was stored, but it has no effect in Roster");
+        tracing::info!(
+            switch = entry,
+            value,
+            "this switch was stored, but it has no effect in Roster"
+        );
     }
     Ok(match switch {
         None => NacosAnswer::Done.into(),
@@ -50,12 +55,18 @@ fn set(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Parses the value of a switch. `None` if there is no switch with this name. The error is a text for the caller.
+/// Parses the value of a switch. `None` if there is no switch with this name. The error is a text
+/// for the caller.
 fn read(entry: &str, value: &str) -> Result<Option<Switch>, String> {
     if value.len() > limits::SWITCH_VALUE {
-        return Err(format!("the value is longer than {} bytes", limits::SWITCH_VALUE));
+        return Err(format!(
+            "the value is longer than {} bytes",
+            limits::SWITCH_VALUE
+        ));
     }
-    let Some(row) = SWITCHES.iter().find(|row| row.entry == entry) else { return Ok(None) };
+    let Some(row) = SWITCHES.iter().find(|row| row.entry == entry) else {
+        return Ok(None);
+    };
     let value = match row.kind {
         SwitchKind::Flag => value.eq_ignore_ascii_case("true").into(),
         SwitchKind::Millis => read_millis(entry, value)?.into(),
@@ -67,33 +78,48 @@ fn read(entry: &str, value: &str) -> Result<Option<Switch>, String> {
         SwitchKind::Count => number::<i64>(value)?.into(),
         SwitchKind::Version => return read_push_version(value).map(Some),
         SwitchKind::Addresses => value.split(',').collect(),
-        SwitchKind::LimitedUrls => read_limited_urls(value).ok_or("invalid input for limited urls")?,
+        SwitchKind::LimitedUrls => {
+            read_limited_urls(value).ok_or("invalid input for limited urls")?
+        }
         SwitchKind::Status => match value {
             "" | "null" => Value::Null,
             name if ServerStatus::named(name).is_some() => name.into(),
             name => return Err(format!("unsupported server status: {name}")),
         },
     };
-    Ok(Some(Switch { name: row.name.into(), value }))
+    Ok(Some(Switch {
+        name: row.name.into(),
+        value,
+    }))
 }
 
 /// Parses a number, with the error text of Java.
 fn number<T: std::str::FromStr>(value: &str) -> Result<T, String> {
-    value.parse().map_err(|_| format!("For input string: \"{value}\""))
+    value
+        .parse()
+        .map_err(|_| format!("For input string: \"{value}\""))
 }
 
 /// Parses a number from 0 to `i64::MAX`, because clients read it as a Java `long`.
 fn long(value: &str) -> Result<u64, String> {
     let number = number(value)?;
-    if i64::try_from(number).is_ok() { Ok(number) } else { Err(format!("{number} is too large")) }
+    if i64::try_from(number).is_ok() {
+        Ok(number)
+    } else {
+        Err(format!("{number} is too large"))
+    }
 }
 
 /// Parses a duration in milliseconds, and checks the minimum of the switch `entry`.
 fn read_millis(entry: &str, value: &str) -> Result<u64, String> {
     let millis = long(value)?;
     match entry {
-        "pushCacheMillis" if millis < 10_000 => Err("min cache time for http or tcp is too small(<10000)".to_owned()),
-        "defaultCacheMillis" if millis < 1_000 => Err("min default cache time  is too small(<1000)".to_owned()),
+        "pushCacheMillis" if millis < 10_000 => {
+            Err("min cache time for http or tcp is too small(<10000)".to_owned())
+        }
+        "defaultCacheMillis" if millis < 1_000 => {
+            Err("min default cache time  is too small(<1000)".to_owned())
+        }
         // Otherwise clients would send heartbeats without a pause.
         "clientBeatInterval" if millis == 0 => Err("clientBeatInterval can not be zero".to_owned()),
         _ => Ok(millis),
@@ -108,8 +134,13 @@ fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
         min: u64,
         factor: f64,
     }
-    let (what, least) = if entry == "mysqlHealthParams" { ("mysql", 2_000) } else { ("http or tcp", 500) };
-    let Pace { max, min, factor } = serde_json::from_str(value).map_err(|fault| fault.to_string())?;
+    let (what, least) = if entry == "mysqlHealthParams" {
+        ("mysql", 2_000)
+    } else {
+        ("http or tcp", 500)
+    };
+    let Pace { max, min, factor } =
+        serde_json::from_str(value).map_err(|fault| fault.to_string())?;
     if min < least {
         return Err(format!("min check time for {what} is too small(<{least})"));
     }
@@ -127,7 +158,9 @@ fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
 
 /// Parses `language:version`, the minimum client version for pushes over UDP.
 fn read_push_version(value: &str) -> Result<Switch, String> {
-    let (language, version) = value.split_once(':').ok_or("a client type and a version, joined by a colon")?;
+    let (language, version) = value
+        .split_once(':')
+        .ok_or("a client type and a version, joined by a colon")?;
     let name = match language {
         "java" => "pushVersionOfJava",
         "python" => "pushVersionOfPython",
@@ -137,21 +170,31 @@ fn read_push_version(value: &str) -> Result<Switch, String> {
         _ => return Err(format!("unsupported client type: {language}")),
     };
     let parts: Vec<&str> = version.split('.').collect();
-    let is_part = |part: &&str| (1..=2).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
+    let is_part = |part: &&str| {
+        (1..=2).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit())
+    };
     if parts.len() == 3 && parts.iter().all(is_part) {
-        Ok(Switch { name: name.into(), value: version.into() })
+        Ok(Switch {
+            name: name.into(),
+            value: version.into(),
+        })
     } else {
-        Err(format!("illegal version, three numbers of at most two digits: {version}"))
+        Err(format!(
+            "illegal version, three numbers of at most two digits: {version}"
+        ))
     }
 }
 
-/// Parses `path:status,path:status` into a JSON object, which is empty for an empty text. `None` unless each path
-/// begins with `/` and has a status from 200 to 599.
+/// Parses `path:status,path:status` into a JSON object, which is empty for an empty text. `None`
+/// unless each path begins with `/` and has a status from 200 to 599.
 fn read_limited_urls(value: &str) -> Option<Value> {
     let pairs = value.split(',').filter(|_| !value.is_empty()).map(|pair| {
         let (path, status) = pair.split_once(':')?;
         // A response cannot end with a status below 200, and there are none from 600.
-        let status: u16 = status.parse().ok().filter(|status| (200..600).contains(status))?;
+        let status: u16 = status
+            .parse()
+            .ok()
+            .filter(|status| (200..600).contains(status))?;
         path.starts_with('/').then_some((path, status))
     });
     pairs.collect()
@@ -169,7 +212,9 @@ fn shown(version: ApiVersion, switches: &Switches) -> Value {
     });
     for (name, value) in switches.iter() {
         let name = match name.strip_prefix("pushVersionOf") {
-            Some(language) if version != V3 => format!("push{}Version", language.replace("Cs", "CS")),
+            Some(language) if version != V3 => {
+                format!("push{}Version", language.replace("Cs", "CS"))
+            }
             _ => name.to_owned(),
         };
         all[name] = value.clone();
@@ -189,22 +234,75 @@ mod tests {
             ("pushEnabled", "TRUE", "pushEnabled", true.into()),
             ("pushEnabled", "xyz", "pushEnabled", false.into()),
             ("disableAddIP", "true", "disableAddIP", true.into()),
-            ("clientBeatInterval", "6000", "clientBeatInterval", 6_000.into()),
-            ("pushCacheMillis", "10000", "defaultPushCacheMillis", 10_000.into()),
-            ("defaultCacheMillis", "1000", "defaultCacheMillis", 1_000.into()),
-            ("distroServerExpiredMillis", "1", "distroServerExpiredMillis", 1.into()),
+            (
+                "clientBeatInterval",
+                "6000",
+                "clientBeatInterval",
+                6_000.into(),
+            ),
+            (
+                "pushCacheMillis",
+                "10000",
+                "defaultPushCacheMillis",
+                10_000.into(),
+            ),
+            (
+                "defaultCacheMillis",
+                "1000",
+                "defaultCacheMillis",
+                1_000.into(),
+            ),
+            (
+                "distroServerExpiredMillis",
+                "1",
+                "distroServerExpiredMillis",
+                1.into(),
+            ),
             ("distroThreshold", "2", "distroThreshold", 2.0.into()),
             ("healthCheckTimes", "-1", "checkTimes", (-1).into()),
-            ("tcpHealthParams", r#"{"max":6000,"min":500,"factor":0.8}"#, "tcpHealthParams", pace(500)),
-            ("mysqlHealthParams", r#"{"max":6000,"min":2000,"factor":0.8}"#, "mysqlHealthParams", pace(2_000)),
-            ("pushVersion", "csharp:0.9.10", "pushVersionOfCsharp", "0.9.10".into()),
+            (
+                "tcpHealthParams",
+                r#"{"max":6000,"min":500,"factor":0.8}"#,
+                "tcpHealthParams",
+                pace(500),
+            ),
+            (
+                "mysqlHealthParams",
+                r#"{"max":6000,"min":2000,"factor":0.8}"#,
+                "mysqlHealthParams",
+                pace(2_000),
+            ),
+            (
+                "pushVersion",
+                "csharp:0.9.10",
+                "pushVersionOfCsharp",
+                "0.9.10".into(),
+            ),
             ("masters", "a,b", "masters", json!(["a", "b"])),
-            ("limitedUrlMap", "/a:418,/b?c=d:200", "limitedUrlMap", json!({"/a": 418, "/b?c=d": 200})),
+            (
+                "limitedUrlMap",
+                "/a:418,/b?c=d:200",
+                "limitedUrlMap",
+                json!({"/a": 418, "/b?c=d": 200}),
+            ),
             ("limitedUrlMap", "", "limitedUrlMap", json!({})),
-            ("overriddenServerStatus", "WRITE_ONLY", "overriddenServerStatus", "WRITE_ONLY".into()),
-            ("overriddenServerStatus", "null", "overriddenServerStatus", Value::Null),
+            (
+                "overriddenServerStatus",
+                "WRITE_ONLY",
+                "overriddenServerStatus",
+                "WRITE_ONLY".into(),
+            ),
+            (
+                "overriddenServerStatus",
+                "null",
+                "overriddenServerStatus",
+                Value::Null,
+            ),
         ] {
-            let expected = Switch { name: name.into(), value: read_as };
+            let expected = Switch {
+                name: name.into(),
+                value: read_as,
+            };
             assert_eq!(read(entry, value), Ok(Some(expected)), "{entry}={value}");
         }
         assert_eq!(read("batch", "x"), Ok(None));
@@ -213,17 +311,49 @@ mod tests {
     #[test]
     fn what_is_no_value_of_a_switch_is_refused_in_words() {
         for (entry, value, fault) in [
-            ("distroThreshold", "0", "distroThreshold can not be zero or negative: 0.0"),
-            ("distroThreshold", "NaN", "distroThreshold can not be zero or negative: NaN"),
+            (
+                "distroThreshold",
+                "0",
+                "distroThreshold can not be zero or negative: 0.0",
+            ),
+            (
+                "distroThreshold",
+                "NaN",
+                "distroThreshold can not be zero or negative: NaN",
+            ),
             ("distroThreshold", "abc", "For input string: \"abc\""),
             ("clientBeatInterval", "-1", "For input string: \"-1\""),
-            ("pushCacheMillis", "9223372036854775808", "9223372036854775808 is too large"),
-            ("clientBeatInterval", "0", "clientBeatInterval can not be zero"),
-            ("pushCacheMillis", "9999", "min cache time for http or tcp is too small(<10000)"),
-            ("defaultCacheMillis", "999", "min default cache time  is too small(<1000)"),
+            (
+                "pushCacheMillis",
+                "9223372036854775808",
+                "9223372036854775808 is too large",
+            ),
+            (
+                "clientBeatInterval",
+                "0",
+                "clientBeatInterval can not be zero",
+            ),
+            (
+                "pushCacheMillis",
+                "9999",
+                "min cache time for http or tcp is too small(<10000)",
+            ),
+            (
+                "defaultCacheMillis",
+                "999",
+                "min default cache time  is too small(<1000)",
+            ),
             ("pushVersion", "foo:0.1.0", "unsupported client type: foo"),
-            ("pushVersion", "java", "a client type and a version, joined by a colon"),
-            ("pushVersion", "java:1.0", "illegal version, three numbers of at most two digits: 1.0"),
+            (
+                "pushVersion",
+                "java",
+                "a client type and a version, joined by a colon",
+            ),
+            (
+                "pushVersion",
+                "java:1.0",
+                "illegal version, three numbers of at most two digits: 1.0",
+            ),
             ("limitedUrlMap", "broken", "invalid input for limited urls"),
             ("limitedUrlMap", "/a:100", "invalid input for limited urls"),
             ("limitedUrlMap", "/a:200,", "invalid input for limited urls"),
@@ -235,8 +365,16 @@ mod tests {
             ("httpHealthParams", r#"{"max":1,"min":500,"factor":3}"#, {
                 "max check time for http or tcp is too small(<3000)"
             }),
-            ("httpHealthParams", r#"{"max":3000,"min":500,"factor":3}"#, "malformed factor"),
-            ("overriddenServerStatus", "SLEEPING", "unsupported server status: SLEEPING"),
+            (
+                "httpHealthParams",
+                r#"{"max":3000,"min":500,"factor":3}"#,
+                "malformed factor",
+            ),
+            (
+                "overriddenServerStatus",
+                "SLEEPING",
+                "unsupported server status: SLEEPING",
+            ),
         ] {
             assert_eq!(read(entry, value), Err(fault.to_owned()), "{entry}={value}");
         }
@@ -246,9 +384,20 @@ mod tests {
 
     #[test]
     fn names_of_versions_differ_by_generation() {
-        let names = |version| shown(version, &Switches::default()).as_object().expect("an object").len();
+        let names = |version| {
+            shown(version, &Switches::default())
+                .as_object()
+                .expect("an object")
+                .len()
+        };
         assert_eq!((names(V1), names(V2), names(V3)), (34, 34, 34));
-        assert_eq!(shown(V2, &Switches::default())["pushCSharpVersion"], "0.9.0");
-        assert_eq!(shown(V3, &Switches::default())["pushVersionOfCsharp"], "0.9.0");
+        assert_eq!(
+            shown(V2, &Switches::default())["pushCSharpVersion"],
+            "0.9.0"
+        );
+        assert_eq!(
+            shown(V3, &Switches::default())["pushVersionOfCsharp"],
+            "0.9.0"
+        );
     }
 }

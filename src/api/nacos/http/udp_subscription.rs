@@ -1,5 +1,5 @@
-//! Subscribes old clients that poll for lists. Until they stop polling, they get changes pushed over UDP (Nacos
-//! `ClientInfo` and `PushService.canEnablePush`).
+//! Subscribes old clients that poll for lists. Until they stop polling, they get changes pushed
+//! over UDP (Nacos `ClientInfo` and `PushService.canEnablePush`).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,8 +7,8 @@ use roster_model::{Attributes, Switches};
 
 use crate::nacos::http::{ApiVersion, NacosCall, NacosError};
 
-/// Clients that support pushes over UDP: how their user agent starts, and the switch that sets the minimum version.
-/// Other clients may send a port without wanting pushes.
+/// Clients that support pushes over UDP: how their user agent starts, and the switch that sets the
+/// minimum version. Other clients may send a port without wanting pushes.
 const PUSHABLE: [(&str, &str); 6] = [
     ("Nacos-Java-Client:v", "pushVersionOfJava"),
     ("Nacos-Go-Client:v", "pushVersionOfGo"),
@@ -19,9 +19,9 @@ const PUSHABLE: [(&str, &str); 6] = [
 ];
 
 impl NacosCall<'_> {
-    /// The address at which the sender of a query for instances wants UDP pushes. `None` if its SDK or API version
-    /// takes none, or if it names no valid port and unicast IP. Only admins may name another IP than their own. Fails
-    /// if the port is no number.
+    /// The address at which the sender of a query for instances wants UDP pushes. `None` if its SDK
+    /// or API version takes none, or if it names no valid port and unicast IP. Only admins may name
+    /// another IP than their own. Fails if the port is no number.
     pub(super) fn udp_address(&self) -> Result<Option<SocketAddr>, NacosError> {
         if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
             return Ok(None);
@@ -36,31 +36,40 @@ impl NacosCall<'_> {
         let ip = match self.params.text(ip).trim() {
             // Nacos does not subscribe the client in this case.
             "" => Some(self.principal.address()),
-            // Host names are not resolved. Otherwise any caller could make the node resolve names at each request.
+            // Host names are not resolved. Otherwise any caller could make the node resolve names
+            // at each request.
             given => given.parse().ok(),
         };
         // Without this, a user could have pushes sent to machines that did not ask for them.
         let is_own = |ip: &IpAddr| self.principal.is_admin() || *ip == self.principal.address();
-        Ok(ip.map(|ip| ip.to_canonical()).filter(is_one_machine).filter(is_own).zip(port).map(SocketAddr::from))
+        Ok(ip
+            .map(|ip| ip.to_canonical())
+            .filter(is_one_machine)
+            .filter(is_own)
+            .zip(port)
+            .map(SocketAddr::from))
     }
 
-    /// The sender's SDK and application, which lists of subscribers show. The parameter `app` has priority over the
-    /// headers.
+    /// The sender's SDK and application, which lists of subscribers show. The parameter `app` has
+    /// priority over the headers.
     pub(super) fn attributes(&self) -> Attributes {
         let app = self.params.get("app").filter(|app| !app.is_empty());
-        Attributes::new(&self.context.caller.agent, app.unwrap_or(&self.context.caller.app))
+        Attributes::new(
+            &self.context.caller.agent,
+            app.unwrap_or(&self.context.caller.app),
+        )
     }
 }
 
-/// Whether this is a unicast address: not unspecified, multicast or broadcast. Nobody may make the node send datagrams
-/// to a whole network.
+/// Whether this is a unicast address: not unspecified, multicast or broadcast. Nobody may make the
+/// node send datagrams to a whole network.
 fn is_one_machine(ip: &IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(v4) if v4.is_broadcast());
     !ip.is_unspecified() && !ip.is_multicast() && !broadcast
 }
 
-/// Whether UDP pushes are switched on, and `agent` names an SDK that supports them, in at least the version that the
-/// switches require.
+/// Whether UDP pushes are switched on, and `agent` names an SDK that supports them, in at least the
+/// version that the switches require.
 fn takes_pushes(agent: &str, switches: &Switches) -> bool {
     let is_pushable = |(prefix, switch): &(&str, &str)| {
         let given = agent.strip_prefix(prefix);
@@ -71,7 +80,9 @@ fn takes_pushes(agent: &str, switches: &Switches) -> bool {
 
 /// The first three numbers of a version. Missing or invalid numbers are 0.
 fn version(text: &str) -> [u32; 3] {
-    let mut parts = text.split(['.', '-', '_', '/', ' ']).map(|part| part.parse().unwrap_or(0));
+    let mut parts = text
+        .split(['.', '-', '_', '/', ' '])
+        .map(|part| part.parse().unwrap_or(0));
     [(); 3].map(|()| parts.next().unwrap_or(0))
 }
 
@@ -122,7 +133,10 @@ mod tests {
         let (java, go) = ("Nacos-Java-Client:v1.4.2", "Nacos-Go-Client:v1.0.0");
         let takes = |name: &str, value: Value| {
             let mut switches = Switches::default();
-            switches.set(Switch { name: name.into(), value });
+            switches.set(Switch {
+                name: name.into(),
+                value,
+            });
             [java, go].map(|agent| takes_pushes(agent, &switches))
         };
         assert_eq!(takes("pushVersionOfJava", "1.4.3".into()), [false, true]);

@@ -19,9 +19,11 @@ use super::{
     trace::Trace,
 };
 
-/// Number of callers. Each makes one request at a time. With more of them the linearizability check takes much longer.
+/// Number of callers. Each makes one request at a time. With more of them the linearizability check
+/// takes much longer.
 pub(super) const CALLERS: u64 = 5;
-/// Number of registers of each kind: enough that few requests with an unknown outcome concern the same one.
+/// Number of registers of each kind: enough that few requests with an unknown outcome concern the
+/// same one.
 const INSTANCES: u16 = 16;
 const OVERRIDDEN: u16 = 4;
 /// The longest pause of a caller between two requests, in milliseconds.
@@ -69,14 +71,20 @@ impl Callers {
 
     /// When the first write was acknowledged that was requested after `moment`.
     pub(super) fn first_write_after(&self, moment: Duration) -> Option<Duration> {
-        self.done.lock().iter().find(|(asked, _)| *asked > moment).map(|(_, acknowledged)| *acknowledged)
+        self.done
+            .lock()
+            .iter()
+            .find(|(asked, _)| *asked > moment)
+            .map(|(_, acknowledged)| *acknowledged)
     }
 
     pub(super) async fn call(self: Arc<Self>, mut chance: Chance) {
         let mut caller = self.histories.caller();
         while !self.stop.load(Relaxed) {
             sleep(Duration::from_millis(chance.within(1, PAUSE))).await;
-            let key = registers().nth(chance.index(registers().count())).expect("one of them");
+            let key = registers()
+                .nth(chance.index(registers().count()))
+                .expect("one of them");
             let operation = match chance.below(10) {
                 0..=4 => RegisterOperation::Put(self.versions.fetch_add(1, Relaxed)),
                 5..=6 if key < OVERRIDES => RegisterOperation::Delete,
@@ -85,9 +93,14 @@ impl Callers {
             let node = {
                 let machines = self.machines.lock();
                 let machine = machines[chance.index(machines.len())].lock();
-                machine.requests.clone().map(|requests| (requests, machine.name.clone()))
+                machine
+                    .requests
+                    .clone()
+                    .map(|requests| (requests, machine.name.clone()))
             };
-            let Some((requests, name)) = node else { continue };
+            let Some((requests, name)) = node else {
+                continue;
+            };
             let (answer, answered) = oneshot::channel();
             self.histories.called(key, caller, operation);
             let asked = self.trace.now();
@@ -97,11 +110,18 @@ impl Callers {
                 RegisterOperation::Read(_) => Request::Read(key),
             };
             let answer = match requests.try_send(Call { request, answer }) {
-                Ok(()) => answered.await.unwrap_or_else(|_| Answer::Unknown("the node ended".into())),
+                Ok(()) => answered
+                    .await
+                    .unwrap_or_else(|_| Answer::Unknown("the node ended".into())),
                 Err(_) => Answer::NotDone("the node ended".into()),
             };
-            self.trace.note(&format!("caller {caller} asked {name} for {key} {operation:?}: {answer:?}"));
-            assert!(self.trace.now() - asked < ANSWER_TIMEOUT, "{name} answered too late");
+            self.trace.note(&format!(
+                "caller {caller} asked {name} for {key} {operation:?}: {answer:?}"
+            ));
+            assert!(
+                self.trace.now() - asked < ANSWER_TIMEOUT,
+                "{name} answered too late"
+            );
             if !self.record(caller, key, operation, &answer, asked) {
                 caller = self.histories.caller();
             }
@@ -109,14 +129,25 @@ impl Callers {
     }
 
     /// Records an answer. Returns false if the outcome of the request is unknown.
-    fn record(&self, caller: usize, key: u16, operation: RegisterOperation, answer: &Answer, asked: Duration) -> bool {
+    fn record(
+        &self,
+        caller: usize,
+        key: u16,
+        operation: RegisterOperation,
+        answer: &Answer,
+        asked: Duration,
+    ) -> bool {
         match (answer, operation) {
-            (Answer::Seen(seen), _) => self.histories.answered(key, caller, RegisterOperation::Read(*seen)),
+            (Answer::Seen(seen), _) => {
+                self.histories
+                    .answered(key, caller, RegisterOperation::Read(*seen))
+            }
             (Answer::Done, _) => {
                 self.histories.answered(key, caller, operation);
                 self.done.lock().push((asked, self.trace.now()));
             }
-            // "Nothing changed" is a promise, so such a write counts as never made. A failed read has no effect either.
+            // "Nothing changed" is a promise, so such a write counts as never made. A failed read
+            // has no effect either.
             (Answer::NotDone(_), _) | (Answer::Unknown(_), RegisterOperation::Read(_)) => {
                 self.histories.take_back(key, caller);
             }
@@ -131,7 +162,9 @@ impl Callers {
     /// Records what a register contains at the end.
     pub(super) fn record_final(&self, key: u16, seen: Option<u64>) {
         let caller = self.histories.caller();
-        self.histories.called(key, caller, RegisterOperation::Read(None));
-        self.histories.answered(key, caller, RegisterOperation::Read(seen));
+        self.histories
+            .called(key, caller, RegisterOperation::Read(None));
+        self.histories
+            .answered(key, caller, RegisterOperation::Read(seen));
     }
 }

@@ -1,4 +1,5 @@
-//! The simulated machines and the network between them. This is where time passes and faults are injected.
+//! The simulated machines and the network between them. This is where time passes and faults are
+//! injected.
 
 use std::{
     ops::Range,
@@ -63,7 +64,9 @@ impl Cluster {
             seed,
             steps: 0,
         };
-        let seeds: Vec<CompactString> = (1..=initial_members).map(|number| address(&format!("n{number}"))).collect();
+        let seeds: Vec<CompactString> = (1..=initial_members)
+            .map(|number| address(&format!("n{number}")))
+            .collect();
         for _ in 0..initial_members {
             cluster.add(seeds.clone(), true);
         }
@@ -80,7 +83,8 @@ impl Cluster {
         let (name, seed) = (machine.lock().name.clone(), self.seed);
         self.trace.note(&format!("{name} is started"));
         let lives = machine.clone();
-        self.sim.host(name, move || machine::live(lives.clone(), seed));
+        self.sim
+            .host(name, move || machine::live(lives.clone(), seed));
         self.machines.push(machine);
         number - 1
     }
@@ -89,7 +93,11 @@ impl Cluster {
     pub(super) fn set_clock(&mut self, machine: &Machine) {
         let off = self.chance.within(0, 2 * DAY_MILLIS) as i64 - DAY_MILLIS as i64;
         machine.clock_off.store(off, Relaxed);
-        self.trace.note(&format!("the clock of {} is {} s off", machine.name, off / 1_000));
+        self.trace.note(&format!(
+            "the clock of {} is {} s off",
+            machine.name,
+            off / 1_000
+        ));
     }
 
     pub(super) fn name(&self, node: usize) -> String {
@@ -103,7 +111,9 @@ impl Cluster {
         self.steps += 1;
         if self.steps.is_multiple_of(CHECK_INTERVAL) {
             let nodes = self.machines.iter().enumerate();
-            self.seen = nodes.map(|(node, machine)| self.invariants.check(node, &machine.lock())).collect();
+            self.seen = nodes
+                .map(|(node, machine)| self.invariants.check(node, &machine.lock()))
+                .collect();
         }
     }
 
@@ -114,12 +124,22 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until a condition holds, and returns how long that took. Panics after `bound`.
-    pub(super) fn until(&mut self, what: &str, bound: Duration, mut holds: impl FnMut(&Self) -> bool) -> Duration {
+    /// Lets time pass until a condition holds, and returns how long that took. Panics after
+    /// `bound`.
+    pub(super) fn until(
+        &mut self,
+        what: &str,
+        bound: Duration,
+        mut holds: impl FnMut(&Self) -> bool,
+    ) -> Duration {
         let began = self.sim.elapsed();
         while !holds(self) {
             let passed = self.sim.elapsed() - began;
-            assert!(passed < bound, "not within {bound:?}: {what}; {:#?}", self.seen);
+            assert!(
+                passed < bound,
+                "not within {bound:?}: {what}; {:#?}",
+                self.seen
+            );
             self.step();
         }
         self.sim.elapsed() - began
@@ -128,7 +148,9 @@ impl Cluster {
     /// The leader with the highest term. An older leader may not know yet that it was replaced.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = self.seen.iter().enumerate().filter(|(_, seen)| seen.leads);
-        leads.max_by_key(|(_, seen)| seen.term).map(|(node, _)| node)
+        leads
+            .max_by_key(|(_, seen)| seen.term)
+            .map(|(node, _)| node)
     }
 
     /// Sends a request to a node and waits for the answer. None if the node does not run.
@@ -147,11 +169,13 @@ impl Cluster {
     }
 
     pub(super) fn others(&self, node: usize) -> Vec<usize> {
-        (0..self.machines.len()).filter(|other| *other != node).collect()
+        (0..self.machines.len())
+            .filter(|other| *other != node)
+            .collect()
     }
 
-    /// Ends the process of a node. With `cut`, its disk loses what was not durable. With `silently`, the others see no closed
-    /// connections.
+    /// Ends the process of a node. With `cut`, its disk loses what was not durable. With
+    /// `silently`, the others see no closed connections.
     pub(super) fn crash(&mut self, node: usize, cut: bool, silently: bool) {
         let name = self.name(node);
         if silently {
@@ -160,13 +184,18 @@ impl Cluster {
         self.sim.crash(name.as_str());
         let mut machine = self.machines[node].lock();
         machine.requests = None;
-        assert!(machine.group.upgrade().is_none(), "nothing of {name} is left");
+        assert!(
+            machine.group.upgrade().is_none(),
+            "nothing of {name} is left"
+        );
         if cut {
             let spared = self.chance.index(8);
             machine.disk = machine.disk.after_power_cut_with(spared);
         }
         self.seen[node] = NodeState::default();
-        self.trace.note(&format!("{name} ends, power cut: {cut}, silently: {silently}"));
+        self.trace.note(&format!(
+            "{name} ends, power cut: {cut}, silently: {silently}"
+        ));
     }
 
     pub(super) fn start(&mut self, node: usize) {
@@ -203,6 +232,8 @@ impl Cluster {
     pub(super) fn slow_network(&self, latency: Option<Duration>) {
         let all: Vec<usize> = (0..self.machines.len()).collect();
         let latency = latency.unwrap_or(LATENCY.end);
-        self.each_pair(&all, &all, |a, b| self.sim.set_link_max_message_latency(a, b, latency));
+        self.each_pair(&all, &all, |a, b| {
+            self.sim.set_link_max_message_latency(a, b, latency)
+        });
     }
 }

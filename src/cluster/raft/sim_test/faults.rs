@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{peer::HANDSHAKE_TIMEOUT, raft::MemberChange};
 
-/// The longest time without writes after a leader died: its lease ends (1 s), then the election timeout (0.65 to 1 s) passes,
-/// twice if the votes are split.
+/// The longest time without writes after a leader died: its lease ends (1 s), then the election
+/// timeout (0.65 to 1 s) passes, twice if the votes are split.
 const FAILOVER: Duration = Duration::from_millis(3_300);
 /// How long the members may take to recover from a fault. Broken connections are closed after 6 s.
 const WHOLE: Duration = Duration::from_secs(15);
@@ -27,12 +27,16 @@ pub(super) type Fault = fn(&mut Run, usize, usize);
 
 /// All kinds of faults, with their names.
 pub(super) const FAULT_KINDS: [(&str, Fault); 15] = [
-    ("LeaderKilled", |run, leader, _| run.leader_dies(leader, false)),
+    ("LeaderKilled", |run, leader, _| {
+        run.leader_dies(leader, false)
+    }),
     ("PowerCutOfAll", |run, _, _| run.power_cut_of_all()),
     ("LeaderParted", |run, leader, _| run.parted(leader)),
     ("Wiped", |run, _, any| run.wiped(any)),
     ("Transfer", |run, _, any| run.transfer(any)),
-    ("LeaderSilent", |run, leader, _| run.leader_dies(leader, true)),
+    ("LeaderSilent", |run, leader, _| {
+        run.leader_dies(leader, true)
+    }),
     ("Away", |run, _, any| run.away(any)),
     ("Joins", |run, _, _| run.joins()),
     ("OneWay", |run, _, any| run.one_way(any)),
@@ -70,8 +74,12 @@ impl Run {
         let callers = self.callers.clone();
         let took = self
             .cluster
-            .until("a write after the leader's death", FAILOVER, |_| callers.first_write_after(died).is_some());
-        self.cluster.trace.note(&format!("a write {took:?} after the death of the leader"));
+            .until("a write after the leader's death", FAILOVER, |_| {
+                callers.first_write_after(died).is_some()
+            });
+        self.cluster
+            .trace
+            .note(&format!("a write {took:?} after the death of the leader"));
         self.pause(0, 800);
         self.cluster.start(leader);
     }
@@ -134,70 +142,115 @@ impl Run {
     /// Delays all messages of a node. None is lost.
     fn held(&mut self, node: usize) {
         let others = self.cluster.others(node);
-        self.cluster.each_pair(&[node], &others, |a, b| self.cluster.sim.hold(a, b));
+        self.cluster
+            .each_pair(&[node], &others, |a, b| self.cluster.sim.hold(a, b));
         self.pause(200, 1_500);
-        self.cluster.each_pair(&[node], &others, |a, b| self.cluster.sim.release(a, b));
+        self.cluster
+            .each_pair(&[node], &others, |a, b| self.cluster.sim.release(a, b));
     }
 
     fn transfer(&mut self, to: usize) {
         let address = address(&self.cluster.name(to)).to_string();
         let began = self.cluster.trace.now();
         self.change(&MemberChange::Transfer(Some(address)));
-        self.cluster.until("it was asked to lead", Duration::from_millis(100), |cluster| cluster.leader() == Some(to));
+        self.cluster.until(
+            "it was asked to lead",
+            Duration::from_millis(100),
+            |cluster| cluster.leader() == Some(to),
+        );
         let took = self.cluster.trace.now() - began;
         assert!(took < TRANSFERRED, "leadership moved within {took:?}");
-        self.cluster.trace.note(&format!("leadership moved within {took:?}"));
+        self.cluster
+            .trace
+            .note(&format!("leadership moved within {took:?}"));
     }
 
     /// Stops a node until the log of the leader no longer has the entries that the node lacks.
     fn away(&mut self, node: usize) {
         let lacks = self.cluster.seen[node].applied;
         self.cluster.crash(node, true, false);
-        let purged = |cluster: &Cluster| cluster.leader().is_some_and(|leader| cluster.seen[leader].purged > lacks);
-        // The callers need most of 30 s for a batch to purge. Then the leader waits for its request to the stopped node to fail.
-        self.cluster.until("the leader's log begins behind it", Duration::from_secs(30) + HANDSHAKE_TIMEOUT, purged);
+        let purged = |cluster: &Cluster| {
+            cluster
+                .leader()
+                .is_some_and(|leader| cluster.seen[leader].purged > lacks)
+        };
+        // The callers need most of 30 s for a batch to purge. Then the leader waits for its request
+        // to the stopped node to fail.
+        self.cluster.until(
+            "the leader's log begins behind it",
+            Duration::from_secs(30) + HANDSHAKE_TIMEOUT,
+            purged,
+        );
         let (leader, service) = (self.leader(), self.cluster.chance.below(1_000_000));
-        assert_eq!(self.cluster.ask(leader, Request::Make(service)), Some(Answer::Done));
+        assert_eq!(
+            self.cluster.ask(leader, Request::Make(service)),
+            Some(Answer::Done)
+        );
         self.cluster.start(node);
         self.makes_no_guess(node, service);
         let caught_up = |cluster: &Cluster| cluster.seen[node].applied > lacks;
         self.cluster.until("it takes a snapshot", WHOLE, caught_up);
     }
 
-    /// A node that just started must not say that a service does not exist which it only has not heard of yet.
+    /// A node that just started must not say that a service does not exist which it only has not
+    /// heard of yet.
     fn makes_no_guess(&mut self, node: usize, service: u64) {
         let began = self.cluster.trace.now();
         loop {
             match self.cluster.ask(node, Request::Look(service)) {
-                Some(Answer::Seen(count)) => return assert_eq!(count, Some(1), "the instance was there before"),
+                Some(Answer::Seen(count)) => {
+                    return assert_eq!(count, Some(1), "the instance was there before");
+                }
                 Some(Answer::NotDone(_)) | None => self.cluster.step(),
                 Some(other) => panic!("a question is answered or refused, and not {other:?}"),
             }
-            assert!(self.cluster.trace.now() - began < WHOLE, "a leader is there");
+            assert!(
+                self.cluster.trace.now() - began < WHOLE,
+                "a leader is there"
+            );
         }
     }
 
     fn joins(&mut self) {
-        let seeds = self.members().into_iter().map(|node| address(&self.cluster.name(node))).collect();
-        let voters = |cluster: &Cluster| cluster.leader().map_or(0, |leader| cluster.seen[leader].voters);
+        let seeds = self
+            .members()
+            .into_iter()
+            .map(|node| address(&self.cluster.name(node)))
+            .collect();
+        let voters = |cluster: &Cluster| {
+            cluster
+                .leader()
+                .map_or(0, |leader| cluster.seen[leader].voters)
+        };
         let before = voters(&self.cluster);
         let node = self.cluster.add(seeds, false);
         self.callers.set_machines(&self.cluster.machines);
-        self.cluster.until("it has a vote", JOINED, |cluster| voters(cluster) > before);
-        assert!(self.cluster.seen[node].last > 0, "a node without data has a vote");
+        self.cluster
+            .until("it has a vote", JOINED, |cluster| voters(cluster) > before);
+        assert!(
+            self.cluster.seen[node].last > 0,
+            "a node without data has a vote"
+        );
         // The leader dies between the two entries of the change. The next one must finish it.
         let leader = self.leader();
-        self.cluster.until("it hears of its vote", JOINED, |cluster| cluster.seen[node].voters > before);
+        self.cluster
+            .until("it hears of its vote", JOINED, |cluster| {
+                cluster.seen[node].voters > before
+            });
         self.cluster.crash(leader, false, false);
         self.cluster.start(leader);
         self.becomes_voter(node);
         let is_joint = self.cluster.seen[node].joint;
-        self.cluster.trace.note(&format!("the configuration is joint: {is_joint}"));
+        self.cluster
+            .trace
+            .note(&format!("the configuration is joint: {is_joint}"));
         self.whole(WHOLE);
     }
 
     fn becomes_voter(&mut self, node: usize) {
-        let took = self.cluster.until("joins", JOINED, |cluster| cluster.seen.get(node).is_some_and(|seen| seen.votes));
+        let took = self.cluster.until("joins", JOINED, |cluster| {
+            cluster.seen.get(node).is_some_and(|seen| seen.votes)
+        });
         self.cluster.trace.note(&format!("joined after {took:?}"));
     }
 
@@ -205,11 +258,18 @@ impl Run {
         if self.members().len() < 4 {
             self.joins();
         }
-        let node = if self.cluster.chance.percent(50) { leader } else { any };
+        let node = if self.cluster.chance.percent(50) {
+            leader
+        } else {
+            any
+        };
         let address = address(&self.cluster.name(node)).to_string();
         self.change(&MemberChange::Remove(address));
         self.gone.push(node);
-        self.cluster.until("the removed one knows", WHOLE, |cluster| cluster.seen[node].part == "removed");
+        self.cluster
+            .until("the removed one knows", WHOLE, |cluster| {
+                cluster.seen[node].part == "removed"
+            });
     }
 
     fn wiped(&mut self, node: usize) {
@@ -229,22 +289,35 @@ impl Run {
             self.cluster.set_clock(&machine.lock());
             for member in self.members() {
                 let answer = self.cluster.ask(member, Request::Put(ANCHOR, 1));
-                assert_eq!(answer, Some(Answer::Done), "{} takes writes", self.cluster.name(member));
+                assert_eq!(
+                    answer,
+                    Some(Answer::Done),
+                    "{} takes writes",
+                    self.cluster.name(member)
+                );
             }
         }
     }
 
-    /// Changes the members. Tries again while another change is under way, such as that of a node that has just joined.
+    /// Changes the members. Tries again while another change is under way, such as that of a node
+    /// that has just joined.
     fn change(&mut self, change: &MemberChange) {
         let began = self.cluster.trace.now();
         loop {
             let node = self.random_member();
-            match self.cluster.ask(node, Request::Members(change.clone())).expect("the node runs") {
+            match self
+                .cluster
+                .ask(node, Request::Members(change.clone()))
+                .expect("the node runs")
+            {
                 Answer::Done => return,
                 Answer::NotDone(why) if why.contains("being changed already") => {}
                 other => panic!("there is no fault, but the answer is {other:?}"),
             }
-            assert!(self.cluster.trace.now() - began < WHOLE, "members are being changed for too long");
+            assert!(
+                self.cluster.trace.now() - began < WHOLE,
+                "members are being changed for too long"
+            );
         }
     }
 
@@ -257,7 +330,9 @@ impl Run {
 /// Whether all these nodes are voters and follow the same leader.
 pub(super) fn is_whole(cluster: &Cluster, members: &[usize]) -> bool {
     let all = || members.iter().filter_map(|node| cluster.seen.get(*node));
-    let Some(first) = all().next() else { return false };
+    let Some(first) = all().next() else {
+        return false;
+    };
     let same = |seen: &super::invariants::NodeState| {
         seen.part == "member"
             && seen.votes

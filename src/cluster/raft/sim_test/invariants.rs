@@ -1,5 +1,5 @@
-//! What must hold at every moment: nodes that applied the same entries have the same state, and neither the applied index nor
-//! the term of a running node goes back.
+//! What must hold at every moment: nodes that applied the same entries have the same state, and
+//! neither the applied index nor the term of a running node goes back.
 //!
 //! There may be several leaders in one term: openraft orders leaders by term and then by node id.
 
@@ -46,15 +46,44 @@ pub(super) struct Invariants {
 }
 
 fn look(machine: &Machine) -> NodeState {
-    let Some(group) = machine.group.upgrade() else { return NodeState { part: "down", ..NodeState::default() } };
-    let is_alarmed = group.rolled_back.is_cancelled() || group.problems.lock().iter().any(GroupProblem::stops_serving);
-    assert!(!is_alarmed, "{} distrusts its data, although all disks keep their promises", machine.name);
-    let seen = NodeState { life: machine.lives, ..NodeState::default() };
+    let Some(group) = machine.group.upgrade() else {
+        return NodeState {
+            part: "down",
+            ..NodeState::default()
+        };
+    };
+    let is_alarmed = group.rolled_back.is_cancelled()
+        || group
+            .problems
+            .lock()
+            .iter()
+            .any(GroupProblem::stops_serving);
+    assert!(
+        !is_alarmed,
+        "{} distrusts its data, although all disks keep their promises",
+        machine.name
+    );
+    let seen = NodeState {
+        life: machine.lives,
+        ..NodeState::default()
+    };
     match group.participation() {
-        Participation::Starting => NodeState { part: "starting", ..seen },
-        Participation::Waiting(_) => NodeState { part: "waiting", ..seen },
-        Participation::Broken(_) => NodeState { part: "broken", ..seen },
-        Participation::Removed => NodeState { part: "removed", ..seen },
+        Participation::Starting => NodeState {
+            part: "starting",
+            ..seen
+        },
+        Participation::Waiting(_) => NodeState {
+            part: "waiting",
+            ..seen
+        },
+        Participation::Broken(_) => NodeState {
+            part: "broken",
+            ..seen
+        },
+        Participation::Removed => NodeState {
+            part: "removed",
+            ..seen
+        },
         Participation::Running(running) => look_at(&running, machine.lives),
     }
 }
@@ -74,7 +103,11 @@ fn look_at(running: &RunningRaft, life: u64) -> NodeState {
         version: running.shared.version(),
         hash: applied.state.hash(),
         purged: metrics.purged.map_or(0, |last| last.index),
-        members: metrics.membership_config.nodes().map(|(id, _)| *id).collect(),
+        members: metrics
+            .membership_config
+            .nodes()
+            .map(|(id, _)| *id)
+            .collect(),
         voters: metrics.membership_config.voter_ids().count(),
         last: metrics.last_log_index.unwrap_or_default(),
     }
@@ -82,26 +115,62 @@ fn look_at(running: &RunningRaft, life: u64) -> NodeState {
 
 impl Invariants {
     pub(super) fn new(trace: Trace) -> Self {
-        Self { trace, seen: Vec::new(), hashes: BTreeMap::new() }
+        Self {
+            trace,
+            seen: Vec::new(),
+            hashes: BTreeMap::new(),
+        }
     }
 
     /// Checks a machine, and returns its state.
     pub(super) fn check(&mut self, node: usize, machine: &Machine) -> NodeState {
-        self.seen.resize(self.seen.len().max(node + 1), NodeState::default());
+        self.seen
+            .resize(self.seen.len().max(node + 1), NodeState::default());
         let (seen, name) = (look(machine), &machine.name);
         let before = std::mem::replace(&mut self.seen[node], seen.clone());
         if before == seen {
             return seen;
         }
-        let NodeState { part, id, term, leader, applied, hash, .. } = &seen;
-        self.trace.note(&format!("{name} {part} {id} T{term} follows {leader:?} shows {applied} {hash:016x}"));
-        if seen.part == "member" && before.part == "member" && before.life == seen.life && before.id == seen.id {
-            assert!(seen.applied >= before.applied, "{name} showed {} and shows {}", before.applied, seen.applied);
-            assert!(seen.term >= before.term, "{name} was in term {} and is in {}", before.term, seen.term);
+        let NodeState {
+            part,
+            id,
+            term,
+            leader,
+            applied,
+            hash,
+            ..
+        } = &seen;
+        self.trace.note(&format!(
+            "{name} {part} {id} T{term} follows {leader:?} shows {applied} {hash:016x}"
+        ));
+        if seen.part == "member"
+            && before.part == "member"
+            && before.life == seen.life
+            && before.id == seen.id
+        {
+            assert!(
+                seen.applied >= before.applied,
+                "{name} showed {} and shows {}",
+                before.applied,
+                seen.applied
+            );
+            assert!(
+                seen.term >= before.term,
+                "{name} was in term {} and is in {}",
+                before.term,
+                seen.term
+            );
         }
         if seen.applied > 0 {
-            let (known, who) = self.hashes.entry(seen.applied).or_insert((seen.hash, name.clone()));
-            assert_eq!(*known, seen.hash, "up to entry {} {who} and {name} show different states", seen.applied);
+            let (known, who) = self
+                .hashes
+                .entry(seen.applied)
+                .or_insert((seen.hash, name.clone()));
+            assert_eq!(
+                *known, seen.hash,
+                "up to entry {} {who} and {name} show different states",
+                seen.applied
+            );
         }
         seen
     }

@@ -1,7 +1,7 @@
 //! A simulated machine. Its directory, its disk and its clock survive when its process ends.
 //!
-//! The process runs only the parts of a server that the group needs: the core of the node, the cluster port and the group
-//! itself. The directory is a real one. The store is in memory.
+//! The process runs only the parts of a server that the group needs: the core of the node, the
+//! cluster port and the group itself. The directory is a real one. The store is in memory.
 
 use std::{
     path::PathBuf,
@@ -83,7 +83,10 @@ pub(super) fn address(name: &str) -> CompactString {
 fn clock(machine: &Machine) -> Clock {
     let off = machine.clock_off.clone();
     // Other threads cannot ask the simulation.
-    let (epoch, start) = (turmoil::since_epoch().expect("in the simulation"), tokio::time::Instant::now());
+    let (epoch, start) = (
+        turmoil::since_epoch().expect("in the simulation"),
+        tokio::time::Instant::now(),
+    );
     Clock::with_wall(move || {
         let millis = (epoch + start.elapsed()).as_millis() as u64;
         UNIX_EPOCH + Duration::from_millis(millis.saturating_add_signed(off.load(Relaxed)))
@@ -115,7 +118,8 @@ impl Machine {
 
     fn settings(&self, seed: u64) -> RaftSettings {
         RaftSettings {
-            // So few that nodes make snapshots all the time, and that a node which was away gets one.
+            // So few that nodes make snapshots all the time, and that a node which was away gets
+            // one.
             snapshot_entries: 60,
             kept_entries: 20,
             seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.lives),
@@ -131,29 +135,54 @@ impl Machine {
 }
 
 fn runtime(machine: &Machine) -> Arc<Runtime> {
-    let peers = machine.seeds.iter().filter(|seed| **seed != address(&machine.name)).cloned().collect();
+    let peers = machine
+        .seeds
+        .iter()
+        .filter(|seed| **seed != address(&machine.name))
+        .cloned()
+        .collect();
     let membership = Membership {
         this: NodeId(machine.data.id),
         address: address(&machine.name),
         peers,
         joins: !machine.is_initial_member,
     };
-    // The server would store a ceiling for its clock and raise it regularly. This one is high enough for the whole run.
+    // The server would store a ceiling for its clock and raise it regularly. This one is high
+    // enough for the whole run.
     let data = TempDir::new().expect("a directory");
     let data = DataDir::open(data.path()).expect("is usable");
-    let runtime =
-        Runtime::start_with_clock(clock(machine), node::NodeSettings::DEFAULT, membership, &data).expect("starts");
-    runtime.handle(Input::CeilingStored(EPOCH.as_millis() as u64 * 2)).expect("not refused");
+    let runtime = Runtime::start_with_clock(
+        clock(machine),
+        node::NodeSettings::DEFAULT,
+        membership,
+        &data,
+    )
+    .expect("starts");
+    runtime
+        .handle(Input::CeilingStored(EPOCH.as_millis() as u64 * 2))
+        .expect("not refused");
     runtime
 }
 
 fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
     machine.lives += 1;
     let runtime = runtime(machine);
-    let members = runtime.cluster().peers.iter().map(|peer| peer.address.clone()).collect();
-    let settings = peer::PeerSettings { members, offset: OFFSET, ..peer::PeerSettings::default() };
+    let members = runtime
+        .cluster()
+        .peers
+        .iter()
+        .map(|peer| peer.address.clone())
+        .collect();
+    let settings = peer::PeerSettings {
+        members,
+        offset: OFFSET,
+        ..peer::PeerSettings::default()
+    };
     let peers = Peers::new(runtime.clone(), &settings).expect("are dialled");
-    let medium = InMemory { disk: machine.disk.clone(), snapshots: machine.dir().join("snapshots") };
+    let medium = InMemory {
+        disk: machine.disk.clone(),
+        snapshots: machine.dir().join("snapshots"),
+    };
     let bootstrap = Bootstrap {
         dir: machine.dir(),
         keys: crate::encryption::KeyRing::default(),
@@ -162,7 +191,14 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
         suffrage: machine.suffrage,
     };
     let calls = Arc::new(SimulatedCalls(peers.clone()));
-    let group = Group::with(runtime, peers.clone(), calls, Arc::new(medium), bootstrap, machine.settings(seed));
+    let group = Group::with(
+        runtime,
+        peers.clone(),
+        calls,
+        Arc::new(medium),
+        bootstrap,
+        machine.settings(seed),
+    );
     let group = group.expect("the directory is usable");
     machine.group = Arc::downgrade(&group);
     (group, peers)
@@ -173,7 +209,12 @@ pub(super) async fn live(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Re
     let (group, peers) = begin(&mut machine.lock(), seed);
     let stop = CancellationToken::new();
     tokio::spawn(group.clone().run(stop.clone()));
-    let serving = peer::serve_on(peers, incoming(PORT).await?, group.routes(), std::future::pending());
+    let serving = peer::serve_on(
+        peers,
+        incoming(PORT).await?,
+        group.routes(),
+        std::future::pending(),
+    );
     tokio::spawn(async move { serving.await.expect("serves") });
     group.loaded().await;
     let (sender, asked) = mpsc::channel(WAITING);

@@ -1,11 +1,13 @@
-//! The simulation of the raft group: real nodes with real gRPC, on a simulated network, disk and clock.
+//! The simulation of the raft group: real nodes with real gRPC, on a simulated network, disk and
+//! clock.
 //!
-//! A seed decides everything that happens, the random numbers of the system included (`random.rs`). Each seed runs in a process of
-//! its own, because some libraries keep random state for each thread. So the same seed always gives the same run, to the
-//! millisecond.
+//! A seed decides everything that happens, the random numbers of the system included (`random.rs`).
+//! Each seed runs in a process of its own, because some libraries keep random state for each
+//! thread. So the same seed always gives the same run, to the millisecond.
 //!
-//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test -p roster-cluster raft::sim_test::many -- --ignored --nocapture`.
-//! Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test -p roster-cluster raft::sim_test::one -- --exact --nocapture`.
+//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test -p roster-cluster raft::sim_test::many --
+//! --ignored --nocapture`. Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test -p
+//! roster-cluster raft::sim_test::one -- --exact --nocapture`.
 
 mod callers;
 #[path = "../../../../tests/sim/chance.rs"]
@@ -48,7 +50,9 @@ fn in_this_process() {
 fn many() {
     let asked = env::var("ROSTER_SIM_SEEDS").unwrap_or_else(|_| "1..5".into());
     let (from, to) = asked.split_once("..").expect("a range such as 100..200");
-    seeds::hold(from.parse().expect("a number")..=to.trim_start_matches('=').parse().expect("a number"));
+    seeds::hold(
+        from.parse().expect("a number")..=to.trim_start_matches('=').parse().expect("a number"),
+    );
 }
 
 #[test]
@@ -56,41 +60,69 @@ fn a_seed_holds_all_promises_and_repeats_itself_exactly() {
     seeds::repeat(5);
 }
 
-/// The node that assigns an identity may give up meanwhile. The identity is stored all the same, so it must be used.
+/// The node that assigns an identity may give up meanwhile. The identity is stored all the same, so
+/// it must be used.
 #[test]
 fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
     super::blocking::simulated::SLOW_SYNC.set(6);
     let mut cluster = cluster::Cluster::new(1, 3);
-    cluster.until("all follow one leader", Duration::from_secs(30), |cluster| faults::is_whole(cluster, &[0, 1, 2]));
+    cluster.until(
+        "all follow one leader",
+        Duration::from_secs(30),
+        |cluster| faults::is_whole(cluster, &[0, 1, 2]),
+    );
 }
 
 #[test]
 fn a_leader_is_elected_although_a_handshake_takes_longer_than_an_election() {
     let (mut cluster, all) = (cluster::Cluster::new(1, 3), [0, 1, 2]);
     // The first request on a connection takes at least 1.2 s.
-    cluster.each_pair(&all, &all, |a, b| cluster.sim.set_link_latency(a, b, Duration::from_millis(200)));
-    cluster.until("all follow one leader", Duration::from_secs(60), |cluster| {
-        faults::is_whole(cluster, &all)
-            && cluster.seen.iter().all(|seen| seen.version == roster_model::ClusterVersion::NEWEST)
+    cluster.each_pair(&all, &all, |a, b| {
+        cluster
+            .sim
+            .set_link_latency(a, b, Duration::from_millis(200))
     });
+    cluster.until(
+        "all follow one leader",
+        Duration::from_secs(60),
+        |cluster| {
+            faults::is_whole(cluster, &all)
+                && cluster
+                    .seen
+                    .iter()
+                    .all(|seen| seen.version == roster_model::ClusterVersion::NEWEST)
+        },
+    );
     let leader = cluster.leader().expect("was elected");
     let (others, applied) = (cluster.others(leader), cluster.seen[leader].last);
     cluster.crash(leader, false, false);
-    cluster.until("another leader commits an entry", Duration::from_secs(30), |cluster| {
-        others.iter().all(|node| cluster.seen[*node].applied > applied)
-    });
+    cluster.until(
+        "another leader commits an entry",
+        Duration::from_secs(30),
+        |cluster| {
+            others
+                .iter()
+                .all(|node| cluster.seen[*node].applied > applied)
+        },
+    );
 }
 
 #[test]
 fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
     let mut cluster = cluster::Cluster::new(1, 1);
-    cluster.until("it leads", Duration::from_secs(30), |cluster| faults::is_whole(cluster, &[0]));
+    cluster.until("it leads", Duration::from_secs(30), |cluster| {
+        faults::is_whole(cluster, &[0])
+    });
     // Storing the identity takes longer than a node waits for a leader.
     super::blocking::simulated::SLOW_SYNC.set(16);
     let joining = cluster.add(vec![machine::address("n1")], false);
     cluster.pass(Duration::from_secs(1));
     cluster.until("it answers", Duration::from_secs(60), |cluster| {
-        cluster.machines[joining].lock().group.upgrade().is_some_and(|group| group.recovery.is_finished())
+        cluster.machines[joining]
+            .lock()
+            .group
+            .upgrade()
+            .is_some_and(|group| group.recovery.is_finished())
     });
     cluster.pass(Duration::from_millis(10));
     assert_ne!(cluster.seen[joining].applied, 0);

@@ -1,5 +1,6 @@
-//! Not a part of the program: a library before the C library of a process that runs a seed. The system's random numbers
-//! come from that seed then. Each thread has the same ones, whatever the others do.
+//! Not a part of the program: a library before the C library of a process that runs a seed. The
+//! system's random numbers come from that seed then. Each thread has the same ones, whatever the
+//! others do.
 
 use std::{cell::Cell, ffi::c_uint};
 

@@ -1,12 +1,13 @@
-//! Requests of callers. They reach the node over a queue instead of its HTTP port, and the real group answers them.
+//! Requests of callers. They reach the node over a queue instead of its HTTP port, and the real
+//! group answers them.
 
 use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_engine::registry::Selection;
 use roster_model::{
-    Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Instance, MetadataOperation,
-    PersistentOperation, Proposal, ServiceKey,
+    Address, Amended, AmendedMetadata, Amendment, CommittedKey, CommittedValue, Instance,
+    MetadataOperation, PersistentOperation, Proposal, ServiceKey,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -68,13 +69,25 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
             Err(failure) => Err(failure),
         },
         Request::Make(number) => {
-            let instance = Box::new(Instance { ip: host(), port: 1, ..Instance::default() });
-            let operation = PersistentOperation::Register { service: numbered(number), instance };
+            let instance = Box::new(Instance {
+                ip: host(),
+                port: 1,
+                ..Instance::default()
+            });
+            let operation = PersistentOperation::Register {
+                service: numbered(number),
+                instance,
+            };
             group.propose(Proposal::Instance(operation)).await.map(drop)
         }
         Request::Look(number) => {
             let now = group.runtime.clock().now();
-            match group.runtime.reader().query(now, &numbered(number), Selection::default(), usize::MAX) {
+            match group.runtime.reader().query(
+                now,
+                &numbered(number),
+                Selection::default(),
+                usize::MAX,
+            ) {
                 Ok(list) => return Answer::Seen(Some(list.count as u64)),
                 Err(rejection) => Err(rejection.into()),
             }
@@ -95,7 +108,9 @@ async fn amend(group: &Group, key: u16, version: u64) -> Result<(), GroupError> 
 }
 
 fn read(group: &Group, key: u16) -> Answer {
-    let Ok(running) = group.running() else { return Answer::NotDone("no member".into()) };
+    let Ok(running) = group.running() else {
+        return Answer::NotDone("no member".into());
+    };
     let thing = running.shared.current().state.get(&committed_key(key));
     Answer::Seen(thing.and_then(|thing| version(&thing)))
 }
@@ -122,7 +137,11 @@ fn host() -> CompactString {
 }
 
 fn overridden(key: u16) -> Address {
-    Address { ip: host(), port: key, cluster: "DEFAULT".into() }
+    Address {
+        ip: host(),
+        port: key,
+        cluster: "DEFAULT".into(),
+    }
 }
 
 fn committed_key(key: u16) -> CommittedKey {
@@ -134,17 +153,35 @@ fn committed_key(key: u16) -> CommittedKey {
 }
 
 fn registration(key: u16, version: u64) -> Proposal {
-    let instance = Instance { ip: host(), port: key, weight: version as f64, ..Instance::default() };
-    Proposal::Instance(PersistentOperation::Register { service: service(), instance: Box::new(instance) })
+    let instance = Instance {
+        ip: host(),
+        port: key,
+        weight: version as f64,
+        ..Instance::default()
+    };
+    Proposal::Instance(PersistentOperation::Register {
+        service: service(),
+        instance: Box::new(instance),
+    })
 }
 
 fn deregistration(key: u16) -> Proposal {
-    Proposal::Instance(PersistentOperation::Deregister { service: service(), ip: host(), port: key })
+    Proposal::Instance(PersistentOperation::Deregister {
+        service: service(),
+        ip: host(),
+        port: key,
+    })
 }
 
 fn amendment(key: u16, version: u64) -> Proposal {
-    let amendment =
-        Amendment { weight: Amended::Set(version as f64), metadata: AmendedMetadata::Keep, ..Amendment::default() };
+    let amendment = Amendment {
+        weight: Amended::Set(version as f64),
+        metadata: AmendedMetadata::Keep,
+        ..Amendment::default()
+    };
     let amendments = vec![(overridden(key), amendment)];
-    Proposal::Metadata(MetadataOperation::Override { service: service(), amendments })
+    Proposal::Metadata(MetadataOperation::Override {
+        service: service(),
+        amendments,
+    })
 }

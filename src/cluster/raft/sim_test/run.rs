@@ -1,5 +1,5 @@
-//! One run of the simulation: nodes bootstrap a group, callers write and read, faults happen, and at the end all recorded answers
-//! are checked.
+//! One run of the simulation: nodes bootstrap a group, callers write and read, faults happen, and
+//! at the end all recorded answers are checked.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -36,7 +36,11 @@ pub(super) fn run(seed: u64) {
     let initial_members = if seed.is_multiple_of(3) { 5 } else { 3 };
     let cluster = Cluster::new(seed, initial_members);
     let callers = Callers::new(cluster.trace.clone());
-    let mut run = Run { cluster, callers, gone: Vec::new() };
+    let mut run = Run {
+        cluster,
+        callers,
+        gone: Vec::new(),
+    };
     run.bootstrap(seed);
     for number in 0..FAULTS {
         run.pause(100, 600);
@@ -48,7 +52,11 @@ pub(super) fn run(seed: u64) {
 impl Run {
     fn bootstrap(&mut self, seed: u64) {
         self.whole(BOOTSTRAPPED);
-        assert_eq!(self.cluster.ask(0, Request::Put(ANCHOR, 1)), Some(Answer::Done), "there is no fault yet");
+        assert_eq!(
+            self.cluster.ask(0, Request::Put(ANCHOR, 1)),
+            Some(Answer::Done),
+            "there is no fault yet"
+        );
         self.callers.set_machines(&self.cluster.machines);
         let callers = self.callers.clone();
         self.cluster.sim.client("callers", async move {
@@ -61,7 +69,9 @@ impl Run {
 
     /// Indices of the machines that should be members.
     pub(super) fn members(&self) -> Vec<usize> {
-        (0..self.cluster.machines.len()).filter(|node| !self.gone.contains(node)).collect()
+        (0..self.cluster.machines.len())
+            .filter(|node| !self.gone.contains(node))
+            .collect()
     }
 
     pub(super) fn leader(&self) -> usize {
@@ -71,15 +81,23 @@ impl Run {
     /// Lets time pass until all members follow one leader. Returns how long that took.
     pub(super) fn whole(&mut self, bound: Duration) -> Duration {
         let members = self.members();
-        self.cluster.until("all follow one leader", bound, |cluster| is_whole(cluster, &members))
+        self.cluster
+            .until("all follow one leader", bound, |cluster| {
+                is_whole(cluster, &members)
+            })
     }
 
-    /// Lets time pass until a write through each member succeeds. Broken connections may first have to time out.
+    /// Lets time pass until a write through each member succeeds. Broken connections may first have
+    /// to time out.
     pub(super) fn all_write(&mut self) {
         for node in self.members() {
             let began = self.cluster.trace.now();
             while self.cluster.ask(node, Request::Put(ANCHOR, 1)) != Some(Answer::Done) {
-                assert!(self.cluster.trace.now() - began < SAME, "{} takes no writes", self.cluster.name(node));
+                assert!(
+                    self.cluster.trace.now() - began < SAME,
+                    "{} takes no writes",
+                    self.cluster.name(node)
+                );
                 self.cluster.step();
             }
         }
@@ -89,12 +107,15 @@ impl Run {
         self.callers.stop.store(true, Relaxed);
         let callers = self.callers.clone();
         // The references of this function, of the run, and of the client host of the simulation.
-        self.cluster.until("no caller waits", WAITED, |_| Arc::strong_count(&callers) == 3);
+        self.cluster.until("no caller waits", WAITED, |_| {
+            Arc::strong_count(&callers) == 3
+        });
         drop(callers);
         let members = self.members();
         self.cluster.until("all show the same", SAME, |cluster| {
             let shown = |node: &usize| (cluster.seen[*node].applied, cluster.seen[*node].hash);
-            is_whole(cluster, &members) && members.iter().all(|node| shown(node) == shown(&members[0]))
+            is_whole(cluster, &members)
+                && members.iter().all(|node| shown(node) == shown(&members[0]))
         });
         self.all_write();
         for key in registers() {
@@ -117,7 +138,8 @@ impl Run {
         assert!(wrong.is_empty(), "not linearizable: {wrong:#?}");
         let operations: usize = asked.values().sum();
         trace.note(&format!(
-            "held: {took:?} simulated, {operations} operations, {writes} writes, {unknown} with unknown outcome"
+            "held: {took:?} simulated, {operations} operations, {writes} writes, {unknown} with \
+             unknown outcome"
         ));
     }
 }

@@ -26,7 +26,10 @@ struct Ran {
 fn process(seed: u64, random: &Path) -> Command {
     let mut command = Command::new(env::current_exe().expect("this program"));
     command.args(["--ignored", "--exact", TESTS[1], "--nocapture"]);
-    command.env(SEED, seed.to_string()).env("RUST_BACKTRACE", "0").env("LD_PRELOAD", random);
+    command
+        .env(SEED, seed.to_string())
+        .env("RUST_BACKTRACE", "0")
+        .env("LD_PRELOAD", random);
     command
 }
 
@@ -40,9 +43,15 @@ pub(super) fn tell(seed: u64) {
 
 fn run(seed: u64, random: &Path) -> Ran {
     let output = process(seed, random).output().expect("starts");
-    let says = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
+    let says = [output.stdout, output.stderr]
+        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        .concat();
     // A test name that matches nothing would succeed, too.
-    Ran { seed, held: output.status.success() && says.contains(" 1 passed;"), says }
+    Ran {
+        seed,
+        held: output.status.success() && says.contains(" 1 passed;"),
+        says,
+    }
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Vec<Ran> {
@@ -70,14 +79,26 @@ pub(super) fn hold(seeds: RangeInclusive<u64>) {
     let failed: Vec<&Ran> = ran.iter().filter(|ran| !ran.held).collect();
     for Ran { seed, says, .. } in &failed {
         let lines: Vec<&str> = says.lines().collect();
-        println!("seed {seed}:\n{}\n", lines[lines.len().saturating_sub(LINES)..].join("\n"));
-        println!("{SEED}={seed} cargo test -p roster-cluster {} -- --exact --nocapture\n", TESTS[0]);
+        println!(
+            "seed {seed}:\n{}\n",
+            lines[lines.len().saturating_sub(LINES)..].join("\n")
+        );
+        println!(
+            "{SEED}={seed} cargo test -p roster-cluster {} -- --exact --nocapture\n",
+            TESTS[0]
+        );
     }
     for Ran { says, .. } in ran.iter().filter(|ran| ran.held) {
-        says.lines().filter(|line| line.contains("held: ")).for_each(|line| println!("{line}"));
+        says.lines()
+            .filter(|line| line.contains("held: "))
+            .for_each(|line| println!("{line}"));
     }
     let failed: Vec<u64> = failed.iter().map(|ran| ran.seed).collect();
-    assert!(failed.is_empty(), "of {} seeds these fail: {failed:?}", ran.len());
+    assert!(
+        failed.is_empty(),
+        "of {} seeds these fail: {failed:?}",
+        ran.len()
+    );
 }
 
 /// Runs a seed twice. It must hold, with the same events.
@@ -85,7 +106,11 @@ pub(super) fn repeat(seed: u64) {
     let ran = run_all([seed, seed].into_iter());
     let lines = |ran: &Ran| -> Vec<String> {
         // This line has the real duration, which differs.
-        ran.says.lines().filter(|line| !line.starts_with("test result")).map(str::to_owned).collect()
+        ran.says
+            .lines()
+            .filter(|line| !line.starts_with("test result"))
+            .map(str::to_owned)
+            .collect()
     };
     let (first, second) = (lines(&ran[0]), lines(&ran[1]));
     assert!(ran[0].held, "{}", ran[0].says);

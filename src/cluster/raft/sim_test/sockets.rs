@@ -27,7 +27,10 @@ pub(super) async fn incoming(
     let (sender, receiver) = mpsc::channel(16);
     tokio::spawn(async move {
         loop {
-            let accepted = listener.accept().await.map(|(stream, from)| (stream, Some(from)));
+            let accepted = listener
+                .accept()
+                .await
+                .map(|(stream, from)| (stream, Some(from)));
             if sender.send(accepted).await.is_err() {
                 return;
             }
@@ -48,5 +51,7 @@ impl PeerDialer for SimulatedCalls {
 async fn dial(to: Uri) -> io::Result<TokioIo<TcpStream>> {
     let to = to.authority().map(ToString::to_string).unwrap_or_default();
     // The connector of the product has the same timeout.
-    Ok(TokioIo::new(timeout(Duration::from_secs(2), TcpStream::connect(to)).await??))
+    Ok(TokioIo::new(
+        timeout(Duration::from_secs(2), TcpStream::connect(to)).await??,
+    ))
 }

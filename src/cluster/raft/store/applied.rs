@@ -1,9 +1,10 @@
 //! The applied state on disk: the newest snapshot, and *steps* with the changes since then.
 //!
-//! A step contains the changed pairs of several log entries, the id of the last one, and the members at that point. It
-//! is compressed. Changes are collected in memory until a step is worth writing. Callers never wait for that: after a
-//! crash the missing entries are applied again from the log. The log is deleted only up to a snapshot, and a snapshot
-//! makes the steps before it unnecessary.
+//! A step contains the changed pairs of several log entries, the id of the last one, and the
+//! members at that point. It is compressed. Changes are collected in memory until a step is worth
+//! writing. Callers never wait for that: after a crash the missing entries are applied again from
+//! the log. The log is deleted only up to a snapshot, and a snapshot makes the steps before it
+//! unnecessary.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -27,7 +28,8 @@ use crate::raft::{
     types::{LogId, SnapshotMeta},
 };
 
-/// First byte of the keys of steps in `Tree::State`. The index of the step's last log entry follows.
+/// First byte of the keys of steps in `Tree::State`. The index of the step's last log entry
+/// follows.
 const STEP: u8 = 2;
 /// The maximum number of database values that are deleted at once.
 const DELETED_AT_ONCE: usize = 1_024;
@@ -51,32 +53,42 @@ struct PendingWrites {
     meta: Option<SnapshotMeta>,
 }
 
-/// The database key of the stored batch of changes (step) that ends with the log entry `index`. Keys sort by index.
+/// The database key of the stored batch of changes (step) that ends with the log entry `index`.
+/// Keys sort by index.
 fn step_key(index: u64) -> Vec<u8> {
     [&[STEP][..], &index.to_be_bytes()].concat()
 }
 
 impl AppliedStore {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        Self { disk, unwritten: Mutex::default() }
+        Self {
+            disk,
+            unwritten: Mutex::default(),
+        }
     }
 
-    /// Brings `applied`, the state of the newest snapshot, up to date with the batches of changes (steps) stored since.
-    /// Deletes the steps that the snapshot contains. Fails if a step is damaged, or one is missing before it.
+    /// Brings `applied`, the state of the newest snapshot, up to date with the batches of changes
+    /// (steps) stored since. Deletes the steps that the snapshot contains. Fails if a step is
+    /// damaged, or one is missing before it.
     pub(super) fn load(&self, applied: &mut AppliedState) -> Result<(), StoreError> {
         self.forget(applied.meta.last_log_id)?;
         let disk = &*self.disk;
         let mut failed = None;
         record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
             failed = apply_step(applied, &step).err();
-            if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if failed.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         })?;
         self.unwritten.lock().after = applied.meta.last_log_id;
         failed.map_or(Ok(()), |what| Err(StoreError::damaged(disk.dir(), what)))
     }
 
-    /// Buffers the changed pairs of the log entries up to the one in `meta`. Writes the buffer to the database, without
-    /// a sync, once it is full. What a crash loses is applied again from the log.
+    /// Buffers the changed pairs of the log entries up to the one in `meta`. Writes the buffer to
+    /// the database, without a sync, once it is full. What a crash loses is applied again from the
+    /// log.
     pub(crate) fn add(&self, pairs: Vec<Pair>, meta: SnapshotMeta) -> Result<(), StoreError> {
         let mut unwritten = self.unwritten.lock();
         for (key, value) in pairs {
@@ -92,55 +104,85 @@ impl AppliedStore {
 
     /// Writes the collected changes to the database as one compressed step, without a sync.
     fn write(&self, unwritten: &mut PendingWrites) -> Result<(), StoreError> {
-        let PendingWrites { after, changes, meta, .. } = std::mem::take(unwritten);
-        let Some((last, meta)) = meta.and_then(|meta| Some((meta.last_log_id?, meta))) else { return Ok(()) };
+        let PendingWrites {
+            after,
+            changes,
+            meta,
+            ..
+        } = std::mem::take(unwritten);
+        let Some((last, meta)) = meta.and_then(|meta| Some((meta.last_log_id?, meta))) else {
+            return Ok(());
+        };
         unwritten.after = Some(last);
         let after = after.as_ref().map(encode_log_id);
-        let step = proto::Step { after, meta: Some(encode_meta(&meta)), changes }.encode_to_vec();
-        self.disk.write(Tree::State, record::new_records([(step_key(last.index), compress(&step).into())]))
+        let step = proto::Step {
+            after,
+            meta: Some(encode_meta(&meta)),
+            changes,
+        }
+        .encode_to_vec();
+        self.disk.write(
+            Tree::State,
+            record::new_records([(step_key(last.index), compress(&step).into())]),
+        )
     }
 
-    /// Syncs the database, and returns when all earlier writes to it are durable, including those of the log. Changes
-    /// that are still buffered in memory are not written.
+    /// Syncs the database, and returns when all earlier writes to it are durable, including those
+    /// of the log. Changes that are still buffered in memory are not written.
     pub(crate) async fn settle(&self) -> Result<(), StoreError> {
         disk::barrier(&*self.disk).await
     }
 
-    /// Discards the buffered changes, and the stored ones up to log entry `last`, because a snapshot of the leader that
-    /// ends there replaces the whole state.
+    /// Discards the buffered changes, and the stored ones up to log entry `last`, because a
+    /// snapshot of the leader that ends there replaces the whole state.
     pub(crate) fn replace(&self, last: Option<LogId>) -> Result<(), StoreError> {
-        *self.unwritten.lock() = PendingWrites { after: last, ..PendingWrites::default() };
+        *self.unwritten.lock() = PendingWrites {
+            after: last,
+            ..PendingWrites::default()
+        };
         self.forget(last)
     }
 
-    /// Deletes the stored batches of changes up to and including log entry `upto`, which a snapshot now covers. Does
-    /// nothing for `None`. May block on the disk.
+    /// Deletes the stored batches of changes up to and including log entry `upto`, which a snapshot
+    /// now covers. Does nothing for `None`. May block on the disk.
     pub(crate) fn forget(&self, upto: Option<LogId>) -> Result<(), StoreError> {
         let Some(upto) = upto else { return Ok(()) };
-        while record::remove(&*self.disk, Tree::State, &step_key(0), Some(&step_key(upto.index + 1)), DELETED_AT_ONCE)?
-        {
-        }
+        while record::remove(
+            &*self.disk,
+            Tree::State,
+            &step_key(0),
+            Some(&step_key(upto.index + 1)),
+            DELETED_AT_ONCE,
+        )? {}
         Ok(())
     }
 }
 
-/// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is applied already. Fails
-/// if it is damaged, or if there is a gap before it.
+/// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is
+/// applied already. Fails if it is damaged, or if there is a gap before it.
 fn apply_step(applied: &mut AppliedState, step: &[u8]) -> Result<(), String> {
     // Its checksum was right, and one batch of entries may make it of any length.
-    let step = Bytes::from(decompress(step, usize::MAX).ok_or("stored changes cannot be decompressed")?);
+    let step =
+        Bytes::from(decompress(step, usize::MAX).ok_or("stored changes cannot be decompressed")?);
     let step = proto::Step::decode(step).map_err(|error| error.to_string())?;
     let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
     let after = step.after.map(decode_log_id);
     if after > applied.meta.last_log_id {
-        let last = applied.meta.last_log_id.map_or("nothing".to_owned(), |last| last.to_string());
+        let last = applied
+            .meta
+            .last_log_id
+            .map_or("nothing".to_owned(), |last| last.to_string());
         return Err(format!(
-            "the applied state ends with entry {last}, but the next stored changes begin after entry {}",
+            "the applied state ends with entry {last}, but the next stored changes begin after \
+             entry {}",
             after.map_or_else(String::new, |after| after.to_string())
         ));
     }
     for change in step.changes {
-        applied.state.restore(&change.key, change.value.as_deref()).map_err(|error| error.to_string())?;
+        applied
+            .state
+            .restore(&change.key, change.value.as_deref())
+            .map_err(|error| error.to_string())?;
     }
     applied.meta = meta;
     Ok(())

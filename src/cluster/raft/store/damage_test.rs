@@ -22,7 +22,12 @@ async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
     suite_test::vote(&mut log, 2).await;
     let mut machine = machine(&store);
     suite_test::apply(&mut machine, entries(1, 0..200)).await;
-    machine.get_snapshot_builder().await.build_snapshot().await.expect("is written");
+    machine
+        .get_snapshot_builder()
+        .await
+        .build_snapshot()
+        .await
+        .expect("is written");
     (dir, store_dir)
 }
 
@@ -30,7 +35,10 @@ fn damage(store_dir: &Path) -> String {
     match Store::open_within(store_dir, &KeyRing::default(), SHORT_OPEN_TIMEOUT) {
         Ok(_) => panic!("opens"),
         Err(error) => {
-            assert!(matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }), "{error}");
+            assert!(
+                matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }),
+                "{error}"
+            );
             error.to_string()
         }
     }
@@ -47,7 +55,13 @@ async fn the_error_for_a_damaged_store_says_what_to_do() {
     let (_dir, store_dir) = used().await;
     fs::remove_file(store_dir.join("db/conf")).expect("is there");
     let text = damage(&store_dir);
-    for part in ["is damaged", "may be the only copy", "roster cluster recover", "docs/guides/recover.md", "db/conf"] {
+    for part in [
+        "is damaged",
+        "may be the only copy",
+        "roster cluster recover",
+        "docs/guides/recover.md",
+        "db/conf",
+    ] {
         assert!(text.contains(part), "{text}");
     }
     assert!(text.contains(&store_dir.display().to_string()), "{text}");
@@ -59,7 +73,11 @@ async fn an_emptied_or_truncated_database_is_not_taken_for_a_new_one() {
         for length in [0, 4_096, 20_000] {
             let (_dir, store_dir) = used().await;
             let path = store_dir.join("db/db");
-            fs::File::options().write(true).open(&path).and_then(|file| file.set_len(length)).expect("cuts");
+            fs::File::options()
+                .write(true)
+                .open(&path)
+                .and_then(|file| file.set_len(length))
+                .expect("cuts");
             for entry in fs::read_dir(store_dir.join("db")).expect("a directory") {
                 let path = entry.expect("an entry").path();
                 if !keeps_summary && path.display().to_string().contains("snap.") {
@@ -77,8 +95,15 @@ async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
     let format = |format: u8| [&[format][..], &crc32fast::hash(&[format]).to_be_bytes()].concat();
     for other in [5, 7] {
         fs::write(store_dir.join("format"), format(other)).expect("writes");
-        let error = Store::open(&store_dir, &KeyRing::default()).err().expect("has another format").to_string();
-        for part in [&format!("has format {other}"), "only format 6", "start the version"] {
+        let error = Store::open(&store_dir, &KeyRing::default())
+            .err()
+            .expect("has another format")
+            .to_string();
+        for part in [
+            &format!("has format {other}"),
+            "only format 6",
+            "start the version",
+        ] {
             assert!(error.contains(part), "{error}");
         }
     }
@@ -96,19 +121,33 @@ async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
 #[tokio::test]
 async fn a_damaged_snapshot_cannot_be_read() {
     let (_dir, store_dir) = used().await;
-    let path =
-        fs::read_dir(store_dir.join("snapshots")).expect("a directory").next().expect("one").expect("one").path();
+    let path = fs::read_dir(store_dir.join("snapshots"))
+        .expect("a directory")
+        .next()
+        .expect("one")
+        .expect("one")
+        .path();
     let whole = fs::read(&path).expect("reads");
     assert_eq!(
-        read_snapshot(&path, &KeyRing::default()).expect("reads").1.last_log_id.map(|id: LogId| id.index),
+        read_snapshot(&path, &KeyRing::default())
+            .expect("reads")
+            .1
+            .last_log_id
+            .map(|id: LogId| id.index),
         Some(199)
     );
     for at in (0..whole.len()).step_by(397) {
         flip(&path, at);
-        assert!(read_snapshot(&path, &KeyRing::default()).is_err(), "byte {at}");
+        assert!(
+            read_snapshot(&path, &KeyRing::default()).is_err(),
+            "byte {at}"
+        );
         flip(&path, at);
         fs::write(&path, &whole[..at]).expect("writes");
-        assert!(read_snapshot(&path, &KeyRing::default()).is_err(), "cut off at {at}");
+        assert!(
+            read_snapshot(&path, &KeyRing::default()).is_err(),
+            "cut off at {at}"
+        );
         fs::write(&path, &whole).expect("writes");
     }
     flip(&path, whole.len() / 2);
@@ -121,14 +160,27 @@ async fn an_empty_directory_and_an_unfinished_store_become_a_new_store() {
     let (dir, store_dir) = used().await;
     fs::remove_dir_all(&store_dir).expect("is there");
     fs::create_dir(&store_dir).expect("is made");
-    assert!(!Store::open(&store_dir, &KeyRing::default()).expect("is made").log().has_data());
+    assert!(
+        !Store::open(&store_dir, &KeyRing::default())
+            .expect("is made")
+            .log()
+            .has_data()
+    );
     fs::remove_dir_all(&store_dir).expect("is there");
     // An earlier process did not finish creating the store.
     fs::create_dir_all(dir.path().join("raft.new/db")).expect("is made");
     fs::write(dir.path().join("raft.new/db/conf"), "half").expect("writes");
-    assert!(!Store::open(&store_dir, &KeyRing::default()).expect("is made").log().has_data());
+    assert!(
+        !Store::open(&store_dir, &KeyRing::default())
+            .expect("is made")
+            .log()
+            .has_data()
+    );
     fs::create_dir_all(dir.path().join("other/db")).expect("is made");
-    assert!(damage(&dir.path().join("other")).contains("format"), "an incomplete store is not completed");
+    assert!(
+        damage(&dir.path().join("other")).contains("format"),
+        "an incomplete store is not completed"
+    );
 }
 
 #[tokio::test]
@@ -137,21 +189,36 @@ async fn a_flipped_bit_is_noticed_or_harmless() {
     let path = store_dir.join("db/db");
     let length = fs::metadata(&path).expect("is there").len() as usize;
     let whole = fs::read(&path).expect("reads");
-    let others: Vec<_> =
-        fs::read_dir(store_dir.join("db")).expect("a directory").map(|entry| entry.expect("one").path()).collect();
-    let others: Vec<_> =
-        others.iter().filter(|path| path.is_file()).map(|path| (path, fs::read(path).expect("reads"))).collect();
+    let others: Vec<_> = fs::read_dir(store_dir.join("db"))
+        .expect("a directory")
+        .map(|entry| entry.expect("one").path())
+        .collect();
+    let others: Vec<_> = others
+        .iter()
+        .filter(|path| path.is_file())
+        .map(|path| (path, fs::read(path).expect("reads")))
+        .collect();
     let mut noticed = 0;
     // One of the bytes is in a log entry, so at least that one matters.
-    let live = whole.windows(9).rposition(|bytes| bytes == b"10.0.0.42").expect("is in the log");
+    let live = whole
+        .windows(9)
+        .rposition(|bytes| bytes == b"10.0.0.42")
+        .expect("is in the log");
     for at in [live, length / 7, length / 3, length / 2] {
         flip(&path, at);
         match Store::open_within(&store_dir, &KeyRing::default(), SHORT_OPEN_TIMEOUT) {
             Ok(store) => {
                 let found = store.log().try_get_log_entries(0..).await.expect("reads");
-                assert!(found.len() == 200, "{} of 200 with byte {at} of {length}", found.len());
+                assert!(
+                    found.len() == 200,
+                    "{} of 200 with byte {at} of {length}",
+                    found.len()
+                );
                 let found_state = store.shared().current();
-                let applied = found_state.meta.last_log_id.map_or(0, |last: LogId| last.index as usize + 1);
+                let applied = found_state
+                    .meta
+                    .last_log_id
+                    .map_or(0, |last: LogId| last.index as usize + 1);
                 assert_eq!(
                     found_state.state.len(),
                     2 * applied,
@@ -159,7 +226,10 @@ async fn a_flipped_bit_is_noticed_or_harmless() {
                 );
             }
             Err(error) => {
-                assert!(matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }), "{error}");
+                assert!(
+                    matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }),
+                    "{error}"
+                );
                 noticed += 1;
             }
         }

@@ -1,12 +1,13 @@
 //! A [`Disk`] in the database sled. No other file uses sled.
 //!
 //! sled does not keep the promises of [`Disk`] by itself:
-//! - Its flush does not sync the file, the directory, or values that are longer than a segment. So each barrier also
-//!   syncs the file, opening syncs the rest, and `record.rs` splits long values.
-//! - It answers damage with a panic, an endless loop or an empty database. Here each of these becomes an error.
+//! - Its flush does not sync the file, the directory, or values that are longer than a segment. So
+//!   each barrier also syncs the file, opening syncs the rest, and `record.rs` splits long values.
+//! - It answers damage with a panic, an endless loop or an empty database. Here each of these
+//!   becomes an error.
 //!
-//! A new store is created in a directory beside the final one and renamed at the end. So an unfinished one has never
-//! been used.
+//! A new store is created in a directory beside the final one and renamed at the end. So an
+//! unfinished one has never been used.
 
 use std::{
     fs, io,
@@ -35,17 +36,17 @@ use crate::raft::store::{
     record::FORMAT,
 };
 
-/// Size of sled's cache in bytes. Its default is 1 GiB. Little is read from it: the state and the newest entries are in
-/// memory.
+/// Size of sled's cache in bytes. Its default is 1 GiB. Little is read from it: the state and the
+/// newest entries are in memory.
 const CACHE: u64 = 1 << 20;
-/// How long opening may take. A million log entries take less than a second, but a damaged file can keep sled in a
-/// loop.
+/// How long opening may take. A million log entries take less than a second, but a damaged file can
+/// keep sled in a loop.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long one read may take while the database is opened, and how often that is checked.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
-/// How often opening is tried while another process has the database open, and the pause between. It may be about to
-/// exit.
+/// How often opening is tried while another process has the database open, and the pause between.
+/// It may be about to exit.
 const TRIES: u32 = 200;
 const BETWEEN_TRIES: Duration = Duration::from_millis(10);
 const FORMAT_NAME: &str = "format";
@@ -62,13 +63,16 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Opens the database of the store in a directory. Fails if it is damaged, and with `Stuck` if sled makes no
-    /// progress for `timeout`. Blocks while it reads the whole database.
+    /// Opens the database of the store in a directory. Fails if it is damaged, and with `Stuck` if
+    /// sled makes no progress for `timeout`. Blocks while it reads the whole database.
     pub(super) fn open(dir: &Path, timeout: Duration) -> Result<Self, StoreError> {
         let path = dir.join(DATABASE_NAME);
         for name in ["db", "conf"] {
             if !path.join(name).is_file() {
-                return Err(StoreError::damaged(dir, format!("the file {DATABASE_NAME}/{name} is missing")));
+                return Err(StoreError::damaged(
+                    dir,
+                    format!("the file {DATABASE_NAME}/{name} is missing"),
+                ));
             }
         }
         remove_unfinished(&path)?;
@@ -80,20 +84,32 @@ impl Database {
         Self::with_flusher(dir, &path, database, trees)
     }
 
-    /// Wraps an open sled database, and starts the thread that flushes and syncs it for each barrier.
-    fn with_flusher(dir: &Path, path: &Path, database: sled::Db, trees: [sled::Tree; 3]) -> Result<Self, StoreError> {
+    /// Wraps an open sled database, and starts the thread that flushes and syncs it for each
+    /// barrier.
+    fn with_flusher(
+        dir: &Path,
+        path: &Path,
+        database: sled::Db,
+        trees: [sled::Tree; 3],
+    ) -> Result<Self, StoreError> {
         let broken = FirstError::default();
         let file_path = path.join("db");
-        let file =
-            roster_platform::files::open_to_sync(&file_path).map_err(|cause| StoreError::io(&file_path, cause))?;
+        let file = roster_platform::files::open_to_sync(&file_path)
+            .map_err(|cause| StoreError::io(&file_path, cause))?;
         let dir_path = dir.to_owned();
         let barrier = move || {
             database.flush().map_err(|error| failed(&dir_path, error))?;
-            file.sync_data().map_err(|cause| StoreError::io(&file_path, cause))
+            file.sync_data()
+                .map_err(|cause| StoreError::io(&file_path, cause))
         };
         let flusher = Flusher::start(dir.to_owned(), broken.clone(), barrier);
         let flusher = flusher.map_err(|cause| StoreError::io(dir, cause))?;
-        Ok(Self { dir: dir.to_owned(), trees, broken, flusher })
+        Ok(Self {
+            dir: dir.to_owned(),
+            trees,
+            broken,
+            flusher,
+        })
     }
 
     fn tree(&self, tree: Tree) -> &sled::Tree {
@@ -119,9 +135,13 @@ fn is_empty(dir: &Path) -> Result<bool, StoreError> {
     }
 }
 
-/// If `dir` is missing or empty, creates an empty store for the key `key` beside it, and renames that to `dir`. So a
-/// crash never leaves a half-created store in `dir`.
-pub(super) fn create_if_missing(dir: &Path, key: Option<KeyId>, timeout: Duration) -> Result<(), StoreError> {
+/// If `dir` is missing or empty, creates an empty store for the key `key` beside it, and renames
+/// that to `dir`. So a crash never leaves a half-created store in `dir`.
+pub(super) fn create_if_missing(
+    dir: &Path,
+    key: Option<KeyId>,
+    timeout: Duration,
+) -> Result<(), StoreError> {
     let beside = &durable::beside(dir);
     // An earlier process did not finish creating the store.
     if beside.exists() {
@@ -141,12 +161,16 @@ pub(super) fn create_if_missing(dir: &Path, key: Option<KeyId>, timeout: Duratio
     durable::move_to(beside, dir).map_err(|cause| StoreError::io(dir, cause))
 }
 
-/// Deletes the summary file of an interrupted start. sled would take it for the newest one and fail to open.
+/// Deletes the summary file of an interrupted start. sled would take it for the newest one and fail
+/// to open.
 fn remove_unfinished(path: &Path) -> Result<(), StoreError> {
     let failed = |cause| StoreError::io(path, cause);
     for entry in fs::read_dir(path).map_err(failed)? {
         let unfinished = entry.map_err(failed)?.path();
-        if unfinished.extension().is_some_and(|extension| extension == "generating") {
+        if unfinished
+            .extension()
+            .is_some_and(|extension| extension == "generating")
+        {
             fs::remove_file(unfinished).map_err(failed)?;
         }
     }
@@ -159,12 +183,14 @@ fn sync_all(dir: &Path, path: &Path) -> Result<(), StoreError> {
     files::sync(dir)
 }
 
-/// Reads the store's file `format`, and returns the id of its key if it is encrypted. Fails if the file is missing or
-/// damaged, or names a format that this release cannot read.
+/// Reads the store's file `format`, and returns the id of its key if it is encrypted. Fails if the
+/// file is missing or damaged, or names a format that this release cannot read.
 pub(super) fn read_format(dir: &Path) -> Result<Option<KeyId>, StoreError> {
     let damaged = |how| StoreError::damaged(dir, format!("the file {FORMAT_NAME} is {how}"));
     let bytes = files::read(&dir.join(FORMAT_NAME))?.ok_or_else(|| damaged("missing"))?;
-    let intact = bytes.split_last_chunk().filter(|(content, crc)| crc32fast::hash(content).to_be_bytes() == **crc);
+    let intact = bytes
+        .split_last_chunk()
+        .filter(|(content, crc)| crc32fast::hash(content).to_be_bytes() == **crc);
     match intact.and_then(|(content, _)| content.split_first()) {
         Some((&FORMAT, [])) => Ok(None),
         Some((&FORMAT, id)) => Ok(Some(KeyId(id.try_into().map_err(|_| damaged("too long"))?))),
@@ -173,12 +199,15 @@ pub(super) fn read_format(dir: &Path) -> Result<Option<KeyId>, StoreError> {
     }
 }
 
-/// Atomically writes the file `format`: the store's format number, the id of its key if it has one, and a checksum.
+/// Atomically writes the file `format`: the store's format number, the id of its key if it has one,
+/// and a checksum.
 fn write_format(dir: &Path, key: Option<KeyId>) -> Result<(), StoreError> {
     let mut content = vec![FORMAT];
     content.extend(key.into_iter().flat_map(|id| id.0));
     content.extend(crc32fast::hash(&content).to_be_bytes());
-    files::replace(dir, FORMAT_NAME, |file| io::Write::write_all(file, &content))
+    files::replace(dir, FORMAT_NAME, |file| {
+        io::Write::write_all(file, &content)
+    })
 }
 
 /// Atomically replaces the witness file, which later reveals whether the database has lost data.
@@ -191,13 +220,18 @@ fn witness(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
 
 type OpenDatabase = (sled::Db, [sled::Tree; 3]);
 
-/// Opens sled and reads all of it once, because damage can keep a later read in an endless loop, too.
+/// Opens sled and reads all of it once, because damage can keep a later read in an endless loop,
+/// too.
 fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase, StoreError> {
     let path = path.to_owned();
     supervise(dir, timeout, move |reads| {
         let database = open_unlocked(&path)?;
         reads.fetch_add(1, Relaxed);
-        let trees = [database.open_tree("log")?, database.open_tree("meta")?, database.open_tree("state")?];
+        let trees = [
+            database.open_tree("log")?,
+            database.open_tree("meta")?,
+            database.open_tree("state")?,
+        ];
         for pair in trees.iter().flatten() {
             pair?;
             reads.fetch_add(1, Relaxed);
@@ -208,10 +242,11 @@ fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase,
     })
 }
 
-/// Runs `work` on a thread of its own, and abandons the thread if it makes no progress for `timeout`.
+/// Runs `work` on a thread of its own, and abandons the thread if it makes no progress for
+/// `timeout`.
 ///
-/// `work` counts its reads in its argument, and keeps that at 0 while it does something else. A single read has a
-/// shorter timeout, because sled allocates memory in its loop.
+/// `work` counts its reads in its argument, and keeps that at 0 while it does something else. A
+/// single read has a shorter timeout, because sled allocates memory in its loop.
 fn supervise<T: Send + 'static>(
     dir: &Path,
     timeout: Duration,
@@ -222,26 +257,42 @@ fn supervise<T: Send + 'static>(
     let counted = reads.clone();
     // The receiver is gone if the thread was abandoned.
     let run = move || drop(sender.send(catch_unwind(AssertUnwindSafe(|| work(&counted)))));
-    thread::Builder::new().name("raft-open".into()).spawn(run).map_err(|cause| StoreError::io(dir, cause))?;
+    thread::Builder::new()
+        .name("raft-open".into())
+        .spawn(run)
+        .map_err(|cause| StoreError::io(dir, cause))?;
     let mut last_reads = 0;
     // A sum of short waits, so that a pause of the whole process does not count.
     let mut stalled = Duration::ZERO;
     loop {
         if let Ok(result) = receiver.recv_timeout(PROGRESS_PERIOD) {
-            return result.map_err(|panic| panicked(dir, &*panic))?.map_err(|error| failed(dir, error));
+            return result
+                .map_err(|panic| panicked(dir, &*panic))?
+                .map_err(|error| failed(dir, error));
         }
         let reads = reads.load(Relaxed);
-        stalled = if reads == last_reads { stalled + PROGRESS_PERIOD } else { Duration::ZERO };
+        stalled = if reads == last_reads {
+            stalled + PROGRESS_PERIOD
+        } else {
+            Duration::ZERO
+        };
         last_reads = reads;
         if stalled >= timeout || (reads > 0 && stalled >= READ_TIMEOUT) {
-            return Err(StoreError::Stuck { dir: dir.to_owned(), stalled });
+            return Err(StoreError::Stuck {
+                dir: dir.to_owned(),
+                stalled,
+            });
         }
     }
 }
 
-/// Opens sled, and retries for a while if another process, which may be about to exit, still has its lock.
+/// Opens sled, and retries for a while if another process, which may be about to exit, still has
+/// its lock.
 fn open_unlocked(path: &Path) -> Result<sled::Db, sled::Error> {
-    let config = sled::Config::new().path(path).flush_every_ms(None).cache_capacity(CACHE);
+    let config = sled::Config::new()
+        .path(path)
+        .flush_every_ms(None)
+        .cache_capacity(CACHE);
     for _ in 0..TRIES {
         match config.open() {
             Err(sled::Error::Io(error)) if error.to_string().contains("acquire lock") => {
@@ -253,12 +304,15 @@ fn open_unlocked(path: &Path) -> Result<sled::Db, sled::Error> {
     config.open()
 }
 
-/// Converts an error of sled into `StoreError::Io` if the disk has failed, and otherwise into `StoreError::Damaged`.
-/// Truncated or invalid data counts as damage.
+/// Converts an error of sled into `StoreError::Io` if the disk has failed, and otherwise into
+/// `StoreError::Damaged`. Truncated or invalid data counts as damage.
 fn failed(dir: &Path, error: sled::Error) -> StoreError {
     match error {
         sled::Error::Io(cause)
-            if !matches!(cause.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData) =>
+            if !matches!(
+                cause.kind(),
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData
+            ) =>
         {
             StoreError::io(dir, cause)
         }
@@ -285,7 +339,8 @@ impl Disk for Database {
     fn write(&self, tree: Tree, mut changes: Vec<DiskWrite>) -> Result<(), StoreError> {
         let tree = self.tree(tree);
         let write = || match changes.len() {
-            // For a batch sled flushes its buffer twice and wakes many threads. A single change is atomic without that.
+            // For a batch sled flushes its buffer twice and wakes many threads. A single change is
+            // atomic without that.
             1 => match changes.pop() {
                 Some((key, Some(value))) => tree.insert(key, value).map(drop),
                 Some((key, None)) => tree.remove(key).map(drop),
@@ -293,21 +348,34 @@ impl Disk for Database {
             },
             _ => tree.apply_batch(batch(changes)),
         };
-        self.broken.guard(&self.dir, || write().map_err(|error| failed(&self.dir, error)))
+        self.broken.guard(&self.dir, || {
+            write().map_err(|error| failed(&self.dir, error))
+        })
     }
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.broken.guard(&self.dir, || {
-            let value = self.tree(tree).get(key).map_err(|error| failed(&self.dir, error))?;
+            let value = self
+                .tree(tree)
+                .get(key)
+                .map_err(|error| failed(&self.dir, error))?;
             Ok(value.map(|value| value.to_vec()))
         })
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        before: Option<&[u8]>,
+        each: ScanCallback<'_>,
+    ) -> Result<(), StoreError> {
         self.broken.guard(&self.dir, || {
             for pair in self.tree(tree).range(from..) {
                 let (key, value) = pair.map_err(|error| failed(&self.dir, error))?;
-                if before.is_some_and(|before| &*key >= before) || each(&key, &value) == ControlFlow::Break(()) {
+                if before.is_some_and(|before| &*key >= before)
+                    || each(&key, &value) == ControlFlow::Break(())
+                {
                     break;
                 }
             }
@@ -333,13 +401,15 @@ impl Disk for Database {
     }
 }
 
-/// Reads the witness file of the store in `dir`, and strips its checksum. A missing file or a wrong checksum means that
-/// the store is damaged.
+/// Reads the witness file of the store in `dir`, and strips its checksum. A missing file or a wrong
+/// checksum means that the store is damaged.
 pub(super) fn witnessed(dir: &Path) -> Result<Vec<u8>, StoreError> {
     let damaged = |how| StoreError::damaged(dir, format!("the file {WITNESS_NAME} is {how}"));
     let bytes = files::read(&dir.join(WITNESS_NAME))?.ok_or_else(|| damaged("missing"))?;
     match bytes.split_first_chunk() {
-        Some((crc, bytes)) if u32::from_be_bytes(*crc) == crc32fast::hash(bytes) => Ok(bytes.to_vec()),
+        Some((crc, bytes)) if u32::from_be_bytes(*crc) == crc32fast::hash(bytes) => {
+            Ok(bytes.to_vec())
+        }
         _ => Err(damaged("not as it was written")),
     }
 }
@@ -355,6 +425,15 @@ mod tests {
             reads.fetch_add(1, Relaxed);
             Ok(released.recv())
         });
-        assert!(matches!(result, Err(StoreError::Stuck { stalled: READ_TIMEOUT, .. })), "{result:?}");
+        assert!(
+            matches!(
+                result,
+                Err(StoreError::Stuck {
+                    stalled: READ_TIMEOUT,
+                    ..
+                })
+            ),
+            "{result:?}"
+        );
     }
 }

@@ -1,6 +1,8 @@
-//! The interface between the store and what it is kept on: keys and values in a few trees, and barriers.
+//! The interface between the store and what it is kept on: keys and values in a few trees, and
+//! barriers.
 //!
-//! There are two implementations: a database (`database.rs`) and memory (`memory.rs`). Each promises:
+//! There are two implementations: a database (`database.rs`) and memory (`memory.rs`). Each
+//! promises:
 //! - What was written can be read at once.
 //! - After a crash each batch is there completely or not at all.
 //! - If a batch is lost, all later ones are lost too, in all trees.
@@ -34,36 +36,48 @@ pub(super) trait Disk: Send + Sync + 'static {
     /// The directory of the store, for error messages.
     fn dir(&self) -> &Path;
 
-    /// Writes a batch atomically. It can be read at once, but is durable only after the next barrier.
+    /// Writes a batch atomically. It can be read at once, but is durable only after the next
+    /// barrier.
     fn write(&self, tree: Tree, changes: Vec<DiskWrite>) -> Result<(), StoreError>;
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Calls `each` with the keys and values of `tree` in the order of the keys, from `from` up to but excluding
-    /// `before`. Stops early if `each` breaks.
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError>;
+    /// Calls `each` with the keys and values of `tree` in the order of the keys, from `from` up to
+    /// but excluding `before`. Stops early if `each` breaks.
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        before: Option<&[u8]>,
+        each: ScanCallback<'_>,
+    ) -> Result<(), StoreError>;
 
-    /// Requests a sync of all earlier writes, and calls `done` with its result. The future completes when the request
-    /// is queued, not when it is done, and waits if the queue is full.
+    /// Requests a sync of all earlier writes, and calls `done` with its result. The future
+    /// completes when the request is queued, not when it is done, and waits if the queue is full.
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()>;
 
-    /// Replaces the witness: a copy of the vote and of the end of the log, kept outside the trees, by which a later
-    /// start notices that the trees have lost data. Durable when this returns.
+    /// Replaces the witness: a copy of the vote and of the end of the log, kept outside the trees,
+    /// by which a later start notices that the trees have lost data. Durable when this returns.
     fn witness(&self, bytes: &[u8]) -> Result<(), StoreError>;
 
     /// The last value of [`witness`](Self::witness). Empty if there is none.
     fn witnessed(&self) -> Result<Vec<u8>, StoreError>;
 }
 
-/// Requests a sync of the disk. The future completes when all earlier writes are durable, or fails with the error of
-/// the sync. It does not keep the disk open.
-pub(super) fn barrier(disk: &dyn Disk) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
+/// Requests a sync of the disk. The future completes when all earlier writes are durable, or fails
+/// with the error of the sync. It does not keep the disk open.
+pub(super) fn barrier(
+    disk: &dyn Disk,
+) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
     barrier_then(disk, || Ok(()))
 }
 
-/// Requests a sync of the disk, and runs `work` once all earlier writes are durable, on a thread that may block. The
-/// future has the result of `work`. If the sync fails, `work` does not run.
-pub(super) fn barrier_then<F>(disk: &dyn Disk, work: F) -> impl Future<Output = Result<(), StoreError>> + Send + use<F>
+/// Requests a sync of the disk, and runs `work` once all earlier writes are durable, on a thread
+/// that may block. The future has the result of `work`. If the sync fails, `work` does not run.
+pub(super) fn barrier_then<F>(
+    disk: &dyn Disk,
+    work: F,
+) -> impl Future<Output = Result<(), StoreError>> + Send + use<F>
 where
     F: FnOnce() -> Result<(), StoreError> + Send + 'static,
 {
@@ -74,6 +88,8 @@ where
     }));
     async move {
         started.await;
-        receiver.await.unwrap_or_else(|_| Err(StoreError::no_flusher()))
+        receiver
+            .await
+            .unwrap_or_else(|_| Err(StoreError::no_flusher()))
     }
 }

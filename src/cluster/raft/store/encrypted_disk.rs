@@ -1,6 +1,8 @@
-//! A [`Disk`] that encrypts the values of another one. The keys of the trees are only indexes and fixed names.
+//! A [`Disk`] that encrypts the values of another one. The keys of the trees are only indexes and
+//! fixed names.
 //!
-//! Each value is encrypted together with its tree and its key, so that it cannot be moved to another place.
+//! Each value is encrypted together with its tree and its key, so that it cannot be moved to
+//! another place.
 
 use std::{ops::ControlFlow, path::Path};
 
@@ -19,17 +21,22 @@ pub(super) struct EncryptedDisk<D> {
     pub(super) key: EncryptionKey,
 }
 
-/// The value in a decrypted value of the log, whose key has `key_bytes`. For `salvage.rs`, which does not know the key.
+/// The value in a decrypted value of the log, whose key has `key_bytes`. For `salvage.rs`, which
+/// does not know the key.
 pub(super) fn log_value(decrypted: &[u8], key_bytes: usize) -> Option<&[u8]> {
     decrypted.strip_prefix(&[Tree::Log as u8])?.get(key_bytes..)
 }
 
 impl<D: Disk> EncryptedDisk<D> {
     fn decrypt(&self, tree: Tree, key: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let is_at_its_place =
-            |plain: &Vec<u8>| plain.strip_prefix(&[tree as u8]).is_some_and(|rest| rest.starts_with(key));
+        let is_at_its_place = |plain: &Vec<u8>| {
+            plain
+                .strip_prefix(&[tree as u8])
+                .is_some_and(|rest| rest.starts_with(key))
+        };
         let plain = self.key.decrypt_value(value).filter(is_at_its_place);
-        let mut plain = plain.ok_or_else(|| StoreError::damaged(self.dir(), "an encrypted value was changed"))?;
+        let mut plain = plain
+            .ok_or_else(|| StoreError::damaged(self.dir(), "an encrypted value was changed"))?;
         plain.drain(..1 + key.len());
         Ok(plain)
     }
@@ -51,18 +58,32 @@ impl<D: Disk> Disk for EncryptedDisk<D> {
     }
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.inner.get(tree, key)?.map(|value| self.decrypt(tree, key, &value)).transpose()
+        self.inner
+            .get(tree, key)?
+            .map(|value| self.decrypt(tree, key, &value))
+            .transpose()
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        before: Option<&[u8]>,
+        each: ScanCallback<'_>,
+    ) -> Result<(), StoreError> {
         let mut result = Ok(());
-        self.inner.scan(tree, from, before, &mut |key, value| match self.decrypt(tree, key, value) {
-            Ok(value) => each(key, &value),
-            Err(error) => {
-                result = Err(error);
-                ControlFlow::Break(())
-            }
-        })?;
+        self.inner.scan(
+            tree,
+            from,
+            before,
+            &mut |key, value| match self.decrypt(tree, key, value) {
+                Ok(value) => each(key, &value),
+                Err(error) => {
+                    result = Err(error);
+                    ControlFlow::Break(())
+                }
+            },
+        )?;
         result
     }
 

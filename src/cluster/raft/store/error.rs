@@ -13,10 +13,12 @@ use thiserror::Error;
 
 use crate::{encryption::MissingKey, raft::store::record::FORMAT};
 
-/// What an operator can do about a damaged file. A node cannot know whether another copy of its data exists.
-pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only copy. Stop this node. If the other members have a \
-    leader, rename the data directory and start the node with `peers` or `join`: it joins them as a new member. Otherwise \
-    `roster cluster recover --dry-run` shows what can be saved (docs/guides/recover.md)";
+/// What an operator can do about a damaged file. A node cannot know whether another copy of its
+/// data exists.
+pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only copy. Stop this node. If the other members have \
+     a leader, rename the data directory and start the node with `peers` or `join`: it joins them \
+     as a new member. Otherwise `roster cluster recover --dry-run` shows what can be saved \
+     (docs/guides/recover.md)";
 
 /// Why data could not be stored or read.
 #[derive(Clone, Debug, Error)]
@@ -29,7 +31,8 @@ pub enum StoreError {
         /// The error of the system.
         cause: Arc<io::Error>,
     },
-    /// Acknowledged data is missing or changed. The node may have forgotten its votes, so it must not vote again.
+    /// Acknowledged data is missing or changed. The node may have forgotten its votes, so it must
+    /// not vote again.
     #[error("the store of the raft group in {dir} is damaged: {what}. {DAMAGE_ADVICE}")]
     Damaged {
         /// The directory of the store.
@@ -37,10 +40,11 @@ pub enum StoreError {
         /// What is wrong.
         what: String,
     },
-    /// The database does not return from a call. Its thread cannot be stopped and may use up the memory, so the process
-    /// must end.
+    /// The database does not return from a call. Its thread cannot be stopped and may use up the
+    /// memory, so the process must end.
     #[error(
-        "reading the store of the raft group in {dir} made no progress for {stalled:?}. If the disk works, the store is damaged. {DAMAGE_ADVICE}"
+        "reading the store of the raft group in {dir} made no progress for {stalled:?}. If the \
+         disk works, the store is damaged. {DAMAGE_ADVICE}"
     )]
     Stuck {
         /// The directory of the store.
@@ -50,8 +54,8 @@ pub enum StoreError {
     },
     /// Another version of Roster wrote the data, in another format.
     #[error(
-        "the store of the raft group in {dir} has format {format}, and this version of Roster reads only format {FORMAT}; \
-         start the version of Roster that wrote it"
+        "the store of the raft group in {dir} has format {format}, and this version of Roster \
+         reads only format {FORMAT}; start the version of Roster that wrote it"
     )]
     Format {
         /// The directory of the store.
@@ -63,7 +67,10 @@ pub enum StoreError {
     #[error(transparent)]
     MissingKey(#[from] MissingKey),
     /// A write failed before. Since then it is not certain what the disk contains.
-    #[error("the store of the raft group failed earlier and takes nothing until the node is restarted: {0}")]
+    #[error(
+        "the store of the raft group failed earlier and takes nothing until the node is \
+         restarted: {0}"
+    )]
     Broken(Arc<str>),
     /// The file is not a snapshot, or it is damaged.
     #[error("{from} is not a readable snapshot: {what}")]
@@ -82,16 +89,25 @@ impl StoreError {
     }
 
     pub(super) fn io(path: &Path, cause: io::Error) -> Self {
-        Self::Io { path: path.to_owned(), cause: Arc::new(cause) }
+        Self::Io {
+            path: path.to_owned(),
+            cause: Arc::new(cause),
+        }
     }
 
     pub(super) fn format(dir: &Path, format: u8) -> Self {
-        Self::Format { dir: dir.to_owned(), format }
+        Self::Format {
+            dir: dir.to_owned(),
+            format,
+        }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "texts and errors alike")]
     pub(super) fn damaged(dir: &Path, what: impl ToString) -> Self {
-        Self::Damaged { dir: dir.to_owned(), what: what.to_string() }
+        Self::Damaged {
+            dir: dir.to_owned(),
+            what: what.to_string(),
+        }
     }
 }
 
@@ -101,32 +117,42 @@ impl From<StoreError> for io::Error {
     }
 }
 
-/// Remembers the first error of a store. From then on every operation fails: after a failed sync the system may have
-/// dropped the data, and the next sync would succeed without it.
+/// Remembers the first error of a store. From then on every operation fails: after a failed sync
+/// the system may have dropped the data, and the next sync would succeed without it.
 #[derive(Clone, Default)]
 pub(super) struct FirstError(Arc<OnceLock<Arc<str>>>);
 
 impl FirstError {
     /// Fails if any earlier operation of the store has failed.
     pub(super) fn check(&self) -> Result<(), StoreError> {
-        self.0.get().map_or(Ok(()), |why| Err(StoreError::Broken(why.clone())))
+        self.0
+            .get()
+            .map_or(Ok(()), |why| Err(StoreError::Broken(why.clone())))
     }
 
-    /// Runs a store operation, unless an earlier one has failed. An error or a panic of `work` is returned as an error
-    /// and remembered, so that all later operations fail with `Broken`.
-    pub(super) fn guard<T>(&self, dir: &Path, work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    /// Runs a store operation, unless an earlier one has failed. An error or a panic of `work` is
+    /// returned as an error and remembered, so that all later operations fail with `Broken`.
+    pub(super) fn guard<T>(
+        &self,
+        dir: &Path,
+        work: impl FnOnce() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         self.check()?;
         // After a panic the state of the database is unknown, but the rest of the node can go on.
-        let done = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panicked(dir, &*panic)));
+        let done = catch_unwind(AssertUnwindSafe(work))
+            .unwrap_or_else(|panic| Err(panicked(dir, &*panic)));
         done.inspect_err(|error| {
             self.0.get_or_init(|| error.to_string().into());
         })
     }
 }
 
-/// Converts a caught panic of sled into `StoreError::Damaged`, because sled answers damaged data with a panic.
+/// Converts a caught panic of sled into `StoreError::Damaged`, because sled answers damaged data
+/// with a panic.
 pub(super) fn panicked(dir: &Path, panic: &(dyn Any + Send)) -> StoreError {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");
+    let text = text
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("no reason given");
     StoreError::damaged(dir, format!("the database panicked: {text}"))
 }

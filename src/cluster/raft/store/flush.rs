@@ -1,7 +1,7 @@
 //! The thread that syncs the database. One sync serves all callers that wait for it.
 //!
-//! Promises that a write is reported as durable only after a sync that began after the write. After one failed sync
-//! nothing is reported as durable any more.
+//! Promises that a write is reported as durable only after a sync that began after the write. After
+//! one failed sync nothing is reported as durable any more.
 
 use std::{io, path::PathBuf, thread};
 
@@ -18,9 +18,9 @@ pub(super) struct Flusher {
 }
 
 impl Flusher {
-    /// Starts the thread that syncs the database. It calls `barrier` once for all callbacks that wait in the queue, and
-    /// gives each the result. `barrier` must return when all earlier writes are durable. Its first failure is recorded
-    /// in `broken`, and fails all later syncs.
+    /// Starts the thread that syncs the database. It calls `barrier` once for all callbacks that
+    /// wait in the queue, and gives each the result. `barrier` must return when all earlier writes
+    /// are durable. Its first failure is recorded in `broken`, and fails all later syncs.
     pub(super) fn start(
         dir: PathBuf,
         broken: FirstError,
@@ -36,11 +36,17 @@ impl Flusher {
                 }
             }
         };
-        let thread = thread::Builder::new().name("raft-flush".into()).spawn(flush)?;
-        Ok(Self { queue: Some(queue), thread: Some(thread) })
+        let thread = thread::Builder::new()
+            .name("raft-flush".into())
+            .spawn(flush)?;
+        Ok(Self {
+            queue: Some(queue),
+            thread: Some(thread),
+        })
     }
 
-    /// The channel for requesting a sync. Each callback gets the result of a sync that began after it was sent.
+    /// The channel for requesting a sync. Each callback gets the result of a sync that began after
+    /// it was sent.
     pub(super) fn queue(&self) -> mpsc::Sender<BarrierCallback> {
         self.queue.clone().expect("until it is dropped")
     }
@@ -50,7 +56,11 @@ impl Drop for Flusher {
     /// Waits for the thread, because it holds the database open.
     fn drop(&mut self) {
         self.queue = None;
-        if let Some(thread) = self.thread.take().filter(|thread| thread.thread().id() != thread::current().id()) {
+        if let Some(thread) = self
+            .thread
+            .take()
+            .filter(|thread| thread.thread().id() != thread::current().id())
+        {
             // The thread catches panics, so there is no result to look at.
             let _ = thread.join();
         }
@@ -74,7 +84,8 @@ mod tests {
 
     async fn ask(flusher: &Flusher) -> Result<(), StoreError> {
         let (sender, receiver) = oneshot::channel();
-        let done: BarrierCallback = Box::new(move |result| sender.send(result).expect("the receiver exists"));
+        let done: BarrierCallback =
+            Box::new(move |result| sender.send(result).expect("the receiver exists"));
         assert!(flusher.queue().send(done).await.is_ok());
         receiver.await.expect("an answer")
     }
@@ -93,16 +104,24 @@ mod tests {
         let mut receivers = Vec::new();
         for _ in 0..100 {
             let (sender, receiver) = oneshot::channel();
-            let done: BarrierCallback =
-                Box::new(move |result: Result<(), _>| sender.send(result.is_ok()).expect("the receiver exists"));
-            flusher.queue().try_send(done).map_err(|_| "full").expect("fits");
+            let done: BarrierCallback = Box::new(move |result: Result<(), _>| {
+                sender.send(result.is_ok()).expect("the receiver exists")
+            });
+            flusher
+                .queue()
+                .try_send(done)
+                .map_err(|_| "full")
+                .expect("fits");
             receivers.push(receiver);
         }
         drop(closed);
         for receiver in receivers {
             assert!(receiver.await.expect("an answer"));
         }
-        assert!(made.load(Ordering::SeqCst) <= 2, "the first may have begun when only one caller waited");
+        assert!(
+            made.load(Ordering::SeqCst) <= 2,
+            "the first may have begun when only one caller waited"
+        );
     }
 
     #[tokio::test]
@@ -111,15 +130,28 @@ mod tests {
         let barrier = move || {
             left -= 1;
             // Like a kernel: it reports the error once and drops the data.
-            if left == 0 { Err(StoreError::io(Path::new("/x/db"), io::Error::from_raw_os_error(28))) } else { Ok(()) }
+            if left == 0 {
+                Err(StoreError::io(
+                    Path::new("/x/db"),
+                    io::Error::from_raw_os_error(28),
+                ))
+            } else {
+                Ok(())
+            }
         };
         let flusher = Flusher::start("x".into(), FirstError::default(), barrier).expect("starts");
         assert!(ask(&flusher).await.is_ok());
         let full = ask(&flusher).await.expect_err("fails").to_string();
-        assert!(full.contains("/x/db") && full.contains("No space left"), "{full}");
+        assert!(
+            full.contains("/x/db") && full.contains("No space left"),
+            "{full}"
+        );
         for _ in 0..3 {
             let broken = ask(&flusher).await.expect_err("for good").to_string();
-            assert!(broken.contains("failed earlier") && broken.contains("No space left"), "{broken}");
+            assert!(
+                broken.contains("failed earlier") && broken.contains("No space left"),
+                "{broken}"
+            );
         }
     }
 
@@ -128,7 +160,10 @@ mod tests {
         let barrier = || panic!("tried to serialize Uninitialized");
         let flusher = Flusher::start("/x".into(), FirstError::default(), barrier).expect("starts");
         let error = ask(&flusher).await.expect_err("fails").to_string();
-        assert!(error.contains("Uninitialized") && error.contains("is damaged"), "{error}");
+        assert!(
+            error.contains("Uninitialized") && error.contains("is damaged"),
+            "{error}"
+        );
         assert!(matches!(ask(&flusher).await, Err(StoreError::Broken(_))));
     }
 }

@@ -5,8 +5,8 @@
 //! - A vote is durable when `save_vote` returns.
 //! - The log never has a gap.
 //!
-//! Purging only records up to which entry the log is purged. The entries themselves are deleted in the background, a
-//! few at a time, because deleting many at once would delay raft.
+//! Purging only records up to which entry the log is purged. The entries themselves are deleted in
+//! the background, a few at a time, because deleting many at once would delay raft.
 
 use std::{
     collections::VecDeque,
@@ -39,11 +39,12 @@ use crate::raft::{
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// The newest entries are also kept in memory, up to this number and size, because they are read soon: to replicate and
-/// to apply them.
+/// The newest entries are also kept in memory, up to this number and size, because they are read
+/// soon: to replicate and to apply them.
 const CACHED: usize = 4_096;
 const CACHED_BYTES: usize = 1 << 20;
-/// How long the witness file may lag behind the log. After a crash, damage to newer entries goes unnoticed.
+/// How long the witness file may lag behind the log. After a crash, damage to newer entries goes
+/// unnoticed.
 const WITNESS_LAG: Duration = Duration::from_secs(1);
 /// [`LogStore::grown`] returns after so many bytes.
 const GROWTH_BYTES: usize = 1 << 20;
@@ -84,15 +85,20 @@ struct Tail {
 struct DurableRange {
     /// The index after the last durable entry.
     end: u64,
-    /// Number of truncations when `end` was set. A barrier that began before the last truncation does not count.
+    /// Number of truncations when `end` was set. A barrier that began before the last truncation
+    /// does not count.
     truncations: u64,
     failed: Option<StoreError>,
 }
 
 impl Tail {
-    /// Records an appended entry of `bytes` bytes and caches it. Evicts the oldest entries if the cache is full.
+    /// Records an appended entry of `bytes` bytes and caches it. Evicts the oldest entries if the
+    /// cache is full.
     fn push(&mut self, bytes: usize, entry: Entry) {
-        let first = self.meta.entries.map_or(entry.log_id.index, |(first, _)| first);
+        let first = self
+            .meta
+            .entries
+            .map_or(entry.log_id.index, |(first, _)| first);
         self.meta.entries = Some((first, entry.log_id));
         self.bytes += bytes;
         self.growth += bytes;
@@ -109,12 +115,16 @@ impl Tail {
         }
     }
 
-    /// Forgets the entries from index `end` on, in memory only, and counts the truncation so that concurrent readers
-    /// read again. `last` is the entry before `end`.
+    /// Forgets the entries from index `end` on, in memory only, and counts the truncation so that
+    /// concurrent readers read again. `last` is the entry before `end`.
     fn truncate(&mut self, end: u64, last: Option<LogId>) {
         self.truncations += 1;
         self.sizes.drop_newest(self.meta.end().saturating_sub(end));
-        while self.entries.back().is_some_and(|(_, entry)| entry.log_id.index >= end) {
+        while self
+            .entries
+            .back()
+            .is_some_and(|(_, entry)| entry.log_id.index >= end)
+        {
             let cut = self.entries.pop_back();
             self.bytes -= cut.map_or(0, |(bytes, _)| bytes);
         }
@@ -126,10 +136,15 @@ impl Tail {
 
     /// Forgets the entries up to and including `upto`, and moves the start of the log behind them.
     fn purge(&mut self, upto: LogId) {
-        while self.entries.front().is_some_and(|(_, entry)| entry.log_id.index <= upto.index) {
+        while self
+            .entries
+            .front()
+            .is_some_and(|(_, entry)| entry.log_id.index <= upto.index)
+        {
             self.pop_front();
         }
-        self.sizes.keep_newest(self.meta.end().saturating_sub(upto.index + 1));
+        self.sizes
+            .keep_newest(self.meta.end().saturating_sub(upto.index + 1));
         self.meta.purged = Some(upto);
         self.meta.entries = self
             .meta
@@ -138,10 +153,14 @@ impl Tail {
             .map(|(first, last)| (first.max(upto.index + 1), last));
     }
 
-    /// The cached entries in `from..to`, up to `max_bytes` but at least one. `None` if `from` is older than the cache,
-    /// so that the disk must be read.
+    /// The cached entries in `from..to`, up to `max_bytes` but at least one. `None` if `from` is
+    /// older than the cache, so that the disk must be read.
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> Option<Vec<Entry>> {
-        let first = self.entries.front().map(|(_, entry)| entry.log_id.index).filter(|first| *first <= from)?;
+        let first = self
+            .entries
+            .front()
+            .map(|(_, entry)| entry.log_id.index)
+            .filter(|first| *first <= from)?;
         let skipped = usize::try_from(from - first).expect("the entries are in memory");
         let mut taken = 0;
         let within = |(bytes, entry): &&(usize, Entry)| {
@@ -149,16 +168,43 @@ impl Tail {
             taken += bytes;
             fits
         };
-        Some(self.entries.iter().skip(skipped).take_while(within).map(|(_, entry)| entry.clone()).collect())
+        Some(
+            self.entries
+                .iter()
+                .skip(skipped)
+                .take_while(within)
+                .map(|(_, entry)| entry.clone())
+                .collect(),
+        )
     }
 }
 
 impl LogStore {
     pub(super) fn new(disk: Arc<dyn Disk>, meta: LogMeta, sizes: LogSizes) -> Self {
-        let (durable, _) = watch::channel(DurableRange { end: meta.end(), truncations: 0, failed: None });
-        let tail = Tail { meta, sizes, growth: 0, witnesses: 0, entries: VecDeque::new(), bytes: 0, truncations: 0 };
-        let inner = LogInner { disk, tail: Mutex::new(tail), durable, grown: Notify::new(), witnessed: Mutex::new(0) };
-        Self { inner: Arc::new(inner) }
+        let (durable, _) = watch::channel(DurableRange {
+            end: meta.end(),
+            truncations: 0,
+            failed: None,
+        });
+        let tail = Tail {
+            meta,
+            sizes,
+            growth: 0,
+            witnesses: 0,
+            entries: VecDeque::new(),
+            bytes: 0,
+            truncations: 0,
+        };
+        let inner = LogInner {
+            disk,
+            tail: Mutex::new(tail),
+            durable,
+            grown: Notify::new(),
+            witnessed: Mutex::new(0),
+        };
+        Self {
+            inner: Arc::new(inner),
+        }
     }
 
     /// Whether this node has ever voted or appended an entry.
@@ -167,13 +213,19 @@ impl LogStore {
         tail.meta.vote.is_some() || tail.meta.last().is_some()
     }
 
-    /// Waits until the log is durable on this node up to `index`, or up to its current end if that is lower. Fails if a
-    /// sync has failed.
+    /// Waits until the log is durable on this node up to `index`, or up to its current end if that
+    /// is lower. Fails if a sync has failed.
     pub(crate) async fn durable(&self, index: u64) -> Result<(), StoreError> {
         let end = self.inner.tail.lock().meta.end().min(index + 1);
         let mut watched = self.inner.durable.subscribe();
-        let reached = watched.wait_for(|durable| durable.failed.is_some() || durable.end >= end).await;
-        reached.expect("`inner` holds the sender").failed.clone().map_or(Ok(()), Err)
+        let reached = watched
+            .wait_for(|durable| durable.failed.is_some() || durable.end >= end)
+            .await;
+        reached
+            .expect("`inner` holds the sender")
+            .failed
+            .clone()
+            .map_or(Ok(()), Err)
     }
 
     /// The vote and the bounds of the log.
@@ -184,23 +236,28 @@ impl LogStore {
     /// The size of the entries after `last`, in bytes.
     pub(crate) fn bytes_after(&self, last: Option<LogId>) -> u64 {
         let tail = self.inner.tail.lock();
-        tail.sizes.bytes_of_newest(tail.meta.end().saturating_sub(last.map_or(0, |last| last.index + 1)))
+        tail.sizes.bytes_of_newest(
+            tail.meta
+                .end()
+                .saturating_sub(last.map_or(0, |last| last.index + 1)),
+        )
     }
 
-    /// The first index of the longest suffix of the log that fits into `bytes`. One past the last entry if none fits.
+    /// The first index of the longest suffix of the log that fits into `bytes`. One past the last
+    /// entry if none fits.
     pub(crate) fn first_within(&self, bytes: u64) -> u64 {
         let tail = self.inner.tail.lock();
         tail.meta.end() - tail.sizes.count_within(bytes)
     }
 
-    /// Waits until the log has grown by a megabyte, so that compaction can check whether a snapshot is due. Wakes only
-    /// one waiting task.
+    /// Waits until the log has grown by a megabyte, so that compaction can check whether a snapshot
+    /// is due. Wakes only one waiting task.
     pub(crate) async fn grown(&self) {
         self.inner.grown.notified().await;
     }
 
-    /// Updates the witness file shortly after the log has changed, so that the next start notices if the database has
-    /// lost entries. Returns only if the disk fails.
+    /// Updates the witness file shortly after the log has changed, so that the next start notices
+    /// if the database has lost entries. Returns only if the disk fails.
     pub(crate) async fn maintain_witness(&self) -> StoreError {
         let mut flushes = self.inner.durable.subscribe();
         loop {
@@ -213,13 +270,19 @@ impl LogStore {
         }
     }
 
-    /// Makes the vote and the log durable, and records them in the witness file. From then on, the loss of any entry is
-    /// noticed.
+    /// Makes the vote and the log durable, and records them in the witness file. From then on, the
+    /// loss of any entry is noticed.
     pub(crate) async fn update_witness(&self) -> Result<(), StoreError> {
         let (number, witness) = {
             let mut tail = self.inner.tail.lock();
             tail.witnesses += 1;
-            (tail.witnesses, Witness { vote: tail.meta.vote, last: tail.meta.last() })
+            (
+                tail.witnesses,
+                Witness {
+                    vote: tail.meta.vote,
+                    last: tail.meta.last(),
+                },
+            )
         };
         let inner = self.inner.clone();
         // After a barrier, because the witness must not be newer than what is durable.
@@ -234,8 +297,8 @@ impl LogStore {
         .await
     }
 
-    /// Queues a sync, without waiting for it. When it succeeds, the entries before index `end` count as durable, unless
-    /// the log was truncated meanwhile. `done` gets the result.
+    /// Queues a sync, without waiting for it. When it succeeds, the entries before index `end`
+    /// count as durable, unless the log was truncated meanwhile. `done` gets the result.
     async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
         let inner = self.inner.clone();
         let truncations = self.inner.tail.lock().truncations;
@@ -261,8 +324,8 @@ impl LogStore {
         record::write(&*self.inner.disk, Tree::Meta, [(key.to_vec(), Some(value))])
     }
 
-    /// Reads the entries `from..to` from the cache or the disk, up to `max_bytes` but at least one. The parts of the
-    /// range that are purged or beyond the end are silently left out.
+    /// Reads the entries `from..to` from the cache or the disk, up to `max_bytes` but at least one.
+    /// The parts of the range that are purged or beyond the end are silently left out.
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
         loop {
             let (from, to, truncations) = {
@@ -280,7 +343,8 @@ impl LogStore {
             };
             let read = self.read_disk(from, to, max_bytes);
             let tail = self.inner.tail.lock();
-            // If the log was truncated or purged meanwhile, this may be a mix of old and new entries. Then read again.
+            // If the log was truncated or purged meanwhile, this may be a mix of old and new
+            // entries. Then read again.
             let gone = tail.meta.purged.is_some_and(|purged| purged.index >= from);
             if tail.truncations == truncations && !gone {
                 return read;
@@ -288,8 +352,8 @@ impl LogStore {
         }
     }
 
-    /// Reads the entries `from..to` from the database, up to `max_bytes` but at least one. A missing entry means that
-    /// the store is damaged.
+    /// Reads the entries `from..to` from the database, up to `max_bytes` but at least one. A
+    /// missing entry means that the store is damaged.
     fn read_disk(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
         let mut entries = Vec::new();
         let mut taken = 0;
@@ -303,13 +367,16 @@ impl LogStore {
         })?;
         let end = from + entries.len() as u64;
         if end < to && taken <= max_bytes {
-            return Err(StoreError::damaged(self.dir(), format!("entry {end} of the log is missing")));
+            return Err(StoreError::damaged(
+                self.dir(),
+                format!("entry {end} of the log is missing"),
+            ));
         }
         Ok(entries)
     }
 
-    /// The next megabyte of committed entries after `last`, the last applied entry. Empty at the end. Fails as damaged
-    /// if entries after `last` are already purged.
+    /// The next megabyte of committed entries after `last`, the last applied entry. Empty at the
+    /// end. Fails as damaged if entries after `last` are already purged.
     pub(super) fn committed_after(&self, last: Option<LogId>) -> Result<Vec<Entry>, StoreError> {
         let (committed, purged) = {
             let meta = &self.inner.tail.lock().meta;
@@ -317,11 +384,18 @@ impl LogStore {
         };
         if let Some(purged) = purged.filter(|purged| Some(*purged) > last) {
             let last = last.map_or("nothing".to_owned(), |last| last.to_string());
-            let what = format!("the applied state ends with {last}, but the log is purged up to {purged}");
+            let what =
+                format!("the applied state ends with {last}, but the log is purged up to {purged}");
             return Err(StoreError::damaged(self.dir(), what));
         }
-        let Some(committed) = committed.filter(|committed| Some(*committed) > last) else { return Ok(Vec::new()) };
-        self.read(last.map_or(0, |last| last.index + 1), committed.index + 1, READ_BYTES)
+        let Some(committed) = committed.filter(|committed| Some(*committed) > last) else {
+            return Ok(Vec::new());
+        };
+        self.read(
+            last.map_or(0, |last| last.index + 1),
+            committed.index + 1,
+            READ_BYTES,
+        )
     }
 
     /// The directory of the store, for error messages.
@@ -329,19 +403,28 @@ impl LogStore {
         self.inner.disk.dir()
     }
 
-    /// Deletes from the disk one batch of the entries that are marked as purged, because deleting all at once would
-    /// delay Raft. Returns whether it deleted any: call it again until it returns false.
+    /// Deletes from the disk one batch of the entries that are marked as purged, because deleting
+    /// all at once would delay Raft. Returns whether it deleted any: call it again until it returns
+    /// false.
     pub(super) fn delete_some_purged(&self) -> Result<bool, StoreError> {
-        let end = self.inner.tail.lock().meta.purged.map_or(0, |purged| purged.index + 1);
+        let end = self
+            .inner
+            .tail
+            .lock()
+            .meta
+            .purged
+            .map_or(0, |purged| purged.index + 1);
         runs::purge(&*self.inner.disk, end)
     }
 }
 
 /// Deletes purged entries in the background as long as the log is open.
 async fn delete_purged(inner: Weak<LogInner>) {
-    // First wait until the purge record is durable: without it the deleted entries would look like a loss. Do not hold
-    // `inner` meanwhile, because that would keep the database open.
-    let Some(durable) = inner.upgrade().map(|inner| barrier(&*inner.disk)) else { return };
+    // First wait until the purge record is durable: without it the deleted entries would look like
+    // a loss. Do not hold `inner` meanwhile, because that would keep the database open.
+    let Some(durable) = inner.upgrade().map(|inner| barrier(&*inner.disk)) else {
+        return;
+    };
     let mut more = durable.await.is_ok();
     while more {
         let Some(inner) = inner.upgrade() else { return };
@@ -375,8 +458,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.read(from, to, usize::MAX)?)
     }
 
-    /// Reads a megabyte at a time. The default would hold all entries that wait to be applied in memory.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    /// Reads a megabyte at a time. The default would hold all entries that wait to be applied in
+    /// memory.
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -394,7 +481,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.inner.tail.lock().meta.vote)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
         Ok(self.read(start, end, READ_BYTES)?)
     }
 }
@@ -404,7 +495,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let tail = self.inner.tail.lock();
-        Ok(LogState { last_purged_log_id: tail.meta.purged, last_log_id: tail.meta.last() })
+        Ok(LogState {
+            last_purged_log_id: tail.meta.purged,
+            last_log_id: tail.meta.last(),
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -418,7 +512,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.update_witness().await?)
     }
 
-    /// Stores the id of the last committed entry, without a sync. A restart applies the log up to the stored id.
+    /// Stores the id of the last committed entry, without a sync. A restart applies the log up to
+    /// the stored id.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(id) = committed {
             self.set(COMMITTED, encode_entry_id(&id))?;
@@ -431,9 +526,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.inner.tail.lock().meta.committed)
     }
 
-    /// Writes entries to the log, where they can be read at once, and queues a sync. `callback` is told when they are
-    /// durable.
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    /// Writes entries to the log, where they can be read at once, and queues a sync. `callback` is
+    /// told when they are durable.
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<TypeConfig>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -451,17 +550,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             tail.meta.end()
         };
-        self.flush(end, move |result| callback.io_completed(result.map_err(io::Error::from))).await;
+        self.flush(end, move |result| {
+            callback.io_completed(result.map_err(io::Error::from))
+        })
+        .await;
         Ok(())
     }
 
-    /// Deletes the entries after `last_log_id`, or all for `None`. Sets the witness file back first, so that a later
-    /// start does not take the deletion for lost data.
+    /// Deletes the entries after `last_log_id`, or all for `None`. Sets the witness file back
+    /// first, so that a later start does not take the deletion for lost data.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let end = last_log_id.map_or(0, |last| last.index + 1);
         let (known, first) = {
             let tail = self.inner.tail.lock();
-            (tail.meta.end(), tail.meta.entries.map_or(u64::MAX, |(first, _)| first))
+            (
+                tail.meta.end(),
+                tail.meta.entries.map_or(u64::MAX, |(first, _)| first),
+            )
         };
         if end >= known {
             return Ok(());
@@ -484,8 +589,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Marks the entries up to and including `log_id` as purged. A background task deletes them from the disk once that
-    /// record is durable.
+    /// Marks the entries up to and including `log_id` as purged. A background task deletes them
+    /// from the disk once that record is durable.
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.set(PURGED, encode_entry_id(&log_id))?;
         let end = {

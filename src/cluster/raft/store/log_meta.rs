@@ -1,4 +1,5 @@
-//! The vote and the bounds of the log, and the witness that shows whether the database lost some of it.
+//! The vote and the bounds of the log, and the witness that shows whether the database lost some of
+//! it.
 
 use std::{ops::ControlFlow, path::Path};
 
@@ -33,8 +34,8 @@ pub(crate) struct LogMeta {
 }
 
 impl LogMeta {
-    /// The id of the last log entry, or of the last purged entry if the log is empty. `None` if there never was an
-    /// entry.
+    /// The id of the last log entry, or of the last purged entry if the log is empty. `None` if
+    /// there never was an entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.entries.map(|(_, last)| last).or(self.purged)
     }
@@ -49,20 +50,24 @@ pub(super) fn encode_entry_id(id: &LogId) -> Bytes {
     encode_log_id(id).encode_to_vec().into()
 }
 
-/// Reads the log id that is stored under a metadata key such as `COMMITTED` or `PURGED`. `None` if none is stored.
+/// Reads the log id that is stored under a metadata key such as `COMMITTED` or `PURGED`. `None` if
+/// none is stored.
 fn read_entry_id(disk: &dyn Disk, key: &[u8]) -> Result<Option<LogId>, StoreError> {
-    let Some(bytes) = record::read(disk, Tree::Meta, key)? else { return Ok(None) };
+    let Some(bytes) = record::read(disk, Tree::Meta, key)? else {
+        return Ok(None);
+    };
     let id = proto::LogId::decode(bytes).map_err(|error| StoreError::damaged(disk.dir(), error))?;
     Ok(Some(decode_log_id(id)))
 }
 
-/// Reads the vote, the bounds of the log and the size of each entry. Decodes all entries for that, so that damage is
-/// found at the start and not later.
+/// Reads the vote, the bounds of the log and the size of each entry. Decodes all entries for that,
+/// so that damage is found at the start and not later.
 pub(super) fn load(disk: &dyn Disk) -> Result<(LogMeta, LogSizes), StoreError> {
     let damaged = |what: String| StoreError::damaged(disk.dir(), what);
     let vote = match record::read(disk, Tree::Meta, VOTE)? {
         Some(bytes) => {
-            let ballot = proto::Ballot::decode(bytes).map_err(|error| damaged(error.to_string()))?;
+            let ballot =
+                proto::Ballot::decode(bytes).map_err(|error| damaged(error.to_string()))?;
             Some(decode_vote(Some(ballot)).map_err(|error| damaged(error.to_string()))?)
         }
         None => None,
@@ -74,10 +79,21 @@ pub(super) fn load(disk: &dyn Disk) -> Result<(LogMeta, LogSizes), StoreError> {
     let mut sizes = LogSizes::default();
     runs::for_each(disk, from, u64::MAX, &mut |bytes, entry| {
         sizes.push(bytes);
-        entries = Some((entries.map_or(entry.log_id.index, |(first, _)| first), entry.log_id));
+        entries = Some((
+            entries.map_or(entry.log_id.index, |(first, _)| first),
+            entry.log_id,
+        ));
         ControlFlow::Continue(())
     })?;
-    Ok((LogMeta { vote, committed, purged, entries }, sizes))
+    Ok((
+        LogMeta {
+            vote,
+            committed,
+            purged,
+            entries,
+        },
+        sizes,
+    ))
 }
 
 /// The content of the witness file: what the database had made durable when the file was written.
@@ -91,7 +107,13 @@ pub(super) struct Witness {
 impl Witness {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![record::FORMAT];
-        bytes.extend(self.vote.as_ref().map(encode_vote).unwrap_or_default().encode_length_delimited_to_vec());
+        bytes.extend(
+            self.vote
+                .as_ref()
+                .map(encode_vote)
+                .unwrap_or_default()
+                .encode_length_delimited_to_vec(),
+        );
         if let Some(last) = &self.last {
             bytes.extend(encode_log_id(last).encode_length_delimited_to_vec());
         }
@@ -100,22 +122,37 @@ impl Witness {
 
     /// Decodes the witness of the store in `dir`. That of a new store is empty.
     pub(super) fn decode(dir: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
-        let Some((format, mut rest)) = bytes.split_first() else { return Ok(Self::default()) };
+        let Some((format, mut rest)) = bytes.split_first() else {
+            return Ok(Self::default());
+        };
         if *format != record::FORMAT {
             return Err(StoreError::format(dir, *format));
         }
-        let unreadable = |error: prost::DecodeError| StoreError::damaged(dir, format!("the witness: {error}"));
+        let unreadable =
+            |error: prost::DecodeError| StoreError::damaged(dir, format!("the witness: {error}"));
         let ballot = proto::Ballot::decode_length_delimited(&mut rest).map_err(unreadable)?;
-        let last =
-            (!rest.is_empty()).then(|| proto::LogId::decode_length_delimited(rest)).transpose().map_err(unreadable)?;
-        let vote = decode_vote(Some(ballot)).ok().filter(|_| ballot != proto::Ballot::default());
-        Ok(Self { vote, last: last.map(decode_log_id) })
+        let last = (!rest.is_empty())
+            .then(|| proto::LogId::decode_length_delimited(rest))
+            .transpose()
+            .map_err(unreadable)?;
+        let vote = decode_vote(Some(ballot))
+            .ok()
+            .filter(|_| ballot != proto::Ballot::default());
+        Ok(Self {
+            vote,
+            last: last.map(decode_log_id),
+        })
     }
 }
 
-/// Detects lost data: fails as damaged if the database has an older vote or a shorter log than the witness file has
-/// recorded. The log counts as reaching at least to `applied`, the last applied entry.
-pub(super) fn check_witness(disk: &dyn Disk, meta: &LogMeta, applied: Option<LogId>) -> Result<(), StoreError> {
+/// Detects lost data: fails as damaged if the database has an older vote or a shorter log than the
+/// witness file has recorded. The log counts as reaching at least to `applied`, the last applied
+/// entry.
+pub(super) fn check_witness(
+    disk: &dyn Disk,
+    meta: &LogMeta,
+    applied: Option<LogId>,
+) -> Result<(), StoreError> {
     let witness = Witness::decode(disk.dir(), &disk.witnessed()?)?;
     if let Some(voted) = witness.vote
         && !meta.vote.is_some_and(|vote| vote >= voted)
@@ -129,7 +166,10 @@ pub(super) fn check_witness(disk: &dyn Disk, meta: &LogMeta, applied: Option<Log
         && reached < Some(last)
     {
         let now = reached.map_or("nothing".to_owned(), |id| format!("entry {}", id.index));
-        let what = format!("the log reached entry {}, but now it ends with {now}", last.index);
+        let what = format!(
+            "the log reached entry {}, but now it ends with {now}",
+            last.index
+        );
         return Err(StoreError::damaged(disk.dir(), what));
     }
     Ok(())

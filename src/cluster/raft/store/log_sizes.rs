@@ -30,12 +30,17 @@ impl LogSizes {
 
     /// The total size of the `count` newest entries, or of all if there are fewer.
     pub(super) fn bytes_of_newest(&self, count: u64) -> u64 {
-        self.starts.get(self.position_of_newest(count)).map_or(0, |start| self.total - start)
+        self.starts
+            .get(self.position_of_newest(count))
+            .map_or(0, |start| self.total - start)
     }
 
     /// How many of the newest entries fit into so many bytes.
     pub(super) fn count_within(&self, bytes: u64) -> u64 {
-        (self.starts.len() - self.starts.partition_point(|start| self.total - start > bytes)) as u64
+        (self.starts.len()
+            - self
+                .starts
+                .partition_point(|start| self.total - start > bytes)) as u64
     }
 
     /// The position in `starts` at which the `count` newest entries begin.
@@ -51,11 +56,19 @@ mod tests {
     #[test]
     fn sizes_follow_truncation_and_purging() {
         let mut sizes = LogSizes::default();
-        [1, 20, 300, 4_000].into_iter().for_each(|bytes| sizes.push(bytes));
+        [1, 20, 300, 4_000]
+            .into_iter()
+            .for_each(|bytes| sizes.push(bytes));
         sizes.drop_newest(1);
         sizes.push(50_000);
         sizes.keep_newest(3);
-        assert_eq!([0, 1, 3, 9].map(|count| sizes.bytes_of_newest(count)), [0, 50_000, 50_320, 50_320]);
-        assert_eq!([49_999, 50_300, u64::MAX].map(|bytes| sizes.count_within(bytes)), [0, 2, 3]);
+        assert_eq!(
+            [0, 1, 3, 9].map(|count| sizes.bytes_of_newest(count)),
+            [0, 50_000, 50_320, 50_320]
+        );
+        assert_eq!(
+            [49_999, 50_300, u64::MAX].map(|bytes| sizes.count_within(bytes)),
+            [0, 2, 3]
+        );
     }
 }

@@ -30,16 +30,16 @@ pub(crate) struct OnDisk {
 }
 
 impl OnDisk {
-    /// Opens or creates the store, and leaves it its key. First copies sled's file if the disk has room, because sled
-    /// overwrites data behind a damaged place. If opening fails, the copy stays for `roster cluster recover`; otherwise
-    /// it is deleted.
+    /// Opens or creates the store, and leaves it its key. First copies sled's file if the disk has
+    /// room, because sled overwrites data behind a damaged place. If opening fails, the copy stays
+    /// for `roster cluster recover`; otherwise it is deleted.
     pub(crate) fn open_as_it_is(&self) -> Result<Store, StoreError> {
         if let Ok(Some(id)) = rewrite::stored_key(&self.dir) {
             self.keys.find(id, &self.dir)?;
         }
         rewrite::finish(&self.dir)?;
-        // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs` needs a copy from
-        // before.
+        // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs`
+        // needs a copy from before.
         let copy = self.dir.join(UNOPENED_COPY);
         if !copy.exists()
             && let Err(error) = copy_if_room(&self.dir.join(DATABASE_FILE), &copy)
@@ -49,7 +49,11 @@ impl OnDisk {
         }
         let opened = Store::open(&self.dir, &self.keys);
         // There may be no copy.
-        let _ = if opened.is_ok() { fs::remove_file(&copy) } else { sync(&copy) };
+        let _ = if opened.is_ok() {
+            fs::remove_file(&copy)
+        } else {
+            sync(&copy)
+        };
         opened
     }
 }
@@ -59,7 +63,13 @@ impl Medium for OnDisk {
     fn open(&self) -> Result<Store, StoreError> {
         let store = self.open_as_it_is()?;
         let stored = rewrite::stored_key(&self.dir)?;
-        let Some(key) = self.keys.primary_id().filter(|primary| Some(*primary) != stored) else { return Ok(store) };
+        let Some(key) = self
+            .keys
+            .primary_id()
+            .filter(|primary| Some(*primary) != stored)
+        else {
+            return Ok(store);
+        };
         tracing::info!(%key, "encrypting the store with a new key");
         rewrite::rewrite(store, &self.dir, &self.keys)?;
         tracing::info!(%key, "the store is encrypted with the new key, and the old one is deleted");
@@ -71,8 +81,8 @@ impl Medium for OnDisk {
     }
 }
 
-/// Copies a file through a temporary name. Fails unless the disk has room for twice its size, so that the copy cannot
-/// fill the disk.
+/// Copies a file through a temporary name. Fails unless the disk has room for twice its size, so
+/// that the copy cannot fill the disk.
 fn copy_if_room(from: &Path, to: &Path) -> io::Result<()> {
     let bytes = from.metadata()?.len();
     if disk_space(from).is_some_and(|disk| disk.free < 2 * bytes) {

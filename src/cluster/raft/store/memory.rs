@@ -1,6 +1,7 @@
 //! A [`Disk`] in memory for tests and the simulation. It loses data in a power cut like a real one.
 //!
-//! A power cut keeps everything before the last finished barrier, and as many of the later batches as the caller wants.
+//! A power cut keeps everything before the last finished barrier, and as many of the later batches
+//! as the caller wants.
 
 use std::{
     collections::VecDeque,
@@ -38,11 +39,19 @@ struct Contents {
 }
 
 impl Contents {
-    /// The contents of a fast, working disk on which `pairs` and the `witness` file are already durable. A disk starts
-    /// like this when it is new, and after a power cut.
+    /// The contents of a fast, working disk on which `pairs` and the `witness` file are already
+    /// durable. A disk starts like this when it is new, and after a power cut.
     fn of(pairs: Pairs, witness: Vec<u8>) -> Self {
         let prefixes = VecDeque::from([pairs.clone()]);
-        Self { pairs, written: 0, durable: 0, prefixes, witness, slowness: Duration::ZERO, full: false }
+        Self {
+            pairs,
+            written: 0,
+            durable: 0,
+            prefixes,
+            witness,
+            slowness: Duration::ZERO,
+            full: false,
+        }
     }
 }
 
@@ -61,7 +70,10 @@ impl Default for MemoryDisk {
 
 impl MemoryDisk {
     fn with(contents: Contents) -> Self {
-        Self { contents: Arc::new(Mutex::new(contents)), broken: FirstError::default() }
+        Self {
+            contents: Arc::new(Mutex::new(contents)),
+            broken: FirstError::default(),
+        }
     }
 
     /// Sets the duration of later barriers, in the time of the current async runtime.
@@ -74,25 +86,39 @@ impl MemoryDisk {
         self.contents.lock().full = true;
     }
 
-    /// The disk after a power cut that lost everything that was not durable. Do not use the old one any more.
+    /// The disk after a power cut that lost everything that was not durable. Do not use the old one
+    /// any more.
     pub(crate) fn after_power_cut(&self) -> Self {
         self.after_power_cut_with(0)
     }
 
-    /// The disk after a power cut that lost all but the first `spared` of the batches that were not durable.
+    /// The disk after a power cut that lost all but the first `spared` of the batches that were not
+    /// durable.
     pub(crate) fn after_power_cut_with(&self, spared: usize) -> Self {
         let contents = self.contents.lock();
-        let left = contents.prefixes.get(spared).or(contents.prefixes.back()).cloned().unwrap_or_default();
+        let left = contents
+            .prefixes
+            .get(spared)
+            .or(contents.prefixes.back())
+            .cloned()
+            .unwrap_or_default();
         let slowness = contents.slowness;
-        Self::with(Contents { slowness, ..Contents::of(left, contents.witness.clone()) })
+        Self::with(Contents {
+            slowness,
+            ..Contents::of(left, contents.witness.clone())
+        })
     }
 
-    /// Finishes a barrier: the first `written` batches now survive a power cut. Fails if the disk is full or broken.
+    /// Finishes a barrier: the first `written` batches now survive a power cut. Fails if the disk
+    /// is full or broken.
     fn settle(&self, written: u64) -> Result<(), StoreError> {
         self.broken.guard(self.dir(), || {
             let mut contents = self.contents.lock();
             if contents.full {
-                return Err(StoreError::io(self.dir(), std::io::ErrorKind::StorageFull.into()));
+                return Err(StoreError::io(
+                    self.dir(),
+                    std::io::ErrorKind::StorageFull.into(),
+                ));
             }
             // A slow barrier may finish after one that began later.
             while contents.durable < written {
@@ -125,14 +151,28 @@ impl Disk for MemoryDisk {
     }
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.contents.lock().pairs.get(&(tree, key.to_vec())).cloned())
+        Ok(self
+            .contents
+            .lock()
+            .pairs
+            .get(&(tree, key.to_vec()))
+            .cloned())
     }
 
-    fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError> {
+    fn scan(
+        &self,
+        tree: Tree,
+        from: &[u8],
+        before: Option<&[u8]>,
+        each: ScanCallback<'_>,
+    ) -> Result<(), StoreError> {
         let pairs = self.contents.lock().pairs.clone();
-        let from: (Bound<(Tree, Vec<u8>)>, _) = (Bound::Included((tree, from.to_vec())), Bound::Unbounded);
+        let from: (Bound<(Tree, Vec<u8>)>, _) =
+            (Bound::Included((tree, from.to_vec())), Bound::Unbounded);
         for ((_, key), value) in pairs.range(from).take_while(|((of, _), _)| *of == tree) {
-            if before.is_some_and(|before| key.as_slice() >= before) || each(key, value) == ControlFlow::Break(()) {
+            if before.is_some_and(|before| key.as_slice() >= before)
+                || each(key, value) == ControlFlow::Break(())
+            {
                 break;
             }
         }
@@ -179,6 +219,7 @@ impl Medium for InMemory {
 
     fn clear(&self) -> Result<(), StoreError> {
         *self.disk.contents.lock() = Contents::of(Pairs::new(), Vec::new());
-        std::fs::remove_dir_all(&self.snapshots).map_err(|cause| StoreError::io(&self.snapshots, cause))
+        std::fs::remove_dir_all(&self.snapshots)
+            .map_err(|cause| StoreError::io(&self.snapshots, cause))
     }
 }

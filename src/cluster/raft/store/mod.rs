@@ -1,17 +1,21 @@
-//! The data of a member on disk: the log, the vote, the applied state and its snapshots. The only module that uses
-//! sled.
+//! The data of a member on disk: the log, the vote, the applied state and its snapshots. The only
+//! module that uses sled.
 //!
 //! Promises:
 //! - What was acknowledged survives a power cut.
 //! - After one failed sync nothing is acknowledged any more.
-//! - A store that lost data is never taken for a new one. Opening it fails with an error that says what to do.
+//! - A store that lost data is never taken for a new one. Opening it fails with an error that says
+//!   what to do.
 //!
 //! The directory contains:
-//! - `format`: the version of the store, and the id of its key if it is encrypted. All of a store has one key.
+//! - `format`: the version of the store, and the id of its key if it is encrypted. All of a store
+//!   has one key.
 //! - `db/`: the database, with the log, the vote and the newest changes of the applied state.
-//! - `db-unopened`: a copy of the database's file while the store opens. It stays if the store is damaged.
+//! - `db-unopened`: a copy of the database's file while the store opens. It stays if the store is
+//!   damaged.
 //! - `snapshots/`: the whole applied state at some log entry.
-//! - `witness`: a second copy of the vote and of the id of the last log entry. If the database has less, it lost data.
+//! - `witness`: a second copy of the vote and of the id of the last log entry. If the database has
+//!   less, it lost data.
 
 mod applied;
 #[cfg(test)]
@@ -84,8 +88,9 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store in a directory, with the one of `keys` that it names, if any. If the directory is missing or
-    /// empty, creates a store with the primary key. Blocks while it reads all data, which may take a second.
+    /// Opens the store in a directory, with the one of `keys` that it names, if any. If the
+    /// directory is missing or empty, creates a store with the primary key. Blocks while it reads
+    /// all data, which may take a second.
     pub fn open(dir: &Path, keys: &KeyRing) -> Result<Self, StoreError> {
         Self::open_within(dir, keys, database::OPEN_TIMEOUT)
     }
@@ -93,28 +98,43 @@ impl Store {
     /// Like [`Store::open`], but gives up if the database makes no progress for `timeout`.
     fn open_within(dir: &Path, keys: &KeyRing, timeout: Duration) -> Result<Self, StoreError> {
         database::create_if_missing(dir, keys.primary_id(), timeout)?;
-        let key = database::read_format(dir)?.map(|id| keys.find(id, dir)).transpose()?.cloned();
+        let key = database::read_format(dir)?
+            .map(|id| keys.find(id, dir))
+            .transpose()?
+            .cloned();
         let database = database::Database::open(dir, timeout)?;
         let disk: Arc<dyn Disk> = match key.clone() {
-            Some(key) => Arc::new(EncryptedDisk { inner: database, key }),
+            Some(key) => Arc::new(EncryptedDisk {
+                inner: database,
+                key,
+            }),
             None => Arc::new(database),
         };
         Self::on(disk, &dir.join(database::SNAPSHOTS_NAME), key).map_err(|error| match error {
             // A damaged snapshot in the node's own store means that the store is damaged.
-            StoreError::Snapshot { from, what } => StoreError::damaged(dir, format!("the snapshot {from}: {what}")),
+            StoreError::Snapshot { from, what } => {
+                StoreError::damaged(dir, format!("the snapshot {from}: {what}"))
+            }
             error => error,
         })
     }
 
     /// A store in memory. Only its snapshots are in a directory.
     #[cfg(test)]
-    pub(crate) fn in_memory(disk: &memory::MemoryDisk, snapshots: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn in_memory(
+        disk: &memory::MemoryDisk,
+        snapshots: &Path,
+    ) -> Result<Self, StoreError> {
         Self::on(Arc::new(disk.clone()), snapshots, None)
     }
 
-    /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the newest snapshot, the
-    /// stored changes and the committed entries.
-    fn on(disk: Arc<dyn Disk>, snapshots: &Path, key: Option<EncryptionKey>) -> Result<Self, StoreError> {
+    /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the
+    /// newest snapshot, the stored changes and the committed entries.
+    fn on(
+        disk: Arc<dyn Disk>,
+        snapshots: &Path,
+        key: Option<EncryptionKey>,
+    ) -> Result<Self, StoreError> {
         let (meta, sizes) = log_meta::load(&*disk)?;
         let (snapshots, mut state) = Snapshots::open(snapshots, key)?;
         let applied = AppliedStore::new(disk.clone());
@@ -124,7 +144,13 @@ impl Store {
         while log.delete_some_purged()? {}
         catch_up(&log, &applied, &mut state)?;
         let shared = Arc::new(SharedAppliedState::new(state));
-        Ok(Self { disk, log, snapshots, applied: Arc::new(applied), shared })
+        Ok(Self {
+            disk,
+            log,
+            snapshots,
+            applied: Arc::new(applied),
+            shared,
+        })
     }
 
     /// The log, as openraft uses it.
@@ -132,12 +158,18 @@ impl Store {
         self.log.clone()
     }
 
-    /// Creates the state machine through which openraft applies committed entries to this store. `listener` gets all
-    /// applied changes. There must be only one state machine at a time.
+    /// Creates the state machine through which openraft applies committed entries to this store.
+    /// `listener` gets all applied changes. There must be only one state machine at a time.
     pub fn state_machine(&self, listener: Arc<dyn ChangeListener>) -> StateMachine {
         let log = self.log.clone();
         let applied = self.applied.clone();
-        StateMachine { log, applied, snapshots: self.snapshots(), shared: self.shared(), listener }
+        StateMachine {
+            log,
+            applied,
+            snapshots: self.snapshots(),
+            shared: self.shared(),
+            listener,
+        }
     }
 
     /// The applied state in memory.
@@ -163,14 +195,19 @@ impl Store {
 }
 
 /// Applies the committed log entries that the stored state lacks.
-fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) -> Result<(), StoreError> {
+fn catch_up(
+    log: &LogStore,
+    applied: &AppliedStore,
+    state: &mut AppliedState,
+) -> Result<(), StoreError> {
     loop {
         let entries = log.committed_after(state.meta.last_log_id)?;
         if entries.is_empty() {
             return Ok(());
         }
         for entry in entries {
-            let entry = DecodedEntry::decode(entry).map_err(|error| StoreError::io(log.dir(), error))?;
+            let entry =
+                DecodedEntry::decode(entry).map_err(|error| StoreError::io(log.dir(), error))?;
             let mut effects = Effects::default();
             state.apply(entry, &mut effects);
             applied.add(effects.pairs, state.meta.clone())?;
@@ -178,7 +215,8 @@ fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) ->
     }
 }
 
-/// The database key for a value of [`Store::put_value`]. Its prefix keeps it apart from the keys of the log.
+/// The database key for a value of [`Store::put_value`]. Its prefix keeps it apart from the keys of
+/// the log.
 fn value_key(name: &str) -> Vec<u8> {
     [b"kept/", name.as_bytes()].concat()
 }

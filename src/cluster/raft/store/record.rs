@@ -11,8 +11,8 @@ use crate::raft::store::{
     disk::{Disk, DiskWrite, Tree},
 };
 
-/// The format of the whole store and of snapshots. New kinds of Raft data need no other number, but a new cluster
-/// version.
+/// The format of the whole store and of snapshots. New kinds of Raft data need no other number, but
+/// a new cluster version.
 pub(super) const FORMAT: u8 = 6;
 const HEAD: usize = 1 + 4 + 4;
 /// The maximum number of bytes of content in a part. With its head a part has 4 KiB.
@@ -21,15 +21,16 @@ pub(super) const PART: usize = 4_096 - HEAD;
 /// A key and its new value. None deletes the record.
 pub(super) type SealedRecord = (Vec<u8>, Option<Bytes>);
 
-/// The database key of part number `part` of the record `key`. It begins with the length of `key`, so the parts of
-/// different records never mix, and record keys of the same length keep their order.
+/// The database key of part number `part` of the record `key`. It begins with the length of `key`,
+/// so the parts of different records never mix, and record keys of the same length keep their
+/// order.
 pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("keys are short");
     [&length.to_be_bytes(), key, &part.to_be_bytes()].concat()
 }
 
-/// The CRC-32 of a part's database key followed by `rest`. It covers the key so that a value under a wrong key is
-/// detected.
+/// The CRC-32 of a part's database key followed by `rest`. It covers the key so that a value under
+/// a wrong key is detected.
 pub(super) fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(key);
@@ -37,8 +38,8 @@ pub(super) fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// Builds the database value for one part of a record: the format, a checksum that also covers the part's database
-/// `key`, the number of `parts` of the whole record, and the content.
+/// Builds the database value for one part of a record: the format, a checksum that also covers the
+/// part's database `key`, the number of `parts` of the whole record, and the content.
 fn seal(key: &[u8], parts: u32, content: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(HEAD + content.len());
     sealed.extend([FORMAT, 0, 0, 0, 0]);
@@ -49,20 +50,29 @@ fn seal(key: &[u8], parts: u32, content: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Verifies a stored part of a record, and returns the number of parts of the whole record and the content of this
-/// part. Fails if the part has another format, is cut off, or has a wrong checksum.
-fn unseal<'a>(disk: &dyn Disk, key: &[u8], sealed: &'a [u8]) -> Result<(u32, &'a [u8]), StoreError> {
-    let damaged = |what: &str| StoreError::damaged(disk.dir(), format!("{what} (key {})", hex(key)));
+/// Verifies a stored part of a record, and returns the number of parts of the whole record and the
+/// content of this part. Fails if the part has another format, is cut off, or has a wrong checksum.
+fn unseal<'a>(
+    disk: &dyn Disk,
+    key: &[u8],
+    sealed: &'a [u8],
+) -> Result<(u32, &'a [u8]), StoreError> {
+    let damaged =
+        |what: &str| StoreError::damaged(disk.dir(), format!("{what} (key {})", hex(key)));
     match sealed.first() {
         None => return Err(damaged("a value is empty")),
         Some(&FORMAT) => {}
         Some(&format) => return Err(StoreError::format(disk.dir(), format)),
     }
-    let Some((crc, rest)) = sealed[1..].split_first_chunk() else { return Err(damaged("a value is cut off")) };
+    let Some((crc, rest)) = sealed[1..].split_first_chunk() else {
+        return Err(damaged("a value is cut off"));
+    };
     if u32::from_be_bytes(*crc) != checksum(key, rest) {
         return Err(damaged("the checksum of a value is wrong"));
     }
-    let Some((parts, content)) = rest.split_first_chunk() else { return Err(damaged("a value is cut off")) };
+    let Some((parts, content)) = rest.split_first_chunk() else {
+        return Err(damaged("a value is cut off"));
+    };
     Ok((u32::from_be_bytes(*parts), content))
 }
 
@@ -70,8 +80,8 @@ fn hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Splits the record `key` with this `value` into parts with checksums, and appends their database writes to `changes`.
-/// Returns the number of parts, which is at least 1.
+/// Splits the record `key` with this `value` into parts with checksums, and appends their database
+/// writes to `changes`. Returns the number of parts, which is at least 1.
 fn add(changes: &mut Vec<DiskWrite>, key: &[u8], value: &[u8]) -> u32 {
     let parts = u32::try_from(value.len().div_ceil(PART).max(1)).expect("values are short");
     for part in 0..parts {
@@ -84,8 +94,8 @@ fn add(changes: &mut Vec<DiskWrite>, key: &[u8], value: &[u8]) -> u32 {
     parts
 }
 
-/// Builds the database changes that store these records, without writing them. The keys must not exist yet, because
-/// leftover parts of an older value would not be deleted.
+/// Builds the database changes that store these records, without writing them. The keys must not
+/// exist yet, because leftover parts of an older value would not be deleted.
 pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Vec<DiskWrite> {
     let mut changes = Vec::new();
     for (key, value) in records {
@@ -94,8 +104,8 @@ pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -
     changes
 }
 
-/// Replaces records in one atomic batch, without a sync, and deletes those whose value is `None`. Leftover parts of
-/// longer old values are deleted too. Each key may occur only once.
+/// Replaces records in one atomic batch, without a sync, and deletes those whose value is `None`.
+/// Leftover parts of longer old values are deleted too. Each key may occur only once.
 pub(super) fn write(
     disk: &dyn Disk,
     tree: Tree,
@@ -114,7 +124,8 @@ pub(super) fn write(
     disk.write(tree, changes)
 }
 
-/// Reads the record `key`, and joins its parts. `None` if it does not exist. Fails if a part is missing or damaged.
+/// Reads the record `key`, and joins its parts. `None` if it does not exist. Fails if a part is
+/// missing or damaged.
 pub(super) fn read(disk: &dyn Disk, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
     let mut found = None;
     for_each(disk, tree, key, None, &mut |known, value| {
@@ -125,29 +136,45 @@ pub(super) fn read(disk: &dyn Disk, tree: Tree, key: &[u8]) -> Result<Option<Byt
 }
 
 /// Reads a record that has only one part. None if it does not exist or has more parts.
-pub(super) fn read_short(disk: &dyn Disk, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+pub(super) fn read_short(
+    disk: &dyn Disk,
+    tree: Tree,
+    key: &[u8],
+) -> Result<Option<Bytes>, StoreError> {
     let key = part_key(key, 0);
-    let Some(sealed) = disk.get(tree, &key)? else { return Ok(None) };
+    let Some(sealed) = disk.get(tree, &key)? else {
+        return Ok(None);
+    };
     let (parts, content) = unseal(disk, &key, &sealed)?;
     Ok((parts == 1).then(|| Bytes::copy_from_slice(content)))
 }
 
-/// The highest key of a record from `from` to `to`, both included. `None` if there is none. Checks no values, because a
-/// record that is being deleted may lack some parts.
-pub(super) fn last_key(disk: &dyn Disk, tree: Tree, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+/// The highest key of a record from `from` to `to`, both included. `None` if there is none. Checks
+/// no values, because a record that is being deleted may lack some parts.
+pub(super) fn last_key(
+    disk: &dyn Disk,
+    tree: Tree,
+    from: &[u8],
+    to: &[u8],
+) -> Result<Option<Vec<u8>>, StoreError> {
     let mut last = None;
-    disk.scan(tree, &part_key(from, 0), Some(&part_key(to, 1)), &mut |key, _| {
-        if let Some(name) = key.strip_suffix(&[0; 4]).and_then(|key| key.get(4..)) {
-            last = Some(name.to_vec());
-        }
-        ControlFlow::Continue(())
-    })?;
+    disk.scan(
+        tree,
+        &part_key(from, 0),
+        Some(&part_key(to, 1)),
+        &mut |key, _| {
+            if let Some(name) = key.strip_suffix(&[0; 4]).and_then(|key| key.get(4..)) {
+                last = Some(name.to_vec());
+            }
+            ControlFlow::Continue(())
+        },
+    )?;
     Ok(last)
 }
 
-/// Calls `visit` with the key and the whole value of each record, in the order of the keys, from `from` up to but
-/// excluding `before`. Stops early if `visit` breaks. Fails if a part is missing or damaged. All keys in the range must
-/// have the same length.
+/// Calls `visit` with the key and the whole value of each record, in the order of the keys, from
+/// `from` up to but excluding `before`. Stops early if `visit` breaks. Fails if a part is missing
+/// or damaged. All keys in the range must have the same length.
 pub(super) fn for_each(
     disk: &dyn Disk,
     tree: Tree,
@@ -160,37 +187,48 @@ pub(super) fn for_each(
     let mut all = 0u32;
     let mut failed = None;
     let before = before.map(|key| part_key(key, 0));
-    disk.scan(tree, &part_key(from, 0), before.as_deref(), &mut |key, sealed| {
-        let (parts, content) = match unseal(disk, key, sealed) {
-            Ok(read) => read,
-            Err(error) => {
-                failed = Some(error);
+    disk.scan(
+        tree,
+        &part_key(from, 0),
+        before.as_deref(),
+        &mut |key, sealed| {
+            let (parts, content) = match unseal(disk, key, sealed) {
+                Ok(read) => read,
+                Err(error) => {
+                    failed = Some(error);
+                    return ControlFlow::Break(());
+                }
+            };
+            let (name, part) = key.split_at(key.len().saturating_sub(4));
+            if (have != 0 && parts != all) || part != have.to_be_bytes() || name.len() < 4 {
+                failed = Some(StoreError::damaged(
+                    disk.dir(),
+                    format!("a part of a value is missing (key {})", hex(key)),
+                ));
                 return ControlFlow::Break(());
             }
-        };
-        let (name, part) = key.split_at(key.len().saturating_sub(4));
-        if (have != 0 && parts != all) || part != have.to_be_bytes() || name.len() < 4 {
-            failed = Some(StoreError::damaged(disk.dir(), format!("a part of a value is missing (key {})", hex(key))));
-            return ControlFlow::Break(());
-        }
-        value.extend_from_slice(content);
-        have += 1;
-        all = parts;
-        if have < all {
-            return ControlFlow::Continue(());
-        }
-        have = 0;
-        visit(&name[4..], value.split().freeze())
-    })?;
+            value.extend_from_slice(content);
+            have += 1;
+            all = parts;
+            if have < all {
+                return ControlFlow::Continue(());
+            }
+            have = 0;
+            visit(&name[4..], value.split().freeze())
+        },
+    )?;
     match failed {
         Some(error) => Err(error),
-        None if have != 0 => Err(StoreError::damaged(disk.dir(), "the last part of a value is missing")),
+        None if have != 0 => Err(StoreError::damaged(
+            disk.dir(),
+            "the last part of a value is missing",
+        )),
         None => Ok(()),
     }
 }
 
-/// Deletes whole records from key `from` on, and below `before` if that is given. Stops after about `max_parts` parts.
-/// Returns true if it deleted any; call it again until false to delete all.
+/// Deletes whole records from key `from` on, and below `before` if that is given. Stops after about
+/// `max_parts` parts. Returns true if it deleted any; call it again until false to delete all.
 pub(super) fn remove(
     disk: &dyn Disk,
     tree: Tree,
@@ -200,14 +238,19 @@ pub(super) fn remove(
 ) -> Result<bool, StoreError> {
     let mut changes = Vec::new();
     let before = before.map(|key| part_key(key, 0));
-    disk.scan(tree, &part_key(from, 0), before.as_deref(), &mut |key, _| {
-        // Never delete only some parts of a record.
-        if changes.len() >= max_parts && key.ends_with(&[0; 4]) {
-            return ControlFlow::Break(());
-        }
-        changes.push((key.to_vec(), None));
-        ControlFlow::Continue(())
-    })?;
+    disk.scan(
+        tree,
+        &part_key(from, 0),
+        before.as_deref(),
+        &mut |key, _| {
+            // Never delete only some parts of a record.
+            if changes.len() >= max_parts && key.ends_with(&[0; 4]) {
+                return ControlFlow::Break(());
+            }
+            changes.push((key.to_vec(), None));
+            ControlFlow::Continue(())
+        },
+    )?;
     if changes.is_empty() {
         return Ok(false);
     }

@@ -1,8 +1,10 @@
-//! Gives a store another key, by copying all of it to a new directory. sled keeps deleted values in its file for any
-//! length of time, so nothing less would remove what is in the clear or has an old key.
+//! Gives a store another key, by copying all of it to a new directory. sled keeps deleted values in
+//! its file for any length of time, so nothing less would remove what is in the clear or has an old
+//! key.
 //!
-//! The copy is made in `store.rewritten`, synced, and read back. Then `store` is renamed to `store.former`, the copy to
-//! `store`, and `store.former` is deleted. After a crash, the existence of `store.former` says that the copy is complete.
+//! The copy is made in `store.rewritten`, synced, and read back. Then `store` is renamed to
+//! `store.former`, the copy to `store`, and `store.former` is deleted. After a crash, the existence
+//! of `store.former` says that the copy is complete.
 
 use std::{
     fs, io,
@@ -27,27 +29,39 @@ fn former(dir: &Path) -> PathBuf {
     dir.with_extension("former")
 }
 
-/// The key of the store in `dir`, or `None` if it is not encrypted. Fails if there is no store, or its file `format` is
-/// damaged. Changes nothing.
+/// The key of the store in `dir`, or `None` if it is not encrypted. Fails if there is no store, or
+/// its file `format` is damaged. Changes nothing.
 pub(crate) fn stored_key(dir: &Path) -> Result<Option<KeyId>, StoreError> {
     let is_between_renames = !dir.exists() && former(dir).exists();
-    database::read_format(&if is_between_renames { rewritten(dir) } else { dir.to_owned() })
+    database::read_format(&if is_between_renames {
+        rewritten(dir)
+    } else {
+        dir.to_owned()
+    })
 }
 
-/// The directories that exist of the store in `dir`, each with its key. There are two during a rewrite. A key that
-/// cannot be read counts as none.
+/// The directories that exist of the store in `dir`, each with its key. There are two during a
+/// rewrite. A key that cannot be read counts as none.
 pub(crate) fn stored_copies(dir: &Path) -> Vec<(PathBuf, Option<KeyId>)> {
-    let existing = [dir.to_owned(), former(dir)].into_iter().filter(|dir| dir.exists());
-    existing.map(|dir| (dir.clone(), database::read_format(&dir).unwrap_or_default())).collect()
+    let existing = [dir.to_owned(), former(dir)]
+        .into_iter()
+        .filter(|dir| dir.exists());
+    existing
+        .map(|dir| (dir.clone(), database::read_format(&dir).unwrap_or_default()))
+        .collect()
 }
 
-/// Completes a rewrite whose copy is complete, and otherwise deletes the copy. Does nothing if there is no rewrite.
+/// Completes a rewrite whose copy is complete, and otherwise deletes the copy. Does nothing if
+/// there is no rewrite.
 pub(super) fn finish(dir: &Path) -> Result<(), StoreError> {
     let complete = || {
         if !dir.exists() && former(dir).exists() {
             durable::move_to(&rewritten(dir), dir)?;
         }
-        for unused in [former(dir), rewritten(dir)].iter().filter(|unused| unused.exists()) {
+        for unused in [former(dir), rewritten(dir)]
+            .iter()
+            .filter(|unused| unused.exists())
+        {
             fs::remove_dir_all(unused)?;
             durable::sync_parent(unused)?;
         }
@@ -56,23 +70,32 @@ pub(super) fn finish(dir: &Path) -> Result<(), StoreError> {
     complete().map_err(|cause| StoreError::io(dir, cause))
 }
 
-/// Replaces the open store in `dir` by a copy with the primary key of `keys`, and closes it. If the copy fails, for
-/// example on a full disk, the store stays as it was.
+/// Replaces the open store in `dir` by a copy with the primary key of `keys`, and closes it. If the
+/// copy fails, for example on a full disk, the store stays as it was.
 pub(super) fn rewrite(store: Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreError> {
     let copied = copy(&store, &rewritten(dir), keys);
     drop(store);
-    let renamed = copied.and_then(|()| durable::move_to(dir, &former(dir)).map_err(|cause| StoreError::io(dir, cause)));
+    let renamed = copied.and_then(|()| {
+        durable::move_to(dir, &former(dir)).map_err(|cause| StoreError::io(dir, cause))
+    });
     renamed.and(finish(dir))
 }
 
-/// Creates a store in `dir` with all that `old` has. When this returns, the new store is durable, checked and closed.
+/// Creates a store in `dir` with all that `old` has. When this returns, the new store is durable,
+/// checked and closed.
 pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreError> {
     let new = Store::open(dir, keys)?;
     for tree in [Tree::Log, Tree::Meta, Tree::State] {
         let mut written = Ok(());
         old.disk.scan(tree, &[], None, &mut |key, value| {
-            written = new.disk.write(tree, vec![(key.to_vec(), Some(value.to_vec()))]);
-            if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            written = new
+                .disk
+                .write(tree, vec![(key.to_vec(), Some(value.to_vec()))]);
+            if written.is_ok() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
         written?;
     }
@@ -80,13 +103,26 @@ pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
     new.snapshots.copy_newest_of(&old.snapshots)?;
     // Nobody else uses this disk, so its queue has room for the barrier.
     let (sender, synced) = mpsc::sync_channel(1);
-    new.disk.barrier(Box::new(move |result| drop(sender.send(result)))).now_or_never();
-    synced.recv().unwrap_or_else(|_| Err(StoreError::no_flusher()))?;
+    new.disk
+        .barrier(Box::new(move |result| drop(sender.send(result))))
+        .now_or_never();
+    synced
+        .recv()
+        .unwrap_or_else(|_| Err(StoreError::no_flusher()))?;
     drop(new);
 
-    let summary = |store: &Store| (store.log.meta().vote, store.log.meta().last(), store.shared.checkpoint());
+    let summary = |store: &Store| {
+        (
+            store.log.meta().vote,
+            store.log.meta().last(),
+            store.shared.checkpoint(),
+        )
+    };
     if summary(&Store::open(dir, keys)?) != summary(old) {
-        return Err(StoreError::io(dir, io::Error::other("the encrypted copy differs from the store")));
+        return Err(StoreError::io(
+            dir,
+            io::Error::other("the encrypted copy differs from the store"),
+        ));
     }
     files::sync_tree(dir)
 }

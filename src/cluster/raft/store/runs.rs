@@ -1,7 +1,9 @@
-//! Log entries on disk: entries that are appended together are stored in *runs*, one record for each run.
+//! Log entries on disk: entries that are appended together are stored in *runs*, one record for
+//! each run.
 //!
-//! Writing a record costs the database about the same whatever its length, so a run is much cheaper than its entries
-//! one by one. The key of a run is the index of its first entry. After a crash a run is there completely or not at all.
+//! Writing a record costs the database about the same whatever its length, so a run is much cheaper
+//! than its entries one by one. The key of a run is the index of its first entry. After a crash a
+//! run is there completely or not at all.
 
 use std::ops::ControlFlow;
 
@@ -19,11 +21,13 @@ use crate::raft::{
     types::Entry,
 };
 
-/// The maximum number of entries in a run. So the run that contains an entry begins at most this far before it.
+/// The maximum number of entries in a run. So the run that contains an entry begins at most this
+/// far before it.
 const RUN_ENTRIES: u64 = 32;
 /// The maximum number of runs that are deleted at once. Deleting many would delay raft.
 const DELETED_AT_ONCE: usize = 64;
-/// The maximum number of bytes that an entry takes in a run besides itself, for its tag and its length.
+/// The maximum number of bytes that an entry takes in a run besides itself, for its tag and its
+/// length.
 const OVERHEAD: usize = 4;
 
 /// A run that is being filled.
@@ -35,30 +39,46 @@ struct EntryRun {
 
 impl EntryRun {
     fn begin(first: u64) -> Self {
-        Self { first, bytes: 0, entries: Vec::new() }
+        Self {
+            first,
+            bytes: 0,
+            entries: Vec::new(),
+        }
     }
 
-    /// Whether an entry of `bytes` bytes still fits into this run. An empty run takes an entry of any size.
+    /// Whether an entry of `bytes` bytes still fits into this run. An empty run takes an entry of
+    /// any size.
     fn has_room(&self, bytes: usize) -> bool {
-        self.entries.is_empty() || (self.entries.len() < RUN_ENTRIES as usize && self.bytes + bytes <= record::PART)
+        self.entries.is_empty()
+            || (self.entries.len() < RUN_ENTRIES as usize && self.bytes + bytes <= record::PART)
     }
 
     /// The database writes that store this run as one record.
     fn changes(self) -> Vec<DiskWrite> {
-        record::new_records([(key(self.first), proto::Run { entries: self.entries }.encode_to_vec().into())])
+        record::new_records([(
+            key(self.first),
+            proto::Run {
+                entries: self.entries,
+            }
+            .encode_to_vec()
+            .into(),
+        )])
     }
 }
 
-/// The key of the run whose first entry has this log index. It is big endian, so that keys sort by index.
+/// The key of the run whose first entry has this log index. It is big endian, so that keys sort by
+/// index.
 fn key(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// Writes entries to the log on disk without a sync, packed into runs of several entries. Returns the size of each
-/// entry in bytes. Each run is a write of its own, because large batches are slow; so a crash may keep only the first
-/// runs.
+/// Writes entries to the log on disk without a sync, packed into runs of several entries. Returns
+/// the size of each entry in bytes. Each run is a write of its own, because large batches are slow;
+/// so a crash may keep only the first runs.
 pub(super) fn append(disk: &dyn Disk, entries: &[Entry]) -> Result<Vec<usize>, StoreError> {
-    let Some(first) = entries.first() else { return Ok(Vec::new()) };
+    let Some(first) = entries.first() else {
+        return Ok(Vec::new());
+    };
     let mut run = EntryRun::begin(first.log_id.index);
     let mut sizes = Vec::with_capacity(entries.len());
     for entry in entries {
@@ -76,7 +96,8 @@ pub(super) fn append(disk: &dyn Disk, entries: &[Entry]) -> Result<Vec<usize>, S
     Ok(sizes)
 }
 
-/// Visits the entries from index `from` up to `before`, with their sizes. Fails if one is missing between two others.
+/// Visits the entries from index `from` up to `before`, with their sizes. Fails if one is missing
+/// between two others.
 pub(super) fn for_each(
     disk: &dyn Disk,
     from: u64,
@@ -103,18 +124,25 @@ pub(super) fn for_each(
     };
     let mut ended = Ok(());
     let first = run_containing(disk, from)?.map_or_else(|| key(from), |(name, _)| name);
-    record::for_each(disk, Tree::Log, &first, Some(&key(before)), &mut |name, value| {
-        let visited = match decode_run(disk, name, value) {
-            Ok(run) => visit_run(run),
-            Err(error) => ControlFlow::Break(Err(error)),
-        };
-        visited.map_break(|result| ended = result)
-    })?;
+    record::for_each(
+        disk,
+        Tree::Log,
+        &first,
+        Some(&key(before)),
+        &mut |name, value| {
+            let visited = match decode_run(disk, name, value) {
+                Ok(run) => visit_run(run),
+                Err(error) => ControlFlow::Break(Err(error)),
+            };
+            visited.map_break(|result| ended = result)
+        },
+    )?;
     ended
 }
 
-/// Deletes the log entries from index `from` on, without a sync, and shortens the run that contains `from`. `known` is
-/// the index after the last entry. Deletes from the end, so that a crash never leaves a gap.
+/// Deletes the log entries from index `from` on, without a sync, and shortens the run that contains
+/// `from`. `known` is the index after the last entry. Deletes from the end, so that a crash never
+/// leaves a gap.
 pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), StoreError> {
     let mut to = known;
     while to > from {
@@ -122,36 +150,53 @@ pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), Sto
         record::remove(disk, Tree::Log, &key(some), Some(&key(to)), usize::MAX)?;
         to = some;
     }
-    let Some((name, mut run)) = run_containing(disk, from)? else { return Ok(()) };
-    run.entries.truncate(usize::try_from(from - index_of(disk, &name)?).expect("runs are short"));
+    let Some((name, mut run)) = run_containing(disk, from)? else {
+        return Ok(());
+    };
+    run.entries
+        .truncate(usize::try_from(from - index_of(disk, &name)?).expect("runs are short"));
     record::write(disk, Tree::Log, [(name, Some(run.encode_to_vec().into()))])
 }
 
-/// Deletes up to about [`DELETED_AT_ONCE`] records whose entries are all below index `before`. Returns true if it
-/// deleted any; call it again until false to delete all.
+/// Deletes up to about [`DELETED_AT_ONCE`] records whose entries are all below index `before`.
+/// Returns true if it deleted any; call it again until false to delete all.
 pub(super) fn purge(disk: &dyn Disk, before: u64) -> Result<bool, StoreError> {
     let end = run_containing(disk, before)?.map_or_else(|| key(before), |(name, _)| name);
     record::remove(disk, Tree::Log, &key(0), Some(&end), DELETED_AT_ONCE)
 }
 
-/// The run that contains the entry with this index, if it begins before that entry. Does not read purged runs, because
-/// some of their parts may be deleted already.
-fn run_containing(disk: &dyn Disk, index: u64) -> Result<Option<(Vec<u8>, proto::Run)>, StoreError> {
-    let Some(before) = index.checked_sub(1) else { return Ok(None) };
+/// The run that contains the entry with this index, if it begins before that entry. Does not read
+/// purged runs, because some of their parts may be deleted already.
+fn run_containing(
+    disk: &dyn Disk,
+    index: u64,
+) -> Result<Option<(Vec<u8>, proto::Run)>, StoreError> {
+    let Some(before) = index.checked_sub(1) else {
+        return Ok(None);
+    };
     let earliest = key(index.saturating_sub(RUN_ENTRIES - 1));
-    let Some(name) = record::last_key(disk, Tree::Log, &earliest, &key(before))? else { return Ok(None) };
+    let Some(name) = record::last_key(disk, Tree::Log, &earliest, &key(before))? else {
+        return Ok(None);
+    };
     // A record with several parts is a single long entry, so it cannot contain a later one.
-    let Some(value) = record::read_short(disk, Tree::Log, &name)? else { return Ok(None) };
+    let Some(value) = record::read_short(disk, Tree::Log, &name)? else {
+        return Ok(None);
+    };
     let run = proto::Run::decode(value).map_err(|error| StoreError::damaged(disk.dir(), error))?;
     let end = index_of(disk, &name)? + run.entries.len() as u64;
     Ok((index < end).then_some((name, run)))
 }
 
-/// Decodes the record with the key `name` into its log entries, each with its size in bytes. Fails as damaged unless
-/// their indexes count up from the index in the key.
-fn decode_run(disk: &dyn Disk, name: &[u8], value: Bytes) -> Result<Vec<(usize, Entry)>, StoreError> {
+/// Decodes the record with the key `name` into its log entries, each with its size in bytes. Fails
+/// as damaged unless their indexes count up from the index in the key.
+fn decode_run(
+    disk: &dyn Disk,
+    name: &[u8],
+    value: Bytes,
+) -> Result<Vec<(usize, Entry)>, StoreError> {
     let first = index_of(disk, name)?;
-    let damaged = |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));
+    let damaged =
+        |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));
     let run = proto::Run::decode(value).map_err(|error| damaged(error.to_string()))?;
     let numbered = |(offset, entry): (usize, proto::Entry)| {
         let bytes = entry.encoded_len() + OVERHEAD;
@@ -159,7 +204,10 @@ fn decode_run(disk: &dyn Disk, name: &[u8], value: Bytes) -> Result<Vec<(usize, 
         if entry.log_id.index.checked_sub(first) == Some(offset as u64) {
             Ok((bytes, entry))
         } else {
-            Err(damaged(format!("the entry {offset} after it has the index {}", entry.log_id.index)))
+            Err(damaged(format!(
+                "the entry {offset} after it has the index {}",
+                entry.log_id.index
+            )))
         }
     };
     run.entries.into_iter().enumerate().map(numbered).collect()

@@ -48,23 +48,42 @@ fn a_missing_entry_and_one_under_a_wrong_index_are_noticed() {
     for first in [0, 40, 80] {
         runs::append(&disk, &entries(1, first..first + 20)).expect("appends");
     }
-    let error = runs::for_each(&disk, 0, u64::MAX, &mut |_, _| ControlFlow::Continue(())).expect_err("is noticed");
-    assert!(error.to_string().contains("entry 20 of the log is missing, there is entry 40"), "{error}");
-    let wrong = proto::raft::Run { entries: entries(1, 21..22).iter().map(encode_entry).collect() };
+    let error = runs::for_each(&disk, 0, u64::MAX, &mut |_, _| ControlFlow::Continue(()))
+        .expect_err("is noticed");
+    assert!(
+        error
+            .to_string()
+            .contains("entry 20 of the log is missing, there is entry 40"),
+        "{error}"
+    );
+    let wrong = proto::raft::Run {
+        entries: entries(1, 21..22).iter().map(encode_entry).collect(),
+    };
     let key = 20_u64.to_be_bytes().to_vec();
-    disk.write(Tree::Log, record::new_records([(key, wrong.encode_to_vec().into())])).expect("writes");
-    let error = runs::for_each(&disk, 0, u64::MAX, &mut |_, _| ControlFlow::Continue(())).expect_err("is noticed");
+    disk.write(
+        Tree::Log,
+        record::new_records([(key, wrong.encode_to_vec().into())]),
+    )
+    .expect("writes");
+    let error = runs::for_each(&disk, 0, u64::MAX, &mut |_, _| ControlFlow::Continue(()))
+        .expect_err("is noticed");
     assert!(error.to_string().contains("entry 20 of the log"), "{error}");
 }
 
 #[test]
 fn entries_that_are_being_deleted_are_not_read() {
-    let all: Vec<Entry> = (0..2).map(|index| entry(1, index, long(index, 5_000))).chain(entries(1, 2..9)).collect();
+    let all: Vec<Entry> = (0..2)
+        .map(|index| entry(1, index, long(index, 5_000)))
+        .chain(entries(1, 2..9))
+        .collect();
     let half_gone = |first: bool| {
         let disk = MemoryDisk::default();
         runs::append(&disk, &all).expect("appends");
-        let run = proto::raft::Run { entries: vec![encode_entry(&all[1])] };
-        let parts = record::new_records([(1_u64.to_be_bytes().to_vec(), run.encode_to_vec().into())]);
+        let run = proto::raft::Run {
+            entries: vec![encode_entry(&all[1])],
+        };
+        let parts =
+            record::new_records([(1_u64.to_be_bytes().to_vec(), run.encode_to_vec().into())]);
         assert_eq!(parts.len(), 2);
         let part = parts.into_iter().nth(usize::from(!first)).expect("of two");
         disk.write(Tree::Log, vec![(part.0, None)]).expect("writes");

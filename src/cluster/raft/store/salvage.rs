@@ -1,8 +1,8 @@
 //! Reads what is left in a damaged store, for `roster cluster recover`. It changes nothing.
 //!
-//! It starts from the newest snapshot that is intact, and applies each later log entry that is intact. sled gives up at
-//! the first damaged place, so this module searches sled's file for the parts of records (`record.rs`) instead. Their
-//! own checksums decide what is used.
+//! It starts from the newest snapshot that is intact, and applies each later log entry that is
+//! intact. sled gives up at the first damaged place, so this module searches sled's file for the
+//! parts of records (`record.rs`) instead. Their own checksums decide what is used.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,11 +51,14 @@ pub(crate) struct SalvagedState {
 
 impl SalvagedState {
     fn next_index(&self) -> u64 {
-        self.applied.meta.last_log_id.map_or(0, |last| last.index + 1)
+        self.applied
+            .meta
+            .last_log_id
+            .map_or(0, |last| last.index + 1)
     }
 
-    /// Records the log entries after the last applied one and before `index` as lost, if there are any. Does not change
-    /// the applied state.
+    /// Records the log entries after the last applied one and before `index` as lost, if there are
+    /// any. Does not change the applied state.
     fn skip_to(&mut self, index: u64) {
         if self.next_index() < index {
             self.lost.push(self.next_index()..index);
@@ -63,52 +66,91 @@ impl SalvagedState {
     }
 }
 
-/// Rebuilds the state of the damaged store in `dir` from its newest intact snapshot and all intact later log entries,
-/// and lists the lost entries. Changes no file. Fails if a database file cannot be opened, if `keys` lacks the key of
-/// the store, or if an entry is from a newer release.
+/// Rebuilds the state of the damaged store in `dir` from its newest intact snapshot and all intact
+/// later log entries, and lists the lost entries. Changes no file. Fails if a database file cannot
+/// be opened, if `keys` lacks the key of the store, or if an entry is from a newer release.
 pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
-    let witness = database::witnessed(dir).and_then(|bytes| Witness::decode(dir, &bytes)).ok();
+    let witness = database::witnessed(dir)
+        .and_then(|bytes| Witness::decode(dir, &bytes))
+        .ok();
     let end = witness.and_then(|witness| witness.last);
 
-    let blobs = fs::read_dir(dir.join("db/blobs")).into_iter().flatten().flatten().map(|blob| blob.path());
+    let blobs = fs::read_dir(dir.join("db/blobs"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|blob| blob.path());
     let mut bytes = Vec::new();
-    for file in [dir.join(UNOPENED_COPY), dir.join(DATABASE_FILE)].into_iter().chain(blobs).filter(|file| file.exists())
+    for file in [dir.join(UNOPENED_COPY), dir.join(DATABASE_FILE)]
+        .into_iter()
+        .chain(blobs)
+        .filter(|file| file.exists())
     {
         append_readable(&file, &mut bytes)?;
     }
     let encrypted = || candidates(&bytes, &VALUE_MAGIC);
-    let decrypted: Vec<_> =
-        encrypted().filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value))).collect();
+    let decrypted: Vec<_> = encrypted()
+        .filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value)))
+        .collect();
     let folder = dir.join(SNAPSHOTS_NAME);
-    let files: Vec<_> = snapshots::names(&folder).unwrap_or_default().iter().map(|name| folder.join(name)).collect();
-    // Each file that names the key may be the damaged one. Without these checks, all data would seem to be lost.
+    let files: Vec<_> = snapshots::names(&folder)
+        .unwrap_or_default()
+        .iter()
+        .map(|name| folder.join(name))
+        .collect();
+    // Each file that names the key may be the damaged one. Without these checks, all data would
+    // seem to be lost.
     let of_snapshots = files.iter().filter_map(|file| snapshot_key(file).ok()?);
-    let named: Vec<_> = stored_key(dir).ok().flatten().into_iter().chain(of_snapshots).collect();
+    let named: Vec<_> = stored_key(dir)
+        .ok()
+        .flatten()
+        .into_iter()
+        .chain(of_snapshots)
+        .collect();
     if decrypted.is_empty() && named.iter().all(|id| keys.find(*id, dir).is_err()) {
-        named.iter().try_for_each(|id| keys.find(*id, dir).map(drop)).map_err(io::Error::other)?;
+        named
+            .iter()
+            .try_for_each(|id| keys.find(*id, dir).map(drop))
+            .map_err(io::Error::other)?;
     }
     // In an encrypted store, only what a key authenticates counts.
     let is_encrypted = !named.is_empty() || !decrypted.is_empty();
     let key_bytes = log_key(0, 0).len();
     let mut entries = if is_encrypted {
-        find_entries(decrypted.iter().filter_map(|value| log_value(value, key_bytes)))
+        find_entries(
+            decrypted
+                .iter()
+                .filter_map(|value| log_value(value, key_bytes)),
+        )
     } else {
         find_entries(candidates(&bytes, &[FORMAT]))
     };
     if !is_encrypted && entries.is_empty() && encrypted().next().is_some() {
-        return Err(io::Error::other("it is encrypted. Name the file that has its key with --encryption-key-file"));
+        return Err(io::Error::other(
+            "it is encrypted. Name the file that has its key with --encryption-key-file",
+        ));
     }
-    let mut usable = files.iter().rev().filter(|file| snapshot_key(file).is_ok_and(|id| id.is_some() == is_encrypted));
-    let (state, meta) = usable.find_map(|file| read_snapshot(file, keys).ok()).unwrap_or_default();
-    let mut saved =
-        SalvagedState { applied: AppliedState { state, meta }, lost: Vec::new(), is_end_known: witness.is_some() };
-    // The file may still have entries that were truncated. At each index, the entry of the latest leader counts.
+    let mut usable = files
+        .iter()
+        .rev()
+        .filter(|file| snapshot_key(file).is_ok_and(|id| id.is_some() == is_encrypted));
+    let (state, meta) = usable
+        .find_map(|file| read_snapshot(file, keys).ok())
+        .unwrap_or_default();
+    let mut saved = SalvagedState {
+        applied: AppliedState { state, meta },
+        lost: Vec::new(),
+        is_end_known: witness.is_some(),
+    };
+    // The file may still have entries that were truncated. At each index, the entry of the latest
+    // leader counts.
     entries.retain(|entry| end.is_none_or(|end| !exclude_each_other(end, entry.log_id)));
     entries.sort_by_key(|entry| (entry.log_id.index, std::cmp::Reverse(entry.log_id)));
     for entry in entries {
         let id = entry.log_id;
         if id.index >= saved.next_index() && Some(id) > saved.applied.meta.last_log_id {
-            // The entry is intact, so only a newer release can have written one that cannot be decoded.
+            // The entry is intact, so only a newer release can have written one that cannot be
+            // decoded.
             let entry = DecodedEntry::decode(entry)?;
             saved.skip_to(id.index);
             saved.applied.apply(entry, &mut Effects::default());
@@ -118,15 +160,18 @@ pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
     Ok(saved)
 }
 
-/// Reads the file at `path`, and appends its content to `bytes`. Unreadable sectors become zeros, so that the rest can
-/// still be salvaged.
+/// Reads the file at `path`, and appends its content to `bytes`. Unreadable sectors become zeros,
+/// so that the rest can still be salvaged.
 fn append_readable(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
     const SECTOR: usize = 4_096;
     let file = File::open(path)?;
     let start = bytes.len();
     bytes.resize(start + file.metadata()?.len() as usize, 0);
     for (number, sector) in bytes[start..].chunks_mut(SECTOR).enumerate() {
-        if FileCursor::new(&file, (number * SECTOR) as u64).read_exact(sector).is_err() {
+        if FileCursor::new(&file, (number * SECTOR) as u64)
+            .read_exact(sector)
+            .is_err()
+        {
             sector.fill(0);
         }
     }
@@ -143,30 +188,40 @@ struct PartCandidate<'a> {
 }
 
 impl<'a> PartCandidate<'a> {
-    /// Splits a value into the fields of a part, without verifying the checksum. `None` if it cannot be a part.
+    /// Splits a value into the fields of a part, without verifying the checksum. `None` if it
+    /// cannot be a part.
     fn parse(value: &'a [u8]) -> Option<Self> {
         let (checksum, covered) = value.get(1..)?.split_first_chunk()?;
         let parts = u32::from_be_bytes(*covered.first_chunk()?);
-        (1..=MAX_PARTS).contains(&parts).then_some(Self { checksum: u32::from_be_bytes(*checksum), parts, covered })
+        (1..=MAX_PARTS).contains(&parts).then_some(Self {
+            checksum: u32::from_be_bytes(*checksum),
+            parts,
+            covered,
+        })
     }
 
     fn content(self) -> &'a [u8] {
         &self.covered[4..]
     }
 
-    /// If this is the intact first part of a record of log entries: the log index of its first entry, and the offset in
-    /// the record at which that entry ends.
+    /// If this is the intact first part of a record of log entries: the log index of its first
+    /// entry, and the offset in the record at which that entry ends.
     fn as_first(self) -> Option<(u64, usize)> {
-        // A run begins with an entry, and that with its id. Both are the first field of their message.
+        // A run begins with an entry, and that with its id. Both are the first field of their
+        // message.
         let mut entry = self.content().strip_prefix(b"\x0a")?;
-        let length = decode_length_delimiter(&mut entry).ok()?.checked_add(self.content().len() - entry.len())?;
-        let index = proto::LogId::decode_length_delimited(entry.strip_prefix(b"\x0a")?).ok()?.index;
+        let length = decode_length_delimiter(&mut entry)
+            .ok()?
+            .checked_add(self.content().len() - entry.len())?;
+        let index = proto::LogId::decode_length_delimited(entry.strip_prefix(b"\x0a")?)
+            .ok()?
+            .index;
         (checksum(&log_key(index, 0), self.covered) == self.checksum).then_some((index, length))
     }
 
-    /// The stored checksum XOR the checksum under a fixed key. CRC-32 is linear, so for an intact part the result
-    /// depends only on its real key and its length. That finds the part for a key, although sled does not store whole
-    /// keys beside the values.
+    /// The stored checksum XOR the checksum under a fixed key. CRC-32 is linear, so for an intact
+    /// part the result depends only on its real key and its length. That finds the part for a key,
+    /// although sled does not store whole keys beside the values.
     fn key_residue(self) -> u32 {
         self.checksum ^ checksum(&log_key(0, 0), self.covered)
     }
@@ -177,25 +232,31 @@ fn log_key(index: u64, part: u32) -> Vec<u8> {
     part_key(&index.to_be_bytes(), part)
 }
 
-/// The value that `PartCandidate::key_residue` has for an intact part with the database key `key` and `length` bytes of
-/// content. The later parts of a long log entry are looked up by this value.
+/// The value that `PartCandidate::key_residue` has for an intact part with the database key `key`
+/// and `length` bytes of content. The later parts of a long log entry are looked up by this value.
 fn expected_residue(key: &[u8], length: usize) -> u32 {
     let any = vec![0; 4 + length];
     checksum(key, &any) ^ checksum(&log_key(0, 0), &any)
 }
 
-/// Finds all byte ranges in sled's file that may be values and begin with `start`. sled 0.34 writes the length before a
-/// value, in one, two or three bytes.
+/// Finds all byte ranges in sled's file that may be values and begin with `start`. sled 0.34 writes
+/// the length before a value, in one, two or three bytes.
 fn candidates<'a>(file: &'a [u8], start: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-    (3..file.len()).filter(|at| file[*at..].starts_with(start)).flat_map(move |at| {
-        let [first, second, third] = [3, 2, 1].map(|back| usize::from(file[at - back]));
-        let lengths = [
-            (third <= 240).then_some(third),
-            (241..=248).contains(&second).then(|| 240 + 256 * (second - 241) + third),
-            (first == 249).then_some(2_288 + 256 * second + third),
-        ];
-        lengths.into_iter().filter_map(move |length| file.get(at..at + length?))
-    })
+    (3..file.len())
+        .filter(|at| file[*at..].starts_with(start))
+        .flat_map(move |at| {
+            let [first, second, third] = [3, 2, 1].map(|back| usize::from(file[at - back]));
+            let lengths = [
+                (third <= 240).then_some(third),
+                (241..=248)
+                    .contains(&second)
+                    .then(|| 240 + 256 * (second - 241) + third),
+                (first == 249).then_some(2_288 + 256 * second + third),
+            ];
+            lengths
+                .into_iter()
+                .filter_map(move |length| file.get(at..at + length?))
+        })
 }
 
 /// All intact log entries in what may be values of sled's files, in any order and with duplicates.
@@ -217,7 +278,11 @@ fn find_entries<'a>(values: impl Iterator<Item = &'a [u8]>) -> Vec<Entry> {
         let mut run = first.to_vec();
         for number in 1..parts {
             let bytes = length.checked_sub(run.len())?.min(first.len());
-            let found = later_parts.get(&(parts, bytes, expected_residue(&log_key(index, number), bytes)))?;
+            let found = later_parts.get(&(
+                parts,
+                bytes,
+                expected_residue(&log_key(index, number), bytes),
+            ))?;
             // With two, one is of a truncated entry, and nothing says which.
             run.extend_from_slice(found.first().filter(|_| found.len() == 1)?);
         }

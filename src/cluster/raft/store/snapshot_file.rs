@@ -1,8 +1,9 @@
-//! The format of a snapshot file. Followers receive it, backups have it, and each node keeps its newest snapshots in
-//! it.
+//! The format of a snapshot file. Followers receive it, backups have it, and each node keeps its
+//! newest snapshots in it.
 //!
-//! A byte for the format, a `SnapshotFile` message, compressed blocks with the `Pair` messages that it announces, and
-//! the CRC-32 of all that (big endian). Each message and each block follows its length.
+//! A byte for the format, a `SnapshotFile` message, compressed blocks with the `Pair` messages that
+//! it announces, and the CRC-32 of all that (big endian). Each message and each block follows its
+//! length.
 
 use std::io::{self, Read, Write};
 
@@ -21,20 +22,32 @@ use crate::raft::{
     types::SnapshotMeta,
 };
 
-/// The maximum number of bytes of one message or block. A damaged length is found before so much memory is allocated.
+/// The maximum number of bytes of one message or block. A damaged length is found before so much
+/// memory is allocated.
 const LONGEST: usize = 64 << 20;
 /// A block is full with so many bytes of pairs.
 const BLOCK_BYTES: usize = 1 << 16;
 
-/// Writes `state` to `out` in the compressed format of snapshots and backups, with a checksum at the end. `meta` has
-/// the last applied log entry and the members at that point. Does not sync.
+/// Writes `state` to `out` in the compressed format of snapshots and backups, with a checksum at
+/// the end. `meta` has the last applied log entry and the members at that point. Does not sync.
 pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
     // The checksum is computed behind the buffer, because that is faster for many short writes.
-    let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumWriter { inner: out, crc: crc32fast::Hasher::new() });
+    let mut out = io::BufWriter::with_capacity(
+        1 << 16,
+        ChecksumWriter {
+            inner: out,
+            crc: crc32fast::Hasher::new(),
+        },
+    );
     out.write_all(&[FORMAT])?;
     let meta = Some(encode_meta(meta));
     let version = state.version().0;
-    let head = proto::SnapshotFile { meta, hash: state.hash(), pairs: state.len() as u64, version };
+    let head = proto::SnapshotFile {
+        meta,
+        hash: state.hash(),
+        pairs: state.len() as u64,
+        version,
+    };
     out.write_all(&head.encode_length_delimited_to_vec())?;
     let mut pairs = state.pairs().peekable();
     let mut block = Vec::new();
@@ -53,18 +66,35 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
     inner.write_all(&crc.finalize().to_be_bytes())
 }
 
-/// Decodes and verifies a snapshot of `size` bytes. Returns its state, and its last log entry with the members. Fails
-/// if it is damaged, has another format, or needs a newer release. `from` is its name in error messages.
-pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
-    let refused = |what: String| StoreError::Snapshot { from: from.to_owned(), what };
-    let Some(left) = size.checked_sub(4) else { return Err(refused("it is cut off".into())) };
-    let mut input = FrameReader { input, crc: crc32fast::Hasher::new(), left };
+/// Decodes and verifies a snapshot of `size` bytes. Returns its state, and its last log entry with
+/// the members. Fails if it is damaged, has another format, or needs a newer release. `from` is its
+/// name in error messages.
+pub(crate) fn read(
+    from: &str,
+    input: impl Read,
+    size: u64,
+) -> Result<(State, SnapshotMeta), StoreError> {
+    let refused = |what: String| StoreError::Snapshot {
+        from: from.to_owned(),
+        what,
+    };
+    let Some(left) = size.checked_sub(4) else {
+        return Err(refused("it is cut off".into()));
+    };
+    let mut input = FrameReader {
+        input,
+        crc: crc32fast::Hasher::new(),
+        left,
+    };
     let format = input.byte().map_err(refused)?;
     if format != FORMAT {
-        return Err(refused(format!("it has format {format}, and this version of Roster reads only format {FORMAT}")));
+        return Err(refused(format!(
+            "it has format {format}, and this version of Roster reads only format {FORMAT}"
+        )));
     }
     let unreadable = |error: prost::DecodeError| refused(error.to_string());
-    let head = proto::SnapshotFile::decode(&*input.frame().map_err(refused)?).map_err(unreadable)?;
+    let head =
+        proto::SnapshotFile::decode(&*input.frame().map_err(refused)?).map_err(unreadable)?;
     BinaryTooOld::check(ClusterVersion(head.version), ClusterVersion::NEWEST)
         .map_err(|old| refused(old.to_string()))?;
     let meta = decode_meta(head.meta).map_err(|error| refused(error.to_string()))?;
@@ -73,10 +103,14 @@ pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
     for _ in 0..head.pairs {
         if block.is_empty() {
             let pairs = decompress(&input.frame().map_err(refused)?, LONGEST);
-            block = pairs.ok_or_else(|| refused("one of its blocks cannot be decompressed".into()))?.into();
+            block = pairs
+                .ok_or_else(|| refused("one of its blocks cannot be decompressed".into()))?
+                .into();
         }
         let pair = proto::Pair::decode_length_delimited(&mut block).map_err(unreadable)?;
-        state.restore(&pair.key, Some(&pair.value)).map_err(|error| refused(error.to_string()))?;
+        state
+            .restore(&pair.key, Some(&pair.value))
+            .map_err(|error| refused(error.to_string()))?;
     }
     input.finish().map_err(refused)?;
     if state.hash() != head.hash || state.len() as u64 != head.pairs {
@@ -85,11 +119,17 @@ pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
     Ok((state, meta))
 }
 
-/// Whether the checksum at the end of a snapshot of `size` bytes is right. That is much cheaper than decoding it.
+/// Whether the checksum at the end of a snapshot of `size` bytes is right. That is much cheaper
+/// than decoding it.
 pub(super) fn is_intact(mut input: impl Read, size: u64) -> io::Result<bool> {
     let mut stored = [0; 4];
-    let Some(content) = size.checked_sub(4) else { return Ok(false) };
-    let mut computed = ChecksumWriter { inner: io::sink(), crc: crc32fast::Hasher::new() };
+    let Some(content) = size.checked_sub(4) else {
+        return Ok(false);
+    };
+    let mut computed = ChecksumWriter {
+        inner: io::sink(),
+        crc: crc32fast::Hasher::new(),
+    };
     io::copy(&mut input.by_ref().take(content), &mut computed)?;
     input.read_exact(&mut stored)?;
     Ok(u32::from_be_bytes(stored) == computed.crc.finalize())
@@ -123,8 +163,13 @@ struct FrameReader<T> {
 impl<T: Read> FrameReader<T> {
     /// Fills `bytes` from the snapshot, and adds them to the running checksum.
     fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
-        self.left = self.left.checked_sub(bytes.len() as u64).ok_or("it is cut off")?;
-        self.input.read_exact(bytes).map_err(|error| format!("it cannot be read: {error}"))?;
+        self.left = self
+            .left
+            .checked_sub(bytes.len() as u64)
+            .ok_or("it is cut off")?;
+        self.input
+            .read_exact(bytes)
+            .map_err(|error| format!("it cannot be read: {error}"))?;
         self.crc.update(bytes);
         Ok(())
     }
@@ -135,8 +180,8 @@ impl<T: Read> FrameReader<T> {
         Ok(byte[0])
     }
 
-    /// Reads one message or block, which follows its length as a varint. Refuses an implausible length before
-    /// allocating.
+    /// Reads one message or block, which follows its length as a varint. Refuses an implausible
+    /// length before allocating.
     fn frame(&mut self) -> Result<Vec<u8>, String> {
         let mut length = 0u64;
         for shift in (0..35).step_by(7) {
@@ -160,7 +205,13 @@ impl<T: Read> FrameReader<T> {
             return Err(format!("there are {} bytes too many", self.left));
         }
         let mut sum = [0; 4];
-        self.input.read_exact(&mut sum).map_err(|error| format!("it cannot be read: {error}"))?;
-        if u32::from_be_bytes(sum) == self.crc.finalize() { Ok(()) } else { Err("its checksum is wrong".into()) }
+        self.input
+            .read_exact(&mut sum)
+            .map_err(|error| format!("it cannot be read: {error}"))?;
+        if u32::from_be_bytes(sum) == self.crc.finalize() {
+            Ok(())
+        } else {
+            Err("its checksum is wrong".into())
+        }
     }
 }

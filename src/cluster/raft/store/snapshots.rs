@@ -3,9 +3,10 @@
 //! Promises:
 //! - A snapshot is durable before it is reported.
 //! - A snapshot can be sent to the end even if its file is deleted meanwhile.
-//! - There are at most two snapshots. A snapshot that is being received has no name, so a crash leaves nothing of it.
-//! - In an encrypted store each file is encrypted, also while it is received. Other nodes get the decrypted content, so
-//!   they need not have this node's key.
+//! - There are at most two snapshots. A snapshot that is being received has no name, so a crash
+//!   leaves nothing of it.
+//! - In an encrypted store each file is encrypted, also while it is received. Other nodes get the
+//!   decrypted content, so they need not have this node's key.
 
 use std::{
     fs::{self, File},
@@ -34,7 +35,8 @@ use crate::raft::{
 const KEPT: usize = 2;
 const SUFFIX: &str = ".snapshot";
 const RECEIVING: &str = "receiving";
-/// The maximum number of bytes of a snapshot from another node, so that an endless one cannot fill the disk.
+/// The maximum number of bytes of a snapshot from another node, so that an endless one cannot fill
+/// the disk.
 const LONGEST: u64 = 4 << 30;
 const READ_BYTES: usize = 1 << 16;
 
@@ -50,18 +52,30 @@ pub struct SnapshotData {
 impl SnapshotData {
     /// Takes a file that is encrypted with `key`, or not at all for `None`.
     fn new(file: File, key: Option<&EncryptionKey>) -> io::Result<Self> {
-        let cipher = key.map(|key| FileCipher::new(&file, key)).transpose()?.map(Arc::new);
-        let size = cipher.as_ref().map_or(file.metadata()?.len(), |cipher| cipher.size);
-        Ok(Self { file: Arc::new(file), cipher, size })
+        let cipher = key
+            .map(|key| FileCipher::new(&file, key))
+            .transpose()?
+            .map(Arc::new);
+        let size = cipher
+            .as_ref()
+            .map_or(file.metadata()?.len(), |cipher| cipher.size);
+        Ok(Self {
+            file: Arc::new(file),
+            cipher,
+            size,
+        })
     }
 
     fn open(path: &Path, key: Option<&EncryptionKey>) -> Result<Self, StoreError> {
-        File::open(path).and_then(|file| Self::new(file, key)).map_err(|cause| match cause.kind() {
-            io::ErrorKind::InvalidData => {
-                StoreError::Snapshot { from: path.display().to_string(), what: cause.to_string() }
-            }
-            _ => StoreError::io(path, cause),
-        })
+        File::open(path)
+            .and_then(|file| Self::new(file, key))
+            .map_err(|cause| match cause.kind() {
+                io::ErrorKind::InvalidData => StoreError::Snapshot {
+                    from: path.display().to_string(),
+                    what: cause.to_string(),
+                },
+                _ => StoreError::io(path, cause),
+            })
     }
 
     /// The size of its content in bytes.
@@ -69,9 +83,12 @@ impl SnapshotData {
         self.size
     }
 
-    /// Reads some of the content from an offset on, at most `max_bytes`. Empty at the end. May block on the disk.
+    /// Reads some of the content from an offset on, at most `max_bytes`. Empty at the end. May
+    /// block on the disk.
     pub(crate) fn read_at(&self, offset: u64, max_bytes: usize) -> io::Result<Bytes> {
-        let length = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX).min(max_bytes);
+        let length = usize::try_from(self.size.saturating_sub(offset))
+            .unwrap_or(usize::MAX)
+            .min(max_bytes);
         let mut bytes;
         if let Some(cipher) = self.cipher.as_ref().filter(|_| length > 0) {
             bytes = cipher.read_at(&self.file, offset)?;
@@ -84,7 +101,11 @@ impl SnapshotData {
     }
 
     fn reader(&self) -> SnapshotReader<'_> {
-        SnapshotReader { data: self, offset: 0, unread: Bytes::new() }
+        SnapshotReader {
+            data: self,
+            offset: 0,
+            unread: Bytes::new(),
+        }
     }
 
     /// Whether its checksum is right. May block on the disk.
@@ -92,8 +113,8 @@ impl SnapshotData {
         snapshot_file::is_intact(self.reader(), self.size).unwrap_or(false)
     }
 
-    /// Decodes and verifies the whole snapshot, which blocks on the disk. Fails if it is damaged, or this release
-    /// cannot read it. `name` is its name in error messages.
+    /// Decodes and verifies the whole snapshot, which blocks on the disk. Fails if it is damaged,
+    /// or this release cannot read it. `name` is its name in error messages.
     pub(crate) fn load(&self, name: &str) -> Result<(State, SnapshotMeta), StoreError> {
         snapshot_file::read(name, self.reader(), self.size)
     }
@@ -138,8 +159,8 @@ impl IncomingSnapshot {
         self.file.write_all(bytes)
     }
 
-    /// Ends the reception, and returns the file for reading. Does not check that the snapshot is complete and intact.
-    /// May block on the disk.
+    /// Ends the reception, and returns the file for reading. Does not check that the snapshot is
+    /// complete and intact. May block on the disk.
     pub fn finish(self) -> io::Result<SnapshotData> {
         SnapshotData::new(self.file.finish()?, self.key.as_ref())
     }
@@ -163,14 +184,22 @@ struct SnapshotsInner {
 }
 
 impl Snapshots {
-    /// Opens or creates the directory, deletes unfinished files, and loads the newest snapshot. The state is empty if
-    /// there is none. A damaged newest snapshot is an error; older ones are not tried.
-    pub(super) fn open(dir: &Path, key: Option<EncryptionKey>) -> Result<(Self, AppliedState), StoreError> {
+    /// Opens or creates the directory, deletes unfinished files, and loads the newest snapshot. The
+    /// state is empty if there is none. A damaged newest snapshot is an error; older ones are not
+    /// tried.
+    pub(super) fn open(
+        dir: &Path,
+        key: Option<EncryptionKey>,
+    ) -> Result<(Self, AppliedState), StoreError> {
         let failed = |cause| StoreError::io(dir, cause);
         fs::create_dir_all(dir).map_err(failed)?;
         for entry in fs::read_dir(dir).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let name = path
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned();
             // An earlier process ended while it wrote this file.
             if name.ends_with(durable::UNFINISHED) || name.starts_with(RECEIVING) {
                 fs::remove_file(&path).map_err(failed)?;
@@ -187,8 +216,19 @@ impl Snapshots {
         let newest = Mutex::new(newest);
         let writing = Arc::default();
         let received = AtomicU64::new(0);
-        let inner = SnapshotsInner { dir: dir.to_owned(), key, newest, writing, received };
-        Ok((Self { inner: Arc::new(inner) }, applied))
+        let inner = SnapshotsInner {
+            dir: dir.to_owned(),
+            key,
+            newest,
+            writing,
+            received,
+        };
+        Ok((
+            Self {
+                inner: Arc::new(inner),
+            },
+            applied,
+        ))
     }
 
     /// The newest snapshot.
@@ -196,9 +236,14 @@ impl Snapshots {
         self.inner.newest.lock().clone()
     }
 
-    /// Writes a snapshot of `state` on another thread, unless an existing snapshot is at least as new, and deletes all
-    /// but the two newest. Returns the newest snapshot, which is durable and may be newer than `meta`.
-    pub(crate) async fn write(&self, state: State, meta: SnapshotMeta) -> io::Result<(SnapshotMeta, SnapshotData)> {
+    /// Writes a snapshot of `state` on another thread, unless an existing snapshot is at least as
+    /// new, and deletes all but the two newest. Returns the newest snapshot, which is durable and
+    /// may be newer than `meta`.
+    pub(crate) async fn write(
+        &self,
+        state: State,
+        meta: SnapshotMeta,
+    ) -> io::Result<(SnapshotMeta, SnapshotData)> {
         let snapshots = self.clone();
         let turn = self.inner.writing.clone().lock_owned().await;
         let written = off_thread(move || {
@@ -209,10 +254,17 @@ impl Snapshots {
         Ok(written.await??)
     }
 
-    /// The blocking part of [`Snapshots::write`]: writes the file unless a snapshot is as new, and deletes old
-    /// snapshots.
-    fn write_now(&self, state: &State, meta: &SnapshotMeta) -> Result<(SnapshotMeta, SnapshotData), StoreError> {
-        if let Some(known) = self.newest().filter(|(known, _)| known.last_log_id >= meta.last_log_id) {
+    /// The blocking part of [`Snapshots::write`]: writes the file unless a snapshot is as new, and
+    /// deletes old snapshots.
+    fn write_now(
+        &self,
+        state: &State,
+        meta: &SnapshotMeta,
+    ) -> Result<(SnapshotMeta, SnapshotData), StoreError> {
+        if let Some(known) = self
+            .newest()
+            .filter(|(known, _)| known.last_log_id >= meta.last_log_id)
+        {
             return Ok(known);
         }
         let dir = &self.inner.dir;
@@ -242,30 +294,44 @@ impl Snapshots {
         SnapshotData::open(&dir.join(name), key.as_ref())
     }
 
-    /// Copies the newest snapshot of another store, if it has one. It counts here after the next opening.
+    /// Copies the newest snapshot of another store, if it has one. It counts here after the next
+    /// opening.
     pub(super) fn copy_newest_of(&self, other: &Self) -> Result<(), StoreError> {
-        let Some((meta, data)) = other.newest() else { return Ok(()) };
-        self.write_file(&meta, |file| io::copy(&mut data.reader(), file).map(drop)).map(drop)
+        let Some((meta, data)) = other.newest() else {
+            return Ok(());
+        };
+        self.write_file(&meta, |file| io::copy(&mut data.reader(), file).map(drop))
+            .map(drop)
     }
 
-    /// Creates a temporary file for a snapshot from another node. It is unlinked at once, so a crash leaves nothing
-    /// behind. May block on the disk.
+    /// Creates a temporary file for a snapshot from another node. It is unlinked at once, so a
+    /// crash leaves nothing behind. May block on the disk.
     pub fn receive(&self) -> Result<IncomingSnapshot, StoreError> {
         let number = self.inner.received.fetch_add(1, Ordering::Relaxed);
         let path = self.inner.dir.join(format!("{RECEIVING}-{number}"));
         let open = || {
-            let file = File::options().read(true).write(true).create_new(true).open(&path)?;
+            let file = File::options()
+                .read(true)
+                .write(true)
+                .create_new(true)
+                .open(&path)?;
             fs::remove_file(&path)?;
             FileEncryptor::new(file, self.inner.key.as_ref())
         };
         let file = open().map_err(|cause| StoreError::io(&path, cause))?;
-        Ok(IncomingSnapshot { file, key: self.inner.key.clone(), size: 0 })
+        Ok(IncomingSnapshot {
+            file,
+            key: self.inner.key.clone(),
+            size: 0,
+        })
     }
 }
 
 /// The file name of the snapshot that ends with the entry `last`. Names sort by log index.
 fn name(last: Option<LogId>) -> String {
-    let (index, term, node) = last.map_or((0, 0, 0), |last| (last.index, last.leader_id.term, last.leader_id.node_id));
+    let (index, term, node) = last.map_or((0, 0, 0), |last| {
+        (last.index, last.leader_id.term, last.leader_id.node_id)
+    });
     format!("{index:016x}-{term:016x}-{node:016x}{SUFFIX}")
 }
 
@@ -284,12 +350,17 @@ pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
 
 /// The key that a snapshot or backup file names. `None` if it is not encrypted.
 pub fn snapshot_key(path: &Path) -> Result<Option<KeyId>, StoreError> {
-    File::open(path).and_then(|file| FileCipher::key_of(&file)).map_err(|cause| StoreError::io(path, cause))
+    File::open(path)
+        .and_then(|file| FileCipher::key_of(&file))
+        .map_err(|cause| StoreError::io(path, cause))
 }
 
-/// Reads and verifies a snapshot or backup file, which blocks on the disk. Returns its state, and its last log entry
-/// with the members. Fails if the file is damaged, if `keys` lacks its key, or if this release cannot read it.
+/// Reads and verifies a snapshot or backup file, which blocks on the disk. Returns its state, and
+/// its last log entry with the members. Fails if the file is damaged, if `keys` lacks its key, or
+/// if this release cannot read it.
 pub fn read_snapshot(path: &Path, keys: &KeyRing) -> Result<(State, SnapshotMeta), StoreError> {
-    let key = snapshot_key(path)?.map(|id| keys.find(id, path)).transpose()?;
+    let key = snapshot_key(path)?
+        .map(|id| keys.find(id, path))
+        .transpose()?;
     SnapshotData::open(path, key)?.load(&path.display().to_string())
 }

@@ -1,4 +1,5 @@
-//! Runs openraft's test suite for stores on the database and in memory, and tests what the suite does not cover.
+//! Runs openraft's test suite for stores on the database and in memory, and tests what the suite
+//! does not cover.
 
 use std::{ops::Range, sync::Arc, thread, time::Duration};
 
@@ -13,7 +14,9 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use roster_engine::state_machine::State;
-use roster_model::{Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey};
+use roster_model::{
+    Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
+};
 use roster_wire::raft::{decode_command, encode_command};
 use tempfile::TempDir;
 
@@ -21,30 +24,57 @@ use super::{memory::MemoryDisk, *};
 use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, TypeConfig, Vote};
 
 fn command(number: u64, proposal: &Proposal) -> RaftCommand {
-    RaftCommand(encode_command(&ProposalId { origin: 7, number, oldest: 0 }, proposal))
+    RaftCommand(encode_command(
+        &ProposalId {
+            origin: 7,
+            number,
+            oldest: 0,
+        },
+        proposal,
+    ))
 }
 
 pub(super) fn registration(number: u64) -> RaftCommand {
-    let instance = Instance { ip: format!("10.0.0.{number}").into(), port: 80, ..Instance::default() };
+    let instance = Instance {
+        ip: format!("10.0.0.{number}").into(),
+        port: 80,
+        ..Instance::default()
+    };
     let service = ServiceKey::new("", "", "orders").expect("legal");
-    let operation = PersistentOperation::Register { service, instance: Box::new(instance) };
+    let operation = PersistentOperation::Register {
+        service,
+        instance: Box::new(instance),
+    };
     command(number, &Proposal::Instance(operation))
 }
 
 pub(super) fn long(number: u64, length: usize) -> RaftCommand {
     let description = Some("x".repeat(length).into());
-    let namespace = Namespace { id: "long".into(), name: "long".into(), description };
+    let namespace = Namespace {
+        id: "long".into(),
+        name: "long".into(),
+        description,
+    };
     let create = NamespaceOperation::Create(namespace.clone());
-    let operation = if number == 0 { create } else { NamespaceOperation::Update(namespace) };
+    let operation = if number == 0 {
+        create
+    } else {
+        NamespaceOperation::Update(namespace)
+    };
     command(number, &Proposal::Namespace(operation))
 }
 
 pub(super) fn entry(term: u64, index: u64, command: RaftCommand) -> Entry {
-    Entry { log_id: LogId::new(LeaderId::new(term, 1), index), payload: EntryPayload::Normal(command) }
+    Entry {
+        log_id: LogId::new(LeaderId::new(term, 1), index),
+        payload: EntryPayload::Normal(command),
+    }
 }
 
 pub(super) fn entries(term: u64, indices: Range<u64>) -> Vec<Entry> {
-    indices.map(|index| entry(term, index, registration(index))).collect()
+    indices
+        .map(|index| entry(term, index, registration(index)))
+        .collect()
 }
 
 pub(super) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
@@ -52,7 +82,12 @@ pub(super) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
 }
 
 pub(super) async fn vote(log: &mut LogStore, term: u64) {
-    log.save_vote(&Vote { leader_id: LeaderId::new(term, 1), committed: false }).await.expect("is durable");
+    log.save_vote(&Vote {
+        leader_id: LeaderId::new(term, 1),
+        committed: false,
+    })
+    .await
+    .expect("is durable");
 }
 
 pub(super) async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) {
@@ -60,7 +95,11 @@ pub(super) async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) {
 }
 
 async fn try_apply(machine: &mut StateMachine, entries: Vec<Entry>) -> std::io::Result<()> {
-    machine.apply(tokio_stream::iter(entries.into_iter().map(|entry| Ok((entry, None))))).await
+    machine
+        .apply(tokio_stream::iter(
+            entries.into_iter().map(|entry| Ok((entry, None))),
+        ))
+        .await
 }
 
 pub(super) fn machine(store: &Store) -> StateMachine {
@@ -78,9 +117,13 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     }
 }
 
-/// Creates an empty store in memory. Returns the directory of its snapshots, its disk and the store.
+/// Creates an empty store in memory. Returns the directory of its snapshots, its disk and the
+/// store.
 fn in_memory() -> (TempDir, MemoryDisk, Store) {
-    let (dir, disk) = (tempfile::tempdir().expect("a directory"), MemoryDisk::default());
+    let (dir, disk) = (
+        tempfile::tempdir().expect("a directory"),
+        MemoryDisk::default(),
+    );
     let store = Store::in_memory(&disk, dir.path()).expect("opens");
     (dir, disk, store)
 }
@@ -88,13 +131,17 @@ fn in_memory() -> (TempDir, MemoryDisk, Store) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_database_passes_the_suite_of_openraft() {
     let builder = Builder(|dir| Store::open(&dir.join("raft"), &KeyRing::default()));
-    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder)).await.expect("passes");
+    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder))
+        .await
+        .expect("passes");
 }
 
 #[tokio::test]
 async fn memory_passes_the_suite_of_openraft() {
     let builder = Builder(|dir| Store::in_memory(&MemoryDisk::default(), dir));
-    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder)).await.expect("passes");
+    DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder))
+        .await
+        .expect("passes");
 }
 
 fn ids(entries: &[Entry]) -> Vec<u64> {
@@ -115,9 +162,20 @@ async fn values_of_any_length_can_be_stored_and_replaced() {
         assert_eq!(ids(&all), (0..index).collect::<Vec<_>>());
         append(&mut log, vec![entry(1, index, long(index, length))]).await;
         apply(&mut machine, vec![entry(1, index, long(index, length))]).await;
-        machine.get_snapshot_builder().await.build_snapshot().await.expect("is written");
-        store.put_value("long", Bytes::from(vec![7; length])).await.expect("is kept");
-        assert_eq!(store.value("long").expect("reads").map(|value| value.len()), Some(length));
+        machine
+            .get_snapshot_builder()
+            .await
+            .build_snapshot()
+            .await
+            .expect("is written");
+        store
+            .put_value("long", Bytes::from(vec![7; length]))
+            .await
+            .expect("is kept");
+        assert_eq!(
+            store.value("long").expect("reads").map(|value| value.len()),
+            Some(length)
+        );
         hash = store.shared().current().state.hash();
     }
 }
@@ -133,19 +191,29 @@ async fn readers_see_no_gap_while_the_log_is_purged() {
     }
     let mut machine = machine(&store);
     apply(&mut machine, entries(1, 0..6_000)).await;
-    machine.get_snapshot_builder().await.build_snapshot().await.expect("is written");
+    machine
+        .get_snapshot_builder()
+        .await
+        .build_snapshot()
+        .await
+        .expect("is written");
     let mut reader = log.get_log_reader().await;
     let reads = tokio::spawn(async move {
         loop {
             let found = ids(&reader.try_get_log_entries(0..).await.expect("never a hole"));
-            assert!(found.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{found:?}");
+            assert!(
+                found.windows(2).all(|pair| pair[0] + 1 == pair[1]),
+                "{found:?}"
+            );
             if found.first() > Some(&5_000) {
                 return found;
             }
         }
     });
     for index in (0..5_900).step_by(700) {
-        log.purge(LogId::new(LeaderId::new(1, 1), index)).await.expect("purges");
+        log.purge(LogId::new(LeaderId::new(1, 1), index))
+            .await
+            .expect("purges");
         tokio::task::yield_now().await;
     }
     assert_eq!(reads.await.expect("reads").last(), Some(&5_999));
@@ -154,7 +222,13 @@ async fn readers_see_no_gap_while_the_log_is_purged() {
     let store = Store::open(&path, &KeyRing::default()).expect("opens");
     let found = store.log().try_get_log_entries(0..).await.expect("reads");
     assert_eq!((found.len(), found[0].log_id.index), (399, 5_601));
-    assert!(store.disk.get(Tree::Log, &[0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]).expect("reads").is_none());
+    assert!(
+        store
+            .disk
+            .get(Tree::Log, &[0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0])
+            .expect("reads")
+            .is_none()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -162,18 +236,37 @@ async fn entries_are_applied_only_after_they_are_durable() {
     let (dir, disk, store) = in_memory();
     let (mut log, mut machine) = (store.log(), machine(&store));
     disk.slow_down(Duration::from_secs(1));
-    log.append(entries(1, 0..3), openraft::storage::IOFlushed::noop()).await.expect("appends");
-    assert_eq!(ids(&log.try_get_log_entries(0..9).await.expect("reads")), [0, 1, 2]);
+    log.append(entries(1, 0..3), openraft::storage::IOFlushed::noop())
+        .await
+        .expect("appends");
+    assert_eq!(
+        ids(&log.try_get_log_entries(0..9).await.expect("reads")),
+        [0, 1, 2]
+    );
     // Truncate and append again. Earlier barriers must not count for the new entries.
-    log.truncate_after(Some(LogId::new(LeaderId::new(1, 1), 0))).await.expect("cuts");
+    log.truncate_after(Some(LogId::new(LeaderId::new(1, 1), 0)))
+        .await
+        .expect("cuts");
     let began = tokio::time::Instant::now();
     tokio::time::sleep(Duration::from_millis(500)).await;
-    log.append(entries(2, 1..3), openraft::storage::IOFlushed::noop()).await.expect("appends");
-    apply(&mut machine, log.try_get_log_entries(0..9).await.expect("reads")).await;
+    log.append(entries(2, 1..3), openraft::storage::IOFlushed::noop())
+        .await
+        .expect("appends");
+    apply(
+        &mut machine,
+        log.try_get_log_entries(0..9).await.expect("reads"),
+    )
+    .await;
     assert_eq!(began.elapsed(), Duration::from_millis(1_500));
     let cut = Store::in_memory(&disk.after_power_cut(), dir.path()).expect("opens");
-    assert_eq!(ids(&cut.log().try_get_log_entries(0..9).await.expect("reads")), [0, 1, 2]);
-    assert!(cut.shared().current().state.is_empty(), "the state is not durable yet, a start applies it again");
+    assert_eq!(
+        ids(&cut.log().try_get_log_entries(0..9).await.expect("reads")),
+        [0, 1, 2]
+    );
+    assert!(
+        cut.shared().current().state.is_empty(),
+        "the state is not durable yet, a start applies it again"
+    );
 }
 
 #[tokio::test]
@@ -181,17 +274,31 @@ async fn a_start_applies_the_entries_that_the_stored_state_lacks() {
     let (dir, disk, store) = in_memory();
     let (mut log, mut machine) = (store.log(), machine(&store));
     append(&mut log, entries(1, 0..1_500)).await;
-    log.save_committed(Some(LogId::new(LeaderId::new(1, 1), 1_399))).await.expect("is kept");
+    log.save_committed(Some(LogId::new(LeaderId::new(1, 1), 1_399)))
+        .await
+        .expect("is kept");
     apply(&mut machine, entries(1, 0..700)).await;
-    // The disk has a step up to some entry in between. The next barrier makes the committed index durable.
+    // The disk has a step up to some entry in between. The next barrier makes the committed index
+    // durable.
     append(&mut log, entries(1, 1_500..1_501)).await;
     assert_eq!(steps(&disk).len(), 1, "there are enough changes for a step");
     let cut = disk.after_power_cut();
-    let again = Store::in_memory(&cut, dir.path()).expect("opens").shared().current();
-    assert_eq!(again.meta.last_log_id.map(|last| last.index), Some(1_399), "everything that was committed");
+    let again = Store::in_memory(&cut, dir.path())
+        .expect("opens")
+        .shared()
+        .current();
+    assert_eq!(
+        again.meta.last_log_id.map(|last| last.index),
+        Some(1_399),
+        "everything that was committed"
+    );
     apply(&mut machine, entries(1, 700..1_400)).await;
     assert_eq!(again.state.hash(), store.shared().current().state.hash());
-    assert_eq!(steps(&cut).len(), 2, "entries that are applied again are written in steps too");
+    assert_eq!(
+        steps(&cut).len(),
+        2,
+        "entries that are applied again are written in steps too"
+    );
 }
 
 /// The index of the last log entry of each step on a disk.
@@ -219,19 +326,37 @@ async fn steps_continue_from_the_snapshot_and_a_missing_one_is_noticed() {
     builder.build_snapshot().await.expect("is written");
     let (gone, left): (Vec<u64>, Vec<u64>) = written.iter().partition(|last| **last < 600);
     assert!(!gone.is_empty() && left.len() > 1, "{written:?}");
-    assert_eq!(steps(&disk), left, "the steps that the snapshot contains are deleted");
-    let again = Store::in_memory(&disk, dir.path()).expect("opens").shared().current();
+    assert_eq!(
+        steps(&disk),
+        left,
+        "the steps that the snapshot contains are deleted"
+    );
+    let again = Store::in_memory(&disk, dir.path())
+        .expect("opens")
+        .shared()
+        .current();
     let mut expected = State::default();
     let until = *left.last().expect("a step");
     for entry in entries(1, 0..until + 1) {
-        let EntryPayload::Normal(command) = entry.payload else { unreachable!("all of them say something") };
+        let EntryPayload::Normal(command) = entry.payload else {
+            unreachable!("all of them say something")
+        };
         let (id, proposal) = decode_command(&command.0).expect("is legal");
         expected.apply(&id, proposal);
     }
-    assert_eq!((again.state.hash(), again.meta.last_log_id.map(|last| last.index)), (expected.hash(), Some(until)));
+    assert_eq!(
+        (
+            again.state.hash(),
+            again.meta.last_log_id.map(|last| last.index)
+        ),
+        (expected.hash(), Some(until))
+    );
     let step = |index: u64| [&[2][..], &index.to_be_bytes()].concat();
     record::write(&disk, Tree::State, [(step(left[0]), None)]).expect("removes");
-    let error = Store::in_memory(&disk, dir.path()).err().expect("a step is missing").to_string();
+    let error = Store::in_memory(&disk, dir.path())
+        .err()
+        .expect("a step is missing")
+        .to_string();
     assert!(error.contains(&format!(".{}", left[0])), "{error}");
 }
 
@@ -242,13 +367,26 @@ async fn purged_entries_are_in_a_snapshot() {
     append(&mut log, entries(1, 0..10)).await;
     apply(&mut machine, entries(1, 0..10)).await;
     assert!(steps(&disk).is_empty(), "a few changes wait for more");
-    machine.get_snapshot_builder().await.build_snapshot().await.expect("is written");
-    log.purge(LogId::new(LeaderId::new(1, 1), 9)).await.expect("purges");
+    machine
+        .get_snapshot_builder()
+        .await
+        .build_snapshot()
+        .await
+        .expect("is written");
+    log.purge(LogId::new(LeaderId::new(1, 1), 9))
+        .await
+        .expect("purges");
     let cut = disk.after_power_cut();
-    let again = Store::in_memory(&cut, dir.path()).expect("opens").shared().current();
+    let again = Store::in_memory(&cut, dir.path())
+        .expect("opens")
+        .shared()
+        .current();
     assert_eq!(again.state.hash(), store.shared().current().state.hash());
     std::fs::remove_dir_all(dir.path()).expect("is there");
-    let error = Store::in_memory(&disk, dir.path()).err().expect("the snapshot is missing").to_string();
+    let error = Store::in_memory(&disk, dir.path())
+        .err()
+        .expect("the snapshot is missing")
+        .to_string();
     assert!(error.contains("purged up to"), "{error}");
 }
 
@@ -259,11 +397,24 @@ async fn a_store_on_a_full_disk_acknowledges_and_applies_nothing() {
     append(&mut log, entries(1, 0..2)).await;
     apply(&mut machine, entries(1, 0..2)).await;
     disk.fill();
-    let full = log.blocking_append(entries(1, 2..3)).await.expect_err("is full").to_string();
+    let full = log
+        .blocking_append(entries(1, 2..3))
+        .await
+        .expect_err("is full")
+        .to_string();
     assert!(full.contains("no storage space"), "{full}");
-    let ballot = Vote { leader_id: LeaderId::new(9, 1), committed: false };
+    let ballot = Vote {
+        leader_id: LeaderId::new(9, 1),
+        committed: false,
+    };
     for _ in 0..2 {
-        assert!(log.save_vote(&ballot).await.expect_err("for good").to_string().contains("failed earlier"));
+        assert!(
+            log.save_vote(&ballot)
+                .await
+                .expect_err("for good")
+                .to_string()
+                .contains("failed earlier")
+        );
         assert!(log.blocking_append(entries(1, 3..4)).await.is_err());
     }
     assert!(try_apply(&mut machine, entries(1, 2..3)).await.is_err());
@@ -278,19 +429,33 @@ async fn a_store_on_a_full_disk_acknowledges_and_applies_nothing() {
 async fn an_entry_that_cannot_be_decoded_changes_nothing() {
     let (_dir, _disk, store) = in_memory();
     let mut machine = machine(&store);
-    let broken = vec![entry(1, 0, registration(1)), entry(1, 1, RaftCommand(Bytes::from_static(b"\xff")))];
-    let error = try_apply(&mut machine, broken).await.expect_err("stops").to_string();
+    let broken = vec![
+        entry(1, 0, registration(1)),
+        entry(1, 1, RaftCommand(Bytes::from_static(b"\xff"))),
+    ];
+    let error = try_apply(&mut machine, broken)
+        .await
+        .expect_err("stops")
+        .to_string();
     assert!(error.contains("entry T1-N1.1"), "{error}");
     assert!(store.shared().current().state.is_empty());
 }
 
 #[tokio::test]
 async fn a_received_snapshot_replaces_the_whole_state() {
-    let (dir, disk) = (tempfile::tempdir().expect("a directory"), MemoryDisk::default());
+    let (dir, disk) = (
+        tempfile::tempdir().expect("a directory"),
+        MemoryDisk::default(),
+    );
     let store = Store::in_memory(&disk, &dir.path().join("leader")).expect("opens");
     let mut leader = machine(&store);
     apply(&mut leader, entries(1, 0..300)).await;
-    let sent = leader.get_snapshot_builder().await.build_snapshot().await.expect("is written");
+    let sent = leader
+        .get_snapshot_builder()
+        .await
+        .build_snapshot()
+        .await
+        .expect("is written");
     // The follower has another state.
     let (disk, path) = (MemoryDisk::default(), dir.path().join("follower"));
     let store = Store::in_memory(&disk, &path).expect("opens");
@@ -303,22 +468,53 @@ async fn a_received_snapshot_replaces_the_whole_state() {
     }));
     apply(&mut follower, vec![entry(1, 0, long(0, 10))]).await;
     let mut receiving = store.snapshots().receive().expect("begins");
-    receiving.write(&sent.snapshot.read_at(0, usize::MAX).expect("reads")).expect("takes");
-    follower.install_snapshot(&sent.meta, receiving.finish().expect("is complete")).await.expect("installs");
-    assert_eq!(shown.lock().0, 1 + 1 + 300, "one namespace comes and goes, then instances come");
-    assert_ne!(shown.lock().1, thread::current().id(), "the thread of Raft stays free");
+    receiving
+        .write(&sent.snapshot.read_at(0, usize::MAX).expect("reads"))
+        .expect("takes");
+    follower
+        .install_snapshot(&sent.meta, receiving.finish().expect("is complete"))
+        .await
+        .expect("installs");
+    assert_eq!(
+        shown.lock().0,
+        1 + 1 + 300,
+        "one namespace comes and goes, then instances come"
+    );
+    assert_ne!(
+        shown.lock().1,
+        thread::current().id(),
+        "the thread of Raft stays free"
+    );
     let hash = store.shared().current().state.hash();
     apply(&mut follower, entries(1, 300..812)).await;
     let hash_after = store.shared().current().state.hash();
-    let again = Store::in_memory(&disk, &path).expect("opens").shared().current();
-    assert_eq!(again.state.hash(), hash_after, "later entries continue from the snapshot");
+    let again = Store::in_memory(&disk, &path)
+        .expect("opens")
+        .shared()
+        .current();
+    assert_eq!(
+        again.state.hash(),
+        hash_after,
+        "later entries continue from the snapshot"
+    );
     // The process ended before the old steps were deleted.
     record::remove(&disk, Tree::State, &[], None, usize::MAX).expect("removes");
     let older = [&[2][..], &7u64.to_be_bytes()].concat();
-    record::write(&disk, Tree::State, [(older, Some(Bytes::from_static(b"of another history")))]).expect("writes");
+    record::write(
+        &disk,
+        Tree::State,
+        [(older, Some(Bytes::from_static(b"of another history")))],
+    )
+    .expect("writes");
     for _ in 0..2 {
-        let again = Store::in_memory(&disk, &path).expect("opens").shared().current();
-        assert_eq!((again.state.hash(), again.meta.clone()), (hash, sent.meta.clone()));
+        let again = Store::in_memory(&disk, &path)
+            .expect("opens")
+            .shared()
+            .current();
+        assert_eq!(
+            (again.state.hash(), again.meta.clone()),
+            (hash, sent.meta.clone())
+        );
     }
     assert!(steps(&disk).is_empty());
 }
@@ -328,12 +524,27 @@ async fn a_snapshot_stays_readable_after_its_file_is_deleted() {
     let (dir, _disk, store) = in_memory();
     let mut machine = machine(&store);
     apply(&mut machine, entries(1, 0..1)).await;
-    let first = machine.get_snapshot_builder().await.build_snapshot().await.expect("is written").snapshot;
+    let first = machine
+        .get_snapshot_builder()
+        .await
+        .build_snapshot()
+        .await
+        .expect("is written")
+        .snapshot;
     let bytes = first.read_at(0, usize::MAX).expect("reads");
     for index in 1..5 {
         apply(&mut machine, entries(1, index..index + 1)).await;
-        machine.get_snapshot_builder().await.build_snapshot().await.expect("is written");
+        machine
+            .get_snapshot_builder()
+            .await
+            .build_snapshot()
+            .await
+            .expect("is written");
     }
-    assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 2, "two are kept");
+    assert_eq!(
+        std::fs::read_dir(dir.path()).expect("a directory").count(),
+        2,
+        "two are kept"
+    );
     assert_eq!(first.read_at(0, usize::MAX).expect("reads"), bytes);
 }

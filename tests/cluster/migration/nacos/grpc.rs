@@ -39,10 +39,17 @@ pub(super) async fn serve(listener: TcpListener, member: u16, state: Shared) {
             id: format!("{}_127.0.0.1_{}", state.lock().requests.len(), from.port()),
             state: state.clone(),
         };
-        let routes = Routes::new(RequestServer::new(socket.clone())).add_service(BiRequestStreamServer::new(socket));
+        let routes = Routes::new(RequestServer::new(socket.clone()))
+            .add_service(BiRequestStreamServer::new(socket));
         let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
             .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
-        tokio::spawn(state.lock().sockets.clone().run_until_cancelled_owned(serving));
+        tokio::spawn(
+            state
+                .lock()
+                .sockets
+                .clone()
+                .run_until_cancelled_owned(serving),
+        );
     }
 }
 
@@ -57,11 +64,19 @@ impl BiRequestStream for Socket {
         let (Self { member, id, state }, mut incoming, (pushes, outgoing)) =
             (self.clone(), request.into_inner(), mpsc::channel(4_096));
         tokio::spawn(async move {
-            while let Ok(Some((kind, body))) = incoming.message().await.map(|message| message.map(open)) {
+            while let Ok(Some((kind, body))) =
+                incoming.message().await.map(|message| message.map(open))
+            {
                 if kind == "ConnectionSetupRequest" {
-                    let (setup, pushes) = (serde_json::from_slice(&body).expect("JSON"), pushes.clone());
-                    let connection =
-                        Connection { member, setup, pushes, services: BTreeSet::new(), configs: BTreeSet::new() };
+                    let (setup, pushes) =
+                        (serde_json::from_slice(&body).expect("JSON"), pushes.clone());
+                    let connection = Connection {
+                        member,
+                        setup,
+                        pushes,
+                        services: BTreeSet::new(),
+                        configs: BTreeSet::new(),
+                    };
                     state.lock().connections.insert(id.clone(), connection);
                 }
             }
@@ -69,7 +84,10 @@ impl BiRequestStream for Socket {
             if state.connections.remove(&id).is_none() {
                 return;
             }
-            state.services.values_mut().for_each(|service| service.is_changed |= service.owners.remove(&id).is_some());
+            state
+                .services
+                .values_mut()
+                .for_each(|service| service.is_changed |= service.owners.remove(&id).is_some());
             state.refresh();
         });
         Ok(Response::new(ReceiverStream::new(outgoing)))
@@ -79,10 +97,19 @@ impl BiRequestStream for Socket {
 #[tonic::async_trait]
 impl RequestService for Socket {
     async fn request(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let token = request.get_ref().metadata.as_ref().and_then(|metadata| metadata.headers.get("accessToken"));
+        let token = request
+            .get_ref()
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.headers.get("accessToken"));
         let is_admin = token == Some(&format!("{TOKEN}nacos"));
         let (kind, body) = open(request.into_inner());
-        let answer = self.state.lock().call(&self.id, &kind, &serde_json::from_slice(&body).expect("JSON"), is_admin);
+        let answer = self.state.lock().call(
+            &self.id,
+            &kind,
+            &serde_json::from_slice(&body).expect("JSON"),
+            is_admin,
+        );
         let kind = match (&*kind, &answer) {
             (_, Err((_, message))) if *message != NO_CONFIG => "ErrorResponse".to_owned(),
             ("ServiceQueryRequest", _) => "QueryServiceResponse".to_owned(),
@@ -90,8 +117,13 @@ impl RequestService for Socket {
             _ => kind.replace("Request", "Response"),
         };
         let body = match answer {
-            Ok(members) => merged(json!({"resultCode": 200, "errorCode": 0, "success": true}), &members),
-            Err((code, message)) => json!({"resultCode": 500, "errorCode": code, "message": message, "success": false}),
+            Ok(members) => merged(
+                json!({"resultCode": 200, "errorCode": 0, "success": true}),
+                &members,
+            ),
+            Err((code, message)) => {
+                json!({"resultCode": 500, "errorCode": code, "message": message, "success": false})
+            }
         };
         Ok(Response::new(payload(&kind, body.to_string())))
     }
@@ -113,32 +145,56 @@ impl State {
             return Ok(json!({"connectionId": id, "supportAbilityNegotiation": true}));
         }
         // An empty namespace is another place than `public`.
-        let service: Key = ["namespace", "groupName", "serviceName"].map(|name| text(&body[name]).into());
-        let config = |of: &Value| -> Key { ["tenant", "group", "dataId"].map(|name| text(&of[name]).into()) };
-        let connection = self.connections.get_mut(id).ok_or((301, "Connection is unregistered."))?;
+        let service: Key =
+            ["namespace", "groupName", "serviceName"].map(|name| text(&body[name]).into());
+        let config = |of: &Value| -> Key {
+            ["tenant", "group", "dataId"].map(|name| text(&of[name]).into())
+        };
+        let connection = self
+            .connections
+            .get_mut(id)
+            .ok_or((301, "Connection is unregistered."))?;
         fault.map_or(Ok(()), Err)?;
         match kind {
             "HealthCheckRequest" => return Ok(Value::Null),
             _ if self.clients_log_in && !is_admin => return Err((403, "user not found!")),
             "SubscribeServiceRequest" => {
-                set_member(&mut connection.services, service.clone(), &body["subscribe"]);
+                set_member(
+                    &mut connection.services,
+                    service.clone(),
+                    &body["subscribe"],
+                );
                 return Ok(json!({"serviceInfo": self.service_info(&service)}));
             }
-            "ServiceQueryRequest" => return Ok(json!({"serviceInfo": self.service_info(&service)})),
+            "ServiceQueryRequest" => {
+                return Ok(json!({"serviceInfo": self.service_info(&service)}));
+            }
             // The MD5 of `trial`, the content of all gray releases by tag.
             "ConfigQueryRequest" if body["tag"].is_string() => {
                 return Ok(json!({"md5": "58723627fcebc230ab0d53ddf5f16e34"}));
             }
-            "ConfigQueryRequest" => return self.cached_configs.get(&config(body)).cloned().ok_or((300, NO_CONFIG)),
+            "ConfigQueryRequest" => {
+                return self
+                    .cached_configs
+                    .get(&config(body))
+                    .cloned()
+                    .ok_or((300, NO_CONFIG));
+            }
             "ConfigBatchListenRequest" => {
                 for one in body["configListenContexts"].as_array().expect("a list") {
                     set_member(&mut connection.configs, config(one), &body["listen"]);
                 }
                 return Ok(json!({"changedConfigs": []}));
             }
-            "InstanceRequest" | "BatchInstanceRequest" => self.write_instances(id, &service.join("/"), body)?,
+            "InstanceRequest" | "BatchInstanceRequest" => {
+                self.write_instances(id, &service.join("/"), body)?
+            }
             "ConfigPublishRequest" => {
-                self.publish(&config(body).join("/"), text(&body["content"]), &body["additionMap"]);
+                self.publish(
+                    &config(body).join("/"),
+                    text(&body["content"]),
+                    &body["additionMap"],
+                );
             }
             "ConfigRemoveRequest" => self.remove(&config(body).join("/")),
             _ => {
@@ -151,7 +207,12 @@ impl State {
     }
 
     /// Each write replaces all that the connection has in the service. After a refusal that stays.
-    fn write_instances(&mut self, id: &str, name: &str, body: &Value) -> Result<(), (u16, &'static str)> {
+    fn write_instances(
+        &mut self,
+        id: &str,
+        name: &str,
+        body: &Value,
+    ) -> Result<(), (u16, &'static str)> {
         let instances = match text(&body["type"]) {
             "batchRegisterInstance" => body["instances"].as_array().expect("a list").clone(),
             "registerInstance" => vec![body["instance"].clone()],
@@ -160,17 +221,28 @@ impl State {
         };
         for one in &instances {
             let metadata = one["metadata"].as_object().into_iter().flatten();
-            if metadata.map(|(key, value)| key.len() + text(value).len()).sum::<usize>() > 1_024 {
-                return Err((400, "Param 'Metadata' is illegal, the param length should not exceed 1024."));
+            if metadata
+                .map(|(key, value)| key.len() + text(value).len())
+                .sum::<usize>()
+                > 1_024
+            {
+                return Err((
+                    400,
+                    "Param 'Metadata' is illegal, the param length should not exceed 1024.",
+                ));
             } else if body["instances"].is_array() && text(&one["serviceName"]).contains("@@") {
                 return Err((
                     400,
-                    "Param 'serviceName' is illegal, illegal characters should not appear in the param.",
+                    "Param 'serviceName' is illegal, illegal characters should not appear in the \
+                     param.",
                 ));
             }
         }
         if self.service(name).is_persistent {
-            return Err((400, "Current service is persistent service, can't batch register ephemeral instance. "));
+            return Err((
+                400,
+                "Current service is persistent service, can't batch register ephemeral instance. ",
+            ));
         }
         self.service(name).owners.insert(id.to_owned(), instances);
         Ok(())

@@ -16,37 +16,67 @@ use super::{
 };
 
 const IDS: Param = Param::text("ids", "", "Ids of configs, separated by commas.");
-const POLICY: Param = Param::text("policy", "SKIP", "If a config exists: `ABORT` (default), `SKIP` or `OVERWRITE`.");
-const TARGET: Param = Param { name: "targetNamespaceId", about: "Namespace of the copies.", ..NAMESPACE };
+const POLICY: Param = Param::text(
+    "policy",
+    "SKIP",
+    "If a config exists: `ABORT` (default), `SKIP` or `OVERWRITE`.",
+);
+const TARGET: Param = Param {
+    name: "targetNamespaceId",
+    about: "Namespace of the copies.",
+    ..NAMESPACE
+};
 const SOURCES: Param = Param::json(
     "configs",
     r#"[{"configId":"3","targetDataId":"copy.yaml","targetGroupName":"DEFAULT_GROUP"}]"#,
-    "The configs to copy, or the same as the body. The members may also be `cfgId`, `dataId` and `group`.",
+    "The configs to copy, or the same as the body. The members may also be `cfgId`, `dataId` and \
+     `group`.",
 )
 .required();
 
-pub(super) const EXPORT: Operation = Operation::new(OperationId::ExportConfigs, |call| export(call, IndexFormat::Yaml))
-    .params(&[PATTERN, ANY_GROUP, NAMESPACE, APP, IDS]);
+pub(super) const EXPORT: Operation = Operation::new(OperationId::ExportConfigs, |call| {
+    export(call, IndexFormat::Yaml)
+})
+.params(&[PATTERN, ANY_GROUP, NAMESPACE, APP, IDS]);
 
 pub(super) const IMPORT: Operation = Operation::new(OperationId::ImportConfigs, import)
     .params(&[
         NAMESPACE,
         POLICY,
-        Param::file("file", "", "An export of Nacos or Roster, with either index.").required(),
+        Param::file(
+            "file",
+            "",
+            "An export of Nacos or Roster, with either index.",
+        )
+        .required(),
     ])
     .faults(&[503, 504]);
 
 pub(super) const CLONE: Operation = Operation::new(OperationId::CloneConfigs, |call| {
     clone(call, call.agreed(&[NAMESPACE.name, "tenant", TARGET.name])?)
 })
-.params(&[Param { name: NAMESPACE.name, ..TARGET }, POLICY, SOURCES])
+.params(&[
+    Param {
+        name: NAMESPACE.name,
+        ..TARGET
+    },
+    POLICY,
+    SOURCES,
+])
 .faults(&[503, 504]);
 
-pub(super) const CLONE_IN_CONSOLE: Operation =
-    Operation { params: &[TARGET, POLICY, SOURCES], run: |call| clone(call, call.present(TARGET.name)?), ..CLONE };
+pub(super) const CLONE_IN_CONSOLE: Operation = Operation {
+    params: &[TARGET, POLICY, SOURCES],
+    run: |call| clone(call, call.present(TARGET.name)?),
+    ..CLONE
+};
 
 pub(super) const REMOVE: Operation = Operation::new(OperationId::RemoveConfigs, remove)
-    .params(&[Param { example: "987654321", ..IDS }.required()])
+    .params(&[Param {
+        example: "987654321",
+        ..IDS
+    }
+    .required()])
     .faults(&[503, 504]);
 
 impl From<BatchError> for NacosError {
@@ -63,29 +93,37 @@ impl From<BatchError> for NacosError {
 }
 
 impl NacosCall<'_> {
-    /// Parses the parameter `ids` into the serial numbers of configs, sorted and without duplicates. Empty if it is
-    /// missing.
+    /// Parses the parameter `ids` into the serial numbers of configs, sorted and without
+    /// duplicates. Empty if it is missing.
     fn serials(&self) -> Result<Vec<u64>, NacosError> {
-        let given = self.params.all(IDS.name).flat_map(|ids| ids.split(',')).map(str::trim).filter(|id| !id.is_empty());
+        let given = self
+            .params
+            .all(IDS.name)
+            .flat_map(|ids| ids.split(','))
+            .map(str::trim)
+            .filter(|id| !id.is_empty());
         let mut serials: Vec<u64> = given.map(NacosError::parsed).collect::<Result<_, _>>()?;
         serials.sort_unstable();
         serials.dedup();
         Ok(serials)
     }
 
-    /// Parses the parameter `policy`, which says what happens to configs that exist already. The default is to abort.
+    /// Parses the parameter `policy`, which says what happens to configs that exist already. The
+    /// default is to abort.
     fn policy(&self) -> Result<ConflictPolicy, NacosError> {
         match self.agreed(&[POLICY.name])?.to_ascii_uppercase().as_str() {
             "" | "ABORT" => Ok(ConflictPolicy::Abort),
             "SKIP" => Ok(ConflictPolicy::Skip),
             "OVERWRITE" => Ok(ConflictPolicy::Overwrite),
-            _ => Err(NacosError::validation("policy must be ABORT, SKIP or OVERWRITE")),
+            _ => Err(NacosError::validation(
+                "policy must be ABORT, SKIP or OVERWRITE",
+            )),
         }
     }
 
-    /// The caller of an operation on several configs, whose permission must still be checked for each config. `mode` is
-    /// the parameter that selects this operation in the v1 API, such as `import`. Fails if the request has another such
-    /// parameter.
+    /// The caller of an operation on several configs, whose permission must still be checked for
+    /// each config. `mode` is the parameter that selects this operation in the v1 API, such as
+    /// `import`. Fails if the request has another such parameter.
     fn sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
         self.refuse_other_modes(&[mode])?;
         Ok(BatchSender {
@@ -96,10 +134,14 @@ impl NacosCall<'_> {
     }
 }
 
-/// Answers with a zip of the matching configs that the sender may read. They must all be in one namespace.
+/// Answers with a zip of the matching configs that the sender may read. They must all be in one
+/// namespace.
 pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&["export", "exportV2"])?;
-    let mut filter = ConfigFilter { serials: call.serials()?, ..read::filter(call)? };
+    let mut filter = ConfigFilter {
+        serials: call.serials()?,
+        ..read::filter(call)?
+    };
     // Ids are unique in all namespaces, as for a clone or a removal.
     if !filter.serials.is_empty() && call.config_namespace()?.is_empty() {
         filter.namespace = "*".into();
@@ -108,37 +150,59 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     let principal = call.context.authorize_each();
     Ok(NextStep::wait(async move {
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
-        if configs.iter().any(|one| one.key.namespace != configs[0].key.namespace) {
-            return Err(NacosError::validation("a zip has one namespace, but these ids are of several"));
+        if configs
+            .iter()
+            .any(|one| one.key.namespace != configs[0].key.namespace)
+        {
+            return Err(NacosError::validation(
+                "a zip has one namespace, but these ids are of several",
+            ));
         }
-        let zip = api.work_on_configs(&principal, move || archive::write(&configs, format)).await?;
-        Ok(NacosAnswer::Zip(zip.map_err(|error| NacosError::server_error(error.to_string()))?))
+        let zip = api
+            .work_on_configs(&principal, move || archive::write(&configs, format))
+            .await?;
+        Ok(NacosAnswer::Zip(zip.map_err(|error| {
+            NacosError::server_error(error.to_string())
+        })?))
     }))
 }
 
-/// Publishes the configs of an uploaded zip in a namespace, and answers with a report. The parameter `policy` decides
-/// what happens to configs that exist already.
+/// Publishes the configs of an uploaded zip in a namespace, and answers with a report. The
+/// parameter `policy` decides what happens to configs that exist already.
 pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let api = call.context.api.clone();
     let sender = call.sender("import")?;
     let policy = call.policy()?;
     let version = call.version;
-    let namespace =
-        ConfigFilter::all_of(call.agreed(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?)?.namespace;
-    let zip = call.params.file().ok_or_else(|| NacosError::lacking("file"))?;
+    let namespace = ConfigFilter::all_of(call.agreed(&[
+        "namespace",
+        NAMESPACE.name,
+        "tenant",
+        TARGET.name,
+    ])?)?
+    .namespace;
+    let zip = call
+        .params
+        .file()
+        .ok_or_else(|| NacosError::lacking("file"))?;
     let into = namespace.clone();
     let by = sender.by.clone();
     Ok(NextStep::wait(async move {
         let archive = api
-            .work_on_configs(&sender.principal, move || archive::read(&zip, &into, &by, archive::ArchiveLimits::UPLOAD))
+            .work_on_configs(&sender.principal, move || {
+                archive::read(&zip, &into, &by, archive::ArchiveLimits::UPLOAD)
+            })
             .await?;
-        let archive = archive.map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
+        let archive = archive
+            .map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
         if archive.configs.is_empty() {
             return Err(NacosError::validation(
                 "the zip has no file GROUP/dataId that its index names; nothing was imported",
             ));
         }
-        let imported = api.import_configs(&sender, &namespace, archive.configs, policy).await;
+        let imported = api
+            .import_configs(&sender, &namespace, archive.configs, policy)
+            .await;
         report(imported, &archive.unrecognized, "import success", version)
     }))
 }
@@ -151,23 +215,39 @@ fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> 
     let version = call.version;
     let namespace = ConfigFilter::all_of(namespace)?.namespace;
     let sources = json_body::value(call, SOURCES.name)?.ok_or_else(json_body::missing)?;
-    let wanted = sources.as_array().filter(|all| !all.is_empty()).and_then(|all| all.iter().map(source).collect());
-    let wanted =
-        wanted.ok_or_else(|| NacosError::validation("the body must be a list of configs, each with its id"))?;
+    let wanted = sources
+        .as_array()
+        .filter(|all| !all.is_empty())
+        .and_then(|all| all.iter().map(source).collect());
+    let wanted = wanted.ok_or_else(|| {
+        NacosError::validation("the body must be a list of configs, each with its id")
+    })?;
     Ok(NextStep::wait(async move {
         let imported = api.clone_configs(&sender, &namespace, wanted, policy).await;
         report(imported, &[], "Clone Completed Successfully", version)
     }))
 }
 
-/// Parses one entry of a clone request: the serial number of the source, and the group and the `dataId` of the copy,
-/// which are empty if not given. `None` if the entry is malformed.
+/// Parses one entry of a clone request: the serial number of the source, and the group and the
+/// `dataId` of the copy, which are empty if not given. `None` if the entry is malformed.
 fn source(given: &Value) -> Option<(u64, CompactString, CompactString)> {
-    let member = |names: [&str; 2]| names.into_iter().find_map(|name| given.get(name).filter(|value| !value.is_null()));
-    let text = |names| member(names).map_or(Some(""), Value::as_str).map(|text| text.trim().into());
+    let member = |names: [&str; 2]| {
+        names
+            .into_iter()
+            .find_map(|name| given.get(name).filter(|value| !value.is_null()))
+    };
+    let text = |names| {
+        member(names)
+            .map_or(Some(""), Value::as_str)
+            .map(|text| text.trim().into())
+    };
     let serial = member(["configId", "cfgId"])?;
     let serial = serial.as_u64().or_else(|| serial.as_str()?.parse().ok())?;
-    Some((serial, text(["targetGroupName", "group"])?, text(["targetDataId", "dataId"])?))
+    Some((
+        serial,
+        text(["targetGroupName", "group"])?,
+        text(["targetDataId", "dataId"])?,
+    ))
 }
 
 /// Removes the configs whose serial numbers are in the parameter `ids`.
@@ -179,33 +259,56 @@ pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     call.required_single(IDS.name, "List")?;
     Ok(NextStep::wait(async move {
         api.remove_configs(&sender, &serials).await?;
-        Ok(if version == V1 { NacosAnswer::bare(&rest(&true.into())) } else { NacosAnswer::of(&true) })
+        Ok(if version == V1 {
+            NacosAnswer::bare(&rest(&true.into()))
+        } else {
+            NacosAnswer::of(&true)
+        })
     }))
 }
 
-/// The response to an import or a clone: what was written, skipped, failed or not recognized. `done` is the message of
-/// the v1 API. As in Nacos, a missing namespace is reported with status 200.
+/// The response to an import or a clone: what was written, skipped, failed or not recognized.
+/// `done` is the message of the v1 API. As in Nacos, a missing namespace is reported with
+/// status 200.
 fn report(
     imported: Result<ImportReport, BatchError>,
     unrecognized: &[String],
     done: &str,
     version: ApiVersion,
 ) -> Result<NacosAnswer, NacosError> {
-    let ImportReport { imported, skipped, failed } = match imported {
+    let ImportReport {
+        imported,
+        skipped,
+        failed,
+    } = match imported {
         Err(BatchError::NoNamespace(_)) => {
-            let (code, message) =
-                if version == V1 { (100_001, "目标 namespace 不存在") } else { (22_001, "namespace not exist") };
-            return Ok(NacosAnswer::bare(&json!({"code": code, "message": message, "data": {"succCount": 0}})));
+            let (code, message) = if version == V1 {
+                (100_001, "目标 namespace 不存在")
+            } else {
+                (22_001, "namespace not exist")
+            };
+            return Ok(NacosAnswer::bare(
+                &json!({"code": code, "message": message, "data": {"succCount": 0}}),
+            ));
         }
         other => other?,
     };
     let mut data = json!({"succCount": imported, "skipCount": skipped.len()});
-    for (name, keys) in [("skipData", skipped), ("failData", failed)].into_iter().filter(|(_, keys)| !keys.is_empty()) {
-        data[name] = keys.iter().map(|ConfigKey { group, id, .. }| json!({"dataId": id, "group": group})).collect();
+    for (name, keys) in [("skipData", skipped), ("failData", failed)]
+        .into_iter()
+        .filter(|(_, keys)| !keys.is_empty())
+    {
+        data[name] = keys
+            .iter()
+            .map(|ConfigKey { group, id, .. }| json!({"dataId": id, "group": group}))
+            .collect();
     }
     if !unrecognized.is_empty() {
         data["unrecognizedCount"] = unrecognized.len().into();
-        data["unrecognizedData"] = unrecognized.iter().map(|name| json!({"itemName": name})).collect();
+        data["unrecognizedData"] = unrecognized
+            .iter()
+            .map(|name| json!({"itemName": name}))
+            .collect();
     }
     Ok(if version == V1 {
         NacosAnswer::bare(&json!({"code": 200, "message": done, "data": data}))

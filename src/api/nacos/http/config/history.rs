@@ -1,4 +1,5 @@
-//! The history of a config. As in Nacos, the entry of a change has the content *before* it, unless it is the first.
+//! The history of a config. As in Nacos, the entry of a change has the content *before* it, unless
+//! it is the first.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,38 +13,63 @@ use super::{
 };
 
 const NUMBER: Param = Param::integer("nid", "3", "Id of an entry of the history.").required();
-const SERIAL: Param = Param::integer("id", "3", "Id of the config.").required().reshaping();
+const SERIAL: Param = Param::integer("id", "3", "Id of the config.")
+    .required()
+    .reshaping();
 
-pub(super) const LIST: Operation =
-    Operation::new(OperationId::ListConfigVersions, list).params(with_key![param::PAGE, param::PAGE_SIZE]);
+pub(super) const LIST: Operation = Operation::new(OperationId::ListConfigVersions, list)
+    .params(with_key![param::PAGE, param::PAGE_SIZE]);
 
 pub(super) const ENTRY: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
-    answer(call, entry(call)?.map(|entry| shown(&entry, call.version, true)))
+    answer(
+        call,
+        entry(call)?.map(|entry| shown(&entry, call.version, true)),
+    )
 })
 .params(with_key![NUMBER])
 .faults(&[404]);
 
 pub(super) const LIST_OR_ENTRY: Operation = Operation {
     params: with_key![
-        Param { required: false, about: "Only this entry, with its content.", ..NUMBER }.reshaping(),
+        Param {
+            required: false,
+            about: "Only this entry, with its content.",
+            ..NUMBER
+        }
+        .reshaping(),
         param::PAGE,
         param::PAGE_SIZE
     ],
-    run: |call| if call.given(NUMBER.name).is_some() { (ENTRY.run)(call) } else { list(call) },
+    run: |call| {
+        if call.given(NUMBER.name).is_some() {
+            (ENTRY.run)(call)
+        } else {
+            list(call)
+        }
+    },
     ..LIST
 };
 
 pub(super) const PREVIOUS: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
     let all = history(call)?;
     let serial = NacosError::parsed::<u64>(call.required_single(SERIAL.name, "Long")?)?;
-    answer(call, all.iter().find(|entry| entry.config.serial == serial).map(|entry| shown(entry, call.version, true)))
+    answer(
+        call,
+        all.iter()
+            .find(|entry| entry.config.serial == serial)
+            .map(|entry| shown(entry, call.version, true)),
+    )
 })
 .params(with_key![SERIAL])
 .faults(&[404]);
 
-pub(super) const BEFORE_AND_AFTER: Operation = Operation { run: before_and_after, ..ENTRY };
+pub(super) const BEFORE_AND_AFTER: Operation = Operation {
+    run: before_and_after,
+    ..ENTRY
+};
 
-/// Checks the sender's permission for the config that the request names, and returns its changes, the newest first.
+/// Checks the sender's permission for the config that the request names, and returns its changes,
+/// the newest first.
 fn history(call: &NacosCall<'_>) -> Result<Vec<ConfigHistoryEntry>, NacosError> {
     Ok(call.api.config_history(&call.config_key(&[])?)?)
 }
@@ -55,11 +81,14 @@ fn entry(call: &NacosCall<'_>) -> Result<Option<ConfigHistoryEntry>, NacosError>
     Ok(all.into_iter().find(|entry| entry.revision == revision))
 }
 
-/// Answers with a history entry. A missing entry is an empty text in v1, null in v2, and an error in v3.
+/// Answers with a history entry. A missing entry is an empty text in v1, null in v2, and an error
+/// in v3.
 fn answer(call: &NacosCall<'_>, entry: Option<Value>) -> Result<NextStep, NacosError> {
     match (entry, call.version) {
         (None, V1) => Ok(NacosAnswer::Text("".into()).into()),
-        (None, V3) => Err(NacosError::not_found("the history of this config has no such entry")),
+        (None, V3) => Err(NacosError::not_found(
+            "the history of this config has no such entry",
+        )),
         (entry, _) => Ok(NacosAnswer::json(&entry)),
     }
 }
@@ -69,33 +98,68 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = history(call)?;
     let page = call.page()?;
     let count = all.len();
-    let items = page.of(all).iter().map(|entry| shown(entry, call.version, false)).collect();
+    let items = page
+        .of(all)
+        .iter()
+        .map(|entry| shown(entry, call.version, false))
+        .collect();
     Ok(NacosAnswer::json(&PagedList::exact(page, count, items)))
 }
 
 /// Answers with one history entry, and with the config's content before and after that change.
 fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let Some(entry) = entry(call)? else { return answer(call, None) };
+    let Some(entry) = entry(call)? else {
+        return answer(call, None);
+    };
     let versions = call.api.versions(&call.config_key(&[])?)?;
-    let after = versions.iter().map(|(config, _)| config).find(|config| config.revision == entry.revision);
+    let after = versions
+        .iter()
+        .map(|(config, _)| config)
+        .find(|config| config.revision == entry.revision);
     let before = (entry.kind != ChangeKind::Insert).then_some(&entry.config);
     let side = |[content, md5, more]: [&str; 3], config: Option<&Config>| match config {
-        Some(config) => json!({content: config.content.text(), md5: config.md5, more: extra_attributes(config)}),
+        Some(config) => {
+            json!({content: config.content.text(), md5: config.md5, more: extra_attributes(config)})
+        }
         None => json!({content: "", md5: "", more: ""}),
     };
-    let before = side(["originalContent", "originalMd5", "originalExtInfo"], before);
+    let before = side(
+        ["originalContent", "originalMd5", "originalExtInfo"],
+        before,
+    );
     let after = side(["updatedContent", "updatedMd5", "updateExtInfo"], after);
-    answer(call, Some(json::merged(shown(&entry, call.version, false), json::merged(before, after))))
+    answer(
+        call,
+        Some(json::merged(
+            shown(&entry, call.version, false),
+            json::merged(before, after),
+        )),
+    )
 }
 
-/// The member `extInfo` of a history entry: the attributes or the gray rule of a version, as JSON in a string.
-fn extra_attributes(Config { audience, attributes, changed, .. }: &Config) -> String {
+/// The member `extInfo` of a history entry: the attributes or the gray rule of a version, as JSON
+/// in a string.
+fn extra_attributes(
+    Config {
+        audience,
+        attributes,
+        changed,
+        ..
+    }: &Config,
+) -> String {
     let rule = json::gray_rule(audience).map(|(kind, expression, priority)| {
-        format!(r#"{{"type":"{kind}","expr":{},"version":"1.0.0","priority":"{priority}"}}"#, json!(expression))
+        format!(
+            r#"{{"type":"{kind}","expr":{},"version":"1.0.0","priority":"{priority}"}}"#,
+            json!(expression)
+        )
     });
     let name = audience.gray_name();
     let all = match &rule {
-        Some(rule) => vec![("gray_name", Some(name.as_str())), ("gray_rule", Some(rule)), ("src_user", changed.name())],
+        Some(rule) => vec![
+            ("gray_name", Some(name.as_str())),
+            ("gray_rule", Some(rule)),
+            ("src_user", changed.name()),
+        ],
         None => vec![
             ("type", Some(attributes.format.name())),
             ("config_tags", attributes.tags.as_deref()),
@@ -106,14 +170,20 @@ fn extra_attributes(Config { audience, attributes, changed, .. }: &Config) -> St
             ("c_schema", attributes.schema.as_deref()),
         ],
     };
-    let given =
-        all.into_iter().filter_map(|(name, text)| Some((name.into(), text.filter(|text| !text.is_empty())?.into())));
+    let given = all.into_iter().filter_map(|(name, text)| {
+        Some((name.into(), text.filter(|text| !text.is_empty())?.into()))
+    });
     Value::Object(Map::from_iter(given)).to_string()
 }
 
 /// A history entry as JSON of this API version. It has the config's content only if `is_whole`.
 fn shown(
-    ConfigHistoryEntry { revision, kind, by, config }: &ConfigHistoryEntry,
+    ConfigHistoryEntry {
+        revision,
+        kind,
+        by,
+        config,
+    }: &ConfigHistoryEntry,
     version: ApiVersion,
     is_whole: bool,
 ) -> Value {
@@ -123,7 +193,9 @@ fn shown(
         ChangeKind::Update => "U",
         ChangeKind::Delete => "D",
     };
-    let user = by.name().or((is_gray && *kind == ChangeKind::Delete).then_some(""));
+    let user = by
+        .name()
+        .or((is_gray && *kind == ChangeKind::Delete).then_some(""));
     let publish_type = if is_gray { "gray" } else { "formal" };
     let change = json!({"srcIp": by.address, "srcUser": user, "opType": operation, "publishType": publish_type});
     let entry = json::merged(json::named(*revision, config, version), change);
@@ -140,9 +212,17 @@ fn shown(
             entry,
             json!({"type": config.attributes.format.name(), "createTime": by.at, "modifyTime": by.at}),
         );
-        return if is_whole { json::merged(entry, details()) } else { entry };
+        return if is_whole {
+            json::merged(entry, details())
+        } else {
+            entry
+        };
     }
-    let time =
-        humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(by.at)).to_string().replace('Z', "+00:00");
-    json::merged(json::merged(entry, details()), json!({"lastId": -1, "createdTime": time, "lastModifiedTime": time}))
+    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(by.at))
+        .to_string()
+        .replace('Z', "+00:00");
+    json::merged(
+        json::merged(entry, details()),
+        json!({"lastId": -1, "createdTime": time, "lastModifiedTime": time}),
+    )
 }

@@ -1,12 +1,13 @@
-//! A config in the responses of each version. Ids are strings, because JavaScript would round those of Nacos.
+//! A config in the responses of each version. Ids are strings, because JavaScript would round those
+//! of Nacos.
 
 use roster_model::{Audience, Config, ConfigKey, DEFAULT_NAMESPACE};
 use serde_json::{Value, json};
 
 use super::{ApiVersion, V3};
 
-/// Adds the members of `more` to `object`, replacing those with the same name. Changes nothing unless both are JSON
-/// objects.
+/// Adds the members of `more` to `object`, replacing those with the same name. Changes nothing
+/// unless both are JSON objects.
 pub(super) fn merged(mut object: Value, more: Value) -> Value {
     if let (Value::Object(members), Value::Object(more)) = (&mut object, more) {
         members.extend(more);
@@ -14,16 +15,38 @@ pub(super) fn merged(mut object: Value, more: Value) -> Value {
     object
 }
 
-/// The id of a namespace as responses of this API version show it. In v1 and v2 the default namespace has an empty id.
+/// The id of a namespace as responses of this API version show it. In v1 and v2 the default
+/// namespace has an empty id.
 pub(super) fn namespace(id: &str, version: ApiVersion) -> &str {
-    if id == DEFAULT_NAMESPACE && version != V3 { "" } else { id }
+    if id == DEFAULT_NAMESPACE && version != V3 {
+        ""
+    } else {
+        id
+    }
 }
 
-/// The members that all JSON forms of a config share: its names, MD5 and application. `id` is the serial number of the
-/// config, or the revision of a change.
-pub(super) fn named(id: u64, Config { key, md5, attributes, .. }: &Config, version: ApiVersion) -> Value {
-    let ConfigKey { namespace: of, group, id: data_id } = key;
-    let [group_name, namespace_name] = if version == V3 { ["groupName", "namespaceId"] } else { ["group", "tenant"] };
+/// The members that all JSON forms of a config share: its names, MD5 and application. `id` is the
+/// serial number of the config, or the revision of a change.
+pub(super) fn named(
+    id: u64,
+    Config {
+        key,
+        md5,
+        attributes,
+        ..
+    }: &Config,
+    version: ApiVersion,
+) -> Value {
+    let ConfigKey {
+        namespace: of,
+        group,
+        id: data_id,
+    } = key;
+    let [group_name, namespace_name] = if version == V3 {
+        ["groupName", "namespaceId"]
+    } else {
+        ["group", "tenant"]
+    };
     json!({
         "id": id.to_string(),
         "dataId": data_id,
@@ -52,9 +75,16 @@ pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) ->
     merged(named(config.serial, config, version), more)
 }
 
-/// The attributes of a config as JSON of this API version: format, description, tags, times and author. As in Nacos,
-/// the time and the user of its creation are those of its last change.
-pub(super) fn attributes(Config { attributes, changed, .. }: &Config, version: ApiVersion) -> Value {
+/// The attributes of a config as JSON of this API version: format, description, tags, times and
+/// author. As in Nacos, the time and the user of its creation are those of its last change.
+pub(super) fn attributes(
+    Config {
+        attributes,
+        changed,
+        ..
+    }: &Config,
+    version: ApiVersion,
+) -> Value {
     let all = json!({
         "type": attributes.format.name(),
         "createTime": changed.at,
@@ -66,18 +96,24 @@ pub(super) fn attributes(Config { attributes, changed, .. }: &Config, version: A
     });
     match version {
         V3 => all,
-        _ => merged(all, json!({"use": attributes.usage, "effect": attributes.effect, "schema": attributes.schema})),
+        _ => merged(
+            all,
+            json!({"use": attributes.usage, "effect": attributes.effect, "schema": attributes.schema}),
+        ),
     }
 }
 
 /// The full JSON form of a config in this API version, with its names, content and attributes.
 pub(super) fn detail(config: &Config, version: ApiVersion) -> Value {
     let content = json!({"content": config.content.text(), "encryptedDataKey": data_key(config)});
-    merged(merged(listed(config, version, false), attributes(config, version)), content)
+    merged(
+        merged(listed(config, version, false), attributes(config, version)),
+        content,
+    )
 }
 
-/// The kind, the expression and the priority of the rule of a gray release (Nacos `GrayRule`). `None` for a config that
-/// all clients get.
+/// The kind, the expression and the priority of the rule of a gray release (Nacos `GrayRule`).
+/// `None` for a config that all clients get.
 pub(super) fn gray_rule(audience: &Audience) -> Option<(&str, &str, i32)> {
     match audience {
         Audience::All => None,
@@ -92,14 +128,16 @@ pub(super) fn beta(config: &Config, version: ApiVersion) -> Value {
     if version != V3 {
         return merged(listed(config, version, true), json!({"betaIps": addresses}));
     }
-    let rule = json!({"type": kind, "version": "1.0.0", "expr": addresses, "priority": priority}).to_string();
+    let rule = json!({"type": kind, "version": "1.0.0", "expr": addresses, "priority": priority})
+        .to_string();
     merged(
         detail(config, version),
         json!({"grayName": config.audience.gray_name(), "grayRule": rule, "createIp": null}),
     )
 }
 
-/// The JSON form in which the v3 client API returns a config. It has the members of the gRPC `ConfigQueryResponse`.
+/// The JSON form in which the v3 client API returns a config. It has the members of the gRPC
+/// `ConfigQueryResponse`.
 pub(super) fn served(config: &Config) -> Value {
     json!({
         "resultCode": 200,

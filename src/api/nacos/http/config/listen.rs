@@ -19,30 +19,44 @@ pub(super) const LONGEST_POLL: Duration = Duration::from_millis(29_500);
 const LISTENING: Param = Param::text(
     "Listening-Configs",
     "orders.yaml\u{2}DEFAULT_GROUP\u{2}\u{1}",
-    "For each config: name, group, MD5 and optionally namespace, with the character 0x02 between them and 0x01 at the end. The \
-     MD5 is empty if the sender has no content. The header `Long-Pulling-Timeout` says how many milliseconds to wait for a change.",
+    "For each config: name, group, MD5 and optionally namespace, with the character 0x02 between \
+     them and 0x01 at the end. The MD5 is empty if the sender has no content. The header \
+     `Long-Pulling-Timeout` says how many milliseconds to wait for a change.",
 );
 const ADDRESS: Param = Param::text("ip", "10.0.0.1", "IP address of the clients.").required();
 const EVERYWHERE: Param = Param::boolean("all", "false", "In all namespaces.");
 
-pub(super) const POLL: Operation = Operation::new(OperationId::ListenToConfigs, poll).params(&[LISTENING.required()]);
+pub(super) const POLL: Operation =
+    Operation::new(OperationId::ListenToConfigs, poll).params(&[LISTENING.required()]);
 
 pub(super) const OF_CONFIG: Operation = Operation::new(OperationId::ListConfigListeners, |call| {
     let api = call.context.api.clone();
     let key = call.config_key(&[])?;
     let version = call.version;
     Ok(NextStep::wait(async move {
-        // An address has one entry. The clients that are behind come last here, so that one of them is shown.
-        let all = api.config_listeners(&key).await?.listeners.into_iter().rev();
-        Ok(statuses("config", &all.map(|one| (one.address, one.md5)).collect(), version))
+        // An address has one entry. The clients that are behind come last here, so that one of them
+        // is shown.
+        let all = api
+            .config_listeners(&key)
+            .await?
+            .listeners
+            .into_iter()
+            .rev();
+        Ok(statuses(
+            "config",
+            &all.map(|one| (one.address, one.md5)).collect(),
+            version,
+        ))
     }))
 })
 .params(with_key![]);
 
 pub(super) const AT_ADDRESS: Operation =
-    Operation::new(OperationId::ListListenedConfigs, at_address).params(&[ADDRESS, NAMESPACE, TENANT, EVERYWHERE]);
+    Operation::new(OperationId::ListListenedConfigs, at_address)
+        .params(&[ADDRESS, NAMESPACE, TENANT, EVERYWHERE]);
 
-/// Answers with the configs that clients at one IP address listen to, on all nodes, and the MD5 that they have of each.
+/// Answers with the configs that clients at one IP address listen to, on all nodes, and the MD5
+/// that they have of each.
 fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let address = call.required_single(ADDRESS.name, "String")?.to_owned();
     let version = call.version;
@@ -50,19 +64,30 @@ fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let is_everywhere = call.read_flag(EVERYWHERE.name)? && call.config_namespace()?.is_empty();
     let api = call.context.api.clone();
     let principal = call.context.authorize_each();
-    let entry = move |ConfigListener { namespace, group, data_id, md5, .. }| match json::namespace(&namespace, version)
-    {
+    let entry = move |ConfigListener {
+                          namespace,
+                          group,
+                          data_id,
+                          md5,
+                          ..
+                      }| match json::namespace(&namespace, version) {
         "" => (format!("{data_id}+{group}"), md5),
         namespace => (format!("{data_id}+{group}+{namespace}"), md5),
     };
     Ok(NextStep::wait(async move {
         let all = api.listened_configs(&principal, address).await.into_iter();
-        Ok(statuses("ip", &all.filter(|one| is_everywhere || one.namespace == namespace).map(entry).collect(), version))
+        Ok(statuses(
+            "ip",
+            &all.filter(|one| is_everywhere || one.namespace == namespace)
+                .map(entry)
+                .collect(),
+            version,
+        ))
     }))
 }
 
-/// The response to a query for listeners. `md5s` is keyed by client address if `kind` is `config`, and by config if it
-/// is `ip`.
+/// The response to a query for listeners. `md5s` is keyed by client address if `kind` is `config`,
+/// and by config if it is `ip`.
 fn statuses(kind: &str, md5s: &BTreeMap<String, String>, version: ApiVersion) -> NacosAnswer {
     NacosAnswer::of(&match version {
         V3 => json!({"queryType": kind, "listenersStatus": md5s}),
@@ -81,13 +106,17 @@ struct PolledConfig {
 impl PolledConfig {
     /// The entry that reports this config as changed in the response to a long poll.
     fn shown(&self) -> String {
-        let namespace = self.namespace.as_ref().map(|namespace| format!("\u{2}{namespace}")).unwrap_or_default();
+        let namespace = self
+            .namespace
+            .as_ref()
+            .map(|namespace| format!("\u{2}{namespace}"))
+            .unwrap_or_default();
         format!("{}\u{2}{}{namespace}\u{1}", self.key.id, self.key.group)
     }
 }
 
-/// Parses the parameter `Listening-Configs`. Invalid entries and configs that the user may not read are left out,
-/// because clients would ask again at once after an error.
+/// Parses the parameter `Listening-Configs`. Invalid entries and configs that the user may not read
+/// are left out, because clients would ask again at once after an error.
 fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = PolledConfig> {
     text.split('\u{1}').filter_map(|entry| {
         let mut words = entry.split('\u{2}');
@@ -97,29 +126,54 @@ fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Pol
         let namespace = words.next();
         let key = ConfigKey::new(namespace.unwrap_or_default(), group, id).ok()?;
         let key = principal.filter(OperationId::GetConfig, key)?;
-        Some(PolledConfig { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
+        Some(PolledConfig {
+            key,
+            md5: md5.into(),
+            namespace: namespace.map(CompactString::from),
+        })
     })
 }
 
-/// The long poll for configs: answers which of those in `Listening-Configs` differ from the sender's MD5s. If none
-/// does, waits for a change until the sender's timeout, at most [`LONGEST_POLL`], and then answers with an empty text.
-/// Meanwhile the sender counts as a listener.
+/// The long poll for configs: answers which of those in `Listening-Configs` differ from the
+/// sender's MD5s. If none does, waits for a change until the sender's timeout, at most
+/// [`LONGEST_POLL`], and then answers with an empty text. Meanwhile the sender counts as a
+/// listener.
 fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let given = call.params.get(LISTENING.name).ok_or(NacosError::Missing { name: LISTENING.name, kind: "String" })?;
+    let given = call.params.get(LISTENING.name).ok_or(NacosError::Missing {
+        name: LISTENING.name,
+        kind: "String",
+    })?;
     // Some clients encode it twice. No legal name has a `%`.
-    let given = percent_encoding::percent_decode_str(given).decode_utf8_lossy().into_owned();
+    let given = percent_encoding::percent_decode_str(given)
+        .decode_utf8_lossy()
+        .into_owned();
     if !given.contains('\u{2}') {
         return Err(NacosError::validation("Listening-Configs has no config"));
     }
-    let until = Instant::now() + call.context.caller.poll.unwrap_or_default().min(LONGEST_POLL);
+    let until = Instant::now()
+        + call
+            .context
+            .caller
+            .poll
+            .unwrap_or_default()
+            .min(LONGEST_POLL);
     let api = call.context.api.clone();
     let principal = call.principal.clone();
     let recipient = call.recipient();
-    let Attributes { agent, app, .. } = Attributes::new(&call.context.caller.agent, &call.context.caller.app);
-    let client = ListeningClient { recipient: recipient.clone(), agent, app };
-    let configs = read_listening(&given, &principal).map(|one| (ConfigKey::clone(&one.key), one.md5));
-    let listener =
-        api.connections.listeners().begin_long_poll(api.connections.runtime().clock().tick(), client, configs);
+    let Attributes { agent, app, .. } =
+        Attributes::new(&call.context.caller.agent, &call.context.caller.app);
+    let client = ListeningClient {
+        recipient: recipient.clone(),
+        agent,
+        app,
+    };
+    let configs =
+        read_listening(&given, &principal).map(|one| (ConfigKey::clone(&one.key), one.md5));
+    let listener = api.connections.listeners().begin_long_poll(
+        api.connections.runtime().clock().tick(),
+        client,
+        configs,
+    );
     Ok(NextStep::wait(async move {
         let mut watch = api.connections.config_watches().begin();
         let mut changed = String::new();
@@ -142,6 +196,10 @@ fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         if !changed.is_empty() {
             listener.keep_until_next_poll(api.connections.runtime().clock().tick());
         }
-        Ok(NacosAnswer::Text(form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into()))
+        Ok(NacosAnswer::Text(
+            form_urlencoded::byte_serialize(changed.as_bytes())
+                .collect::<String>()
+                .into(),
+        ))
     }))
 }

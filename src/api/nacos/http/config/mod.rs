@@ -1,8 +1,9 @@
-//! The config API. All versions share the operations in `ops/configs`, and differ in names and envelopes.
+//! The config API. All versions share the operations in `ops/configs`, and differ in names and
+//! envelopes.
 //!
-//! This file has the routes, and reads the parameters that name a config. `json.rs` has the forms of a config in
-//! responses. The v1 API has several operations at one path, and chooses among them by parameters such as
-//! `export=true`.
+//! This file has the routes, and reads the parameters that name a config. `json.rs` has the forms
+//! of a config in responses. The v1 API has several operations at one path, and chooses among them
+//! by parameters such as `export=true`.
 
 mod batch;
 mod history;
@@ -21,16 +22,26 @@ use roster_model::{
 
 use super::prelude::*;
 
-/// Gives a route the longer timeout and the larger body limit that config contents and batches need.
+/// Gives a route the longer timeout and the larger body limit that config contents and batches
+/// need.
 const fn large(route: Route) -> Route {
-    Route { timeout: BATCH_TIMEOUT, body_bytes: CONFIG_BODY_BYTES, ..route }
+    Route {
+        timeout: BATCH_TIMEOUT,
+        body_bytes: CONFIG_BODY_BYTES,
+        ..route
+    }
 }
 
 /// The first route of an operation is the one whose response the audit trail shows.
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/cs/configs", V1, &read::GET_V1),
     large(Route::nacos(Post, "/v1/cs/configs", V1, &write::PUBLISH_V1)),
-    large(Route::nacos(Delete, "/v1/cs/configs", V1, &write::REMOVE_V1)),
+    large(Route::nacos(
+        Delete,
+        "/v1/cs/configs",
+        V1,
+        &write::REMOVE_V1,
+    )),
     Route::nacos(Get, "/v1/cs/configs/catalog", V1, &read::CATALOG),
     Route {
         timeout: listen::LONGEST_POLL.saturating_add(Duration::from_secs(5)),
@@ -51,7 +62,12 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v2/cs/history/previous", V2, &history::PREVIOUS),
     Route::nacos(Get, "/v2/cs/history/configs", V2, &read::NAMES),
     Route::nacos(Get, "/v3/admin/cs/config", V3, &read::DETAIL),
-    large(Route::nacos(Post, "/v3/admin/cs/config", V3, &write::PUBLISH)),
+    large(Route::nacos(
+        Post,
+        "/v3/admin/cs/config",
+        V3,
+        &write::PUBLISH,
+    )),
     Route::nacos(Delete, "/v3/admin/cs/config", V3, &write::REMOVE),
     Route::nacos(Put, "/v3/admin/cs/config/metadata", V3, &write::DESCRIBE),
     Route::nacos(Get, "/v3/admin/cs/config/list", V3, &read::SEARCH),
@@ -59,40 +75,112 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Delete, "/v3/admin/cs/config/beta", V3, &write::STOP_BETA),
     Route::nacos(Get, "/v3/admin/cs/config/listener", V3, &listen::OF_CONFIG),
     Route::nacos(Get, "/v3/admin/cs/listener", V3, &listen::AT_ADDRESS),
-    large(Route::nacos(Delete, "/v3/admin/cs/config/batch", V3, &batch::REMOVE)),
-    large(Route::nacos(Get, "/v3/admin/cs/config/export", V3, &batch::EXPORT)),
-    large(Route::nacos(Post, "/v3/admin/cs/config/import", V3, &batch::IMPORT)),
-    large(Route::nacos(Post, "/v3/admin/cs/config/clone", V3, &batch::CLONE)),
+    large(Route::nacos(
+        Delete,
+        "/v3/admin/cs/config/batch",
+        V3,
+        &batch::REMOVE,
+    )),
+    large(Route::nacos(
+        Get,
+        "/v3/admin/cs/config/export",
+        V3,
+        &batch::EXPORT,
+    )),
+    large(Route::nacos(
+        Post,
+        "/v3/admin/cs/config/import",
+        V3,
+        &batch::IMPORT,
+    )),
+    large(Route::nacos(
+        Post,
+        "/v3/admin/cs/config/clone",
+        V3,
+        &batch::CLONE,
+    )),
     Route::nacos(Get, "/v3/admin/cs/history", V3, &history::ENTRY),
     Route::nacos(Get, "/v3/admin/cs/history/list", V3, &history::LIST),
     Route::nacos(Get, "/v3/admin/cs/history/previous", V3, &history::PREVIOUS),
     Route::nacos(Get, "/v3/admin/cs/history/configs", V3, &read::NAMES),
     Route::nacos(Get, "/v3/client/cs/config", V3, &read::CONTENT),
     Route::nacos(Get, "/v3/console/cs/config", V3, &read::DETAIL_OR_NULL),
-    large(Route::nacos(Post, "/v3/console/cs/config", V3, &write::PUBLISH)),
+    large(Route::nacos(
+        Post,
+        "/v3/console/cs/config",
+        V3,
+        &write::PUBLISH,
+    )),
     Route::nacos(Delete, "/v3/console/cs/config", V3, &write::REMOVE),
     Route::nacos(Get, "/v3/console/cs/config/list", V3, &read::SEARCH),
     Route::nacos(Get, "/v3/console/cs/config/searchDetail", V3, &read::SEARCH),
     Route::nacos(Get, "/v3/console/cs/config/beta", V3, &read::BETA_OR_NULL),
     Route::nacos(Delete, "/v3/console/cs/config/beta", V3, &write::STOP_BETA),
-    Route::nacos(Get, "/v3/console/cs/config/listener", V3, &listen::OF_CONFIG),
-    Route::nacos(Get, "/v3/console/cs/config/listener/ip", V3, &listen::AT_ADDRESS),
-    large(Route::nacos(Delete, "/v3/console/cs/config/batchDelete", V3, &batch::REMOVE)),
-    large(Route::nacos(Get, "/v3/console/cs/config/export2", V3, &batch::EXPORT)),
-    large(Route::nacos(Post, "/v3/console/cs/config/import", V3, &batch::IMPORT)),
-    large(Route::nacos(Post, "/v3/console/cs/config/clone", V3, &batch::CLONE_IN_CONSOLE)),
+    Route::nacos(
+        Get,
+        "/v3/console/cs/config/listener",
+        V3,
+        &listen::OF_CONFIG,
+    ),
+    Route::nacos(
+        Get,
+        "/v3/console/cs/config/listener/ip",
+        V3,
+        &listen::AT_ADDRESS,
+    ),
+    large(Route::nacos(
+        Delete,
+        "/v3/console/cs/config/batchDelete",
+        V3,
+        &batch::REMOVE,
+    )),
+    large(Route::nacos(
+        Get,
+        "/v3/console/cs/config/export2",
+        V3,
+        &batch::EXPORT,
+    )),
+    large(Route::nacos(
+        Post,
+        "/v3/console/cs/config/import",
+        V3,
+        &batch::IMPORT,
+    )),
+    large(Route::nacos(
+        Post,
+        "/v3/console/cs/config/clone",
+        V3,
+        &batch::CLONE_IN_CONSOLE,
+    )),
     Route::nacos(Get, "/v3/console/cs/history", V3, &history::ENTRY),
     Route::nacos(Get, "/v3/console/cs/history/list", V3, &history::LIST),
-    Route::nacos(Get, "/v3/console/cs/history/previous", V3, &history::PREVIOUS),
+    Route::nacos(
+        Get,
+        "/v3/console/cs/history/previous",
+        V3,
+        &history::PREVIOUS,
+    ),
     Route::nacos(Get, "/v3/console/cs/history/configs", V3, &read::NAMES),
 ];
 
 const ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
 const GROUP: Param = param::GROUP.required().only(&[V3]);
-const OLD_GROUP: Param = Param { name: "group", ..GROUP }.only(&[V1, V2]);
+const OLD_GROUP: Param = Param {
+    name: "group",
+    ..GROUP
+}
+.only(&[V1, V2]);
 const NAMESPACE: Param = param::NAMESPACE.only(&[V2, V3]);
-const TENANT: Param = Param { name: "tenant", ..NAMESPACE }.only(&[V1]);
-const TAG: Param = Param::text("tag", "", "Not the config, but its gray release for clients with this tag.");
+const TENANT: Param = Param {
+    name: "tenant",
+    ..NAMESPACE
+}
+.only(&[V1]);
+const TAG: Param = Param::text(
+    "tag",
+    "",
+    "Not the config, but its gray release for clients with this tag.",
+);
 
 /// The parameters that name a config in each version, and then these.
 macro_rules! with_key {
@@ -103,24 +191,51 @@ macro_rules! with_key {
 use with_key;
 
 /// Parameters with which Nacos reads or changes something else than the config itself.
-const MODES: [&str; 10] =
-    ["tag", "beta", "betaIps", "grayName", "grayRuleExp", "import", "clone", "delType", "export", "exportV2"];
+const MODES: [&str; 10] = [
+    "tag",
+    "beta",
+    "betaIps",
+    "grayName",
+    "grayRuleExp",
+    "import",
+    "clone",
+    "delType",
+    "export",
+    "exportV2",
+];
 /// Parameters that Nacos takes from headers. Both places work here.
 const IN_HEADERS: [&str; 2] = ["betaIps", "casMd5"];
 
 impl<'a> NacosCall<'a> {
-    /// The trimmed value of a parameter that has these alternative `names`. Empty if it is missing. Fails if the
-    /// request has two different values for it. The names in [`IN_HEADERS`] are also read from the headers.
+    /// The trimmed value of a parameter that has these alternative `names`. Empty if it is missing.
+    /// Fails if the request has two different values for it. The names in [`IN_HEADERS`] are also
+    /// read from the headers.
     fn agreed(&self, names: &[&str]) -> Result<&'a str, NacosError> {
         let mut known = "";
         for name in names {
-            let headers = self.context.head.headers.get_all(*name).iter().filter(|_| IN_HEADERS.contains(name));
-            for value in self.params.all(name).map(Ok).chain(headers.map(|value| value.to_str())) {
-                match value.map_err(|_| NacosError::validation(format!("the header {name} is not ASCII")))?.trim() {
+            let headers = self
+                .context
+                .head
+                .headers
+                .get_all(*name)
+                .iter()
+                .filter(|_| IN_HEADERS.contains(name));
+            for value in self
+                .params
+                .all(name)
+                .map(Ok)
+                .chain(headers.map(|value| value.to_str()))
+            {
+                match value
+                    .map_err(|_| NacosError::validation(format!("the header {name} is not ASCII")))?
+                    .trim()
+                {
                     "" => {}
                     value if known.is_empty() || known == value => known = value,
                     _ => {
-                        return Err(NacosError::validation(format!("the request has two different values for {name}")));
+                        return Err(NacosError::validation(format!(
+                            "the request has two different values for {name}"
+                        )));
                     }
                 }
             }
@@ -128,34 +243,42 @@ impl<'a> NacosCall<'a> {
         Ok(known)
     }
 
-    /// Whether the request sets `name`, one of the parameters that select another operation ([`MODES`]). Any value
-    /// counts except an empty one and `false`. For `tag`, `false` counts too.
+    /// Whether the request sets `name`, one of the parameters that select another operation
+    /// ([`MODES`]). Any value counts except an empty one and `false`. For `tag`, `false` counts
+    /// too.
     fn has_mode(&self, name: &str) -> bool {
-        !matches!(self.agreed(&[name]), Ok("")) && (name == TAG.name || self.agreed(&[name]) != Ok("false"))
+        !matches!(self.agreed(&[name]), Ok(""))
+            && (name == TAG.name || self.agreed(&[name]) != Ok("false"))
     }
 
-    /// Fails if the request sets a parameter that selects another operation ([`MODES`]), except those in `own`.
-    /// Ignoring it could, for example, publish a gray release to all clients.
+    /// Fails if the request sets a parameter that selects another operation ([`MODES`]), except
+    /// those in `own`. Ignoring it could, for example, publish a gray release to all clients.
     fn refuse_other_modes(&self, own: &[&str]) -> Result<(), NacosError> {
-        match MODES.into_iter().find(|name| !own.contains(name) && self.has_mode(name)) {
-            Some(name) => Err(NacosError::disabled(&format!("this operation has no `{name}`; nothing was changed"))),
+        match MODES
+            .into_iter()
+            .find(|name| !own.contains(name) && self.has_mode(name))
+        {
+            Some(name) => Err(NacosError::disabled(&format!(
+                "this operation has no `{name}`; nothing was changed"
+            ))),
             None => Ok(()),
         }
     }
 
-    /// The parameter `namespaceId` or its old name `tenant`. Empty if both are missing. Fails if the request has two
-    /// different values, because it is then unclear which namespace is meant.
+    /// The parameter `namespaceId` or its old name `tenant`. Empty if both are missing. Fails if
+    /// the request has two different values, because it is then unclear which namespace is meant.
     fn config_namespace(&self) -> Result<&'a str, NacosError> {
         self.agreed(&[NAMESPACE.name, TENANT.name])
     }
 
-    /// The parameter `groupName` or its old name `group`. Empty if both are missing. Fails if the request has two
-    /// different values, because it is then unclear which group is meant.
+    /// The parameter `groupName` or its old name `group`. Empty if both are missing. Fails if the
+    /// request has two different values, because it is then unclear which group is meant.
     fn config_group(&self) -> Result<&'a str, NacosError> {
         self.agreed(&[GROUP.name, OLD_GROUP.name])
     }
 
-    /// Parses and authorizes the key of the config that the request is for. Refuses all [`MODES`] except `modes`.
+    /// Parses and authorizes the key of the config that the request is for. Refuses all [`MODES`]
+    /// except `modes`.
     fn config_key(&self, modes: &[&str]) -> Result<Authorized<ConfigKey>, NacosError> {
         self.refuse_other_modes(modes)?;
         let id = self.required(ID.name, "String")?;
@@ -169,14 +292,22 @@ impl<'a> NacosCall<'a> {
         self.authorize(ConfigKey::new(self.config_namespace()?, group, id)?)
     }
 
-    /// Who changes a config, for its history: the authenticated sender, and the unverified name in `srcUser`.
+    /// Who changes a config, for its history: the authenticated sender, and the unverified name in
+    /// `srcUser`.
     fn author(&self) -> Result<ChangedBy, NacosError> {
-        Ok(ChangedBy { author: self.agreed(&["srcUser", "src_user"])?.into(), ..self.principal.author() })
+        Ok(ChangedBy {
+            author: self.agreed(&["srcUser", "src_user"])?.into(),
+            ..self.principal.author()
+        })
     }
 
-    /// The sender's IP address and its header `Vipserver-Tag`, which decide whether it gets a gray release.
+    /// The sender's IP address and its header `Vipserver-Tag`, which decide whether it gets a gray
+    /// release.
     fn recipient(&self) -> Recipient {
         let address = compact_str::format_compact!("{}", self.principal.address());
-        Recipient { address, tag: self.context.header("Vipserver-Tag").into() }
+        Recipient {
+            address,
+            tag: self.context.header("Vipserver-Tag").into(),
+        }
     }
 }

@@ -12,32 +12,66 @@ use super::{
     NAMESPACE, TAG, TENANT, batch, json, with_key,
 };
 
-pub(super) const PATTERN: Param = Param::text("dataId", "orders.yaml", "Name of the configs. Default: all.");
-pub(super) const ANY_GROUP: Param = Param::text("groupName", "", "Group of the configs. Default: all.").only(&[V3]);
+pub(super) const PATTERN: Param = Param::text(
+    "dataId",
+    "orders.yaml",
+    "Name of the configs. Default: all.",
+);
+pub(super) const ANY_GROUP: Param =
+    Param::text("groupName", "", "Group of the configs. Default: all.").only(&[V3]);
 pub(super) const APP: Param = Param::text("appName", "", "Only configs of this application.");
-const MODE: Param = Param::text("search", "blur", "With `blur`, `*` in names stands for any text. Or `accurate`.");
+const MODE: Param = Param::text(
+    "search",
+    "blur",
+    "With `blur`, `*` in names stands for any text. Or `accurate`.",
+);
 
-pub(super) const CONTENT: Operation =
-    Operation::new(OperationId::GetConfig, content).params(with_key![TAG, param::STRONG]).faults(&[404]);
+pub(super) const CONTENT: Operation = Operation::new(OperationId::GetConfig, content)
+    .params(with_key![TAG, param::STRONG])
+    .faults(&[404]);
 
 pub(super) const GET_V1: Operation = Operation {
     params: with_key![
         TAG,
         param::STRONG,
-        Param::text("show", "", "With `all`, the response is the config with its attributes, as JSON.").reshaping(),
-        Param::boolean("beta", "false", "The response is the gray release for some addresses, as JSON."),
-        Param { example: "", about: "`accurate` or `blur`: a search, as `/v2/cs/config/searchDetail`.", ..MODE },
+        Param::text(
+            "show",
+            "",
+            "With `all`, the response is the config with its attributes, as JSON."
+        )
+        .reshaping(),
+        Param::boolean(
+            "beta",
+            "false",
+            "The response is the gray release for some addresses, as JSON."
+        ),
+        Param {
+            example: "",
+            about: "`accurate` or `blur`: a search, as `/v2/cs/config/searchDetail`.",
+            ..MODE
+        },
         param::PAGE,
         param::PAGE_SIZE,
-        Param::boolean("export", "false", "The response is a zip with the old index `.meta.yml`."),
-        Param::boolean("exportV2", "false", "The response is a zip, as from `/v3/admin/cs/config/export`."),
+        Param::boolean(
+            "export",
+            "false",
+            "The response is a zip with the old index `.meta.yml`."
+        ),
+        Param::boolean(
+            "exportV2",
+            "false",
+            "The response is a zip, as from `/v3/admin/cs/config/export`."
+        ),
     ],
     run: |call| match (call.given(MODE.name), call.given("show")) {
         _ if call.has_mode("exportV2") => batch::export(call, IndexFormat::Yaml),
         _ if call.has_mode("export") => batch::export(call, IndexFormat::Lines),
         _ if call.has_mode("beta") => {
             let beta = find(call, Audience::BETA)?.map(|beta| json::beta(&beta, V1));
-            Ok(NacosAnswer::bare(&json!({"code": 200, "message": "query beta ok", "data": beta})).into())
+            Ok(
+                NacosAnswer::bare(&json!({"code": 200, "message": "query beta ok", "data": beta}))
+                    .into(),
+            )
         }
         (Some(_), _) => search(call, call.required_page(1)?),
         (None, Some("all")) => Ok(match find(call, "")? {
@@ -50,75 +84,106 @@ pub(super) const GET_V1: Operation = Operation {
 };
 
 pub(super) const CATALOG: Operation = Operation::new(OperationId::GetConfig, |call| {
-    Ok(NacosAnswer::rest(&find(call, "")?.map(|config| json::attributes(&config, V1)).into()))
+    Ok(NacosAnswer::rest(
+        &find(call, "")?
+            .map(|config| json::attributes(&config, V1))
+            .into(),
+    ))
 })
 .params(with_key![]);
 
 pub(super) const DETAIL: Operation = Operation::new(OperationId::GetConfig, |call| {
-    let config =
-        find(call, "")?.ok_or_else(|| NacosError::not_found("Config not exist, please publish Config first."))?;
+    let config = find(call, "")?
+        .ok_or_else(|| NacosError::not_found("Config not exist, please publish Config first."))?;
     Ok(NacosAnswer::json(&json::detail(&config, V3)))
 })
 .params(with_key![param::STRONG])
 .faults(&[404]);
 
 pub(super) const DETAIL_OR_NULL: Operation = Operation::new(OperationId::GetConfig, |call| {
-    Ok(NacosAnswer::json(&find(call, "")?.map(|config| json::detail(&config, V3))))
+    Ok(NacosAnswer::json(
+        &find(call, "")?.map(|config| json::detail(&config, V3)),
+    ))
 })
 .params(DETAIL.params);
 
 pub(super) const BETA: Operation = Operation::new(OperationId::GetBeta, |call| {
-    let beta = find(call, Audience::BETA)?.ok_or_else(|| NacosError::not_found("Config is not in beta."))?;
+    let beta = find(call, Audience::BETA)?
+        .ok_or_else(|| NacosError::not_found("Config is not in beta."))?;
     Ok(NacosAnswer::json(&json::beta(&beta, V3)))
 })
 .params(with_key![])
 .faults(&[404]);
 
 pub(super) const BETA_OR_NULL: Operation = Operation::new(OperationId::GetBeta, |call| {
-    Ok(NacosAnswer::json(&find(call, Audience::BETA)?.map(|beta| json::beta(&beta, V3))))
+    Ok(NacosAnswer::json(
+        &find(call, Audience::BETA)?.map(|beta| json::beta(&beta, V3)),
+    ))
 })
 .params(BETA.params);
 
-pub(super) const SEARCH: Operation = Operation::new(OperationId::ListConfigs, |call| search(call, call.page()?))
-    .params(&[
+pub(super) const SEARCH: Operation =
+    Operation::new(OperationId::ListConfigs, |call| search(call, call.page()?)).params(&[
         PATTERN,
         ANY_GROUP,
-        Param { name: "group", ..ANY_GROUP }.only(&[V2]),
+        Param {
+            name: "group",
+            ..ANY_GROUP
+        }
+        .only(&[V2]),
         NAMESPACE.only(&[V3]),
         TENANT.only(&[V2]),
         MODE,
         APP,
-        Param::text("configTags", "", "Only configs with one of these tags, separated by commas. Also `config_tags`."),
-        Param::text("type", "", "Only configs of these formats, separated by commas. Also `types`."),
-        Param::text("configDetail", "", "Only this content. `*` stands for any text. Also `config_detail`."),
+        Param::text(
+            "configTags",
+            "",
+            "Only configs with one of these tags, separated by commas. Also `config_tags`.",
+        ),
+        Param::text(
+            "type",
+            "",
+            "Only configs of these formats, separated by commas. Also `types`.",
+        ),
+        Param::text(
+            "configDetail",
+            "",
+            "Only this content. `*` stands for any text. Also `config_detail`.",
+        ),
         param::PAGE,
         param::PAGE_SIZE,
     ]);
 
-pub(super) const NAMES: Operation = Operation::new(OperationId::ListConfigs, names).params(&[NAMESPACE, TENANT]);
+pub(super) const NAMES: Operation =
+    Operation::new(OperationId::ListConfigs, names).params(&[NAMESPACE, TENANT]);
 
-/// Authorizes and reads the config that the request names, or its gray release `gray` unless that is empty. `None` if
-/// it does not exist.
+/// Authorizes and reads the config that the request names, or its gray release `gray` unless that
+/// is empty. `None` if it does not exist.
 fn find(call: &NacosCall<'_>, gray: &str) -> Result<Option<Config>, NacosError> {
     Ok(call.api.config(&call.config_key(&[gray])?, gray)?)
 }
 
-/// Answers with the version of a config that the sender is served as a client, which may be a gray release. A missing
-/// config gets status 404, but in v3 status 200 with an error code.
+/// Answers with the version of a config that the sender is served as a client, which may be a gray
+/// release. A missing config gets status 404, but in v3 status 200 with an error code.
 fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
-    match (call.api.query_config(&key, &call.recipient(), call.agreed(&[TAG.name])?)?, call.version) {
+    match (
+        call.api
+            .query_config(&key, &call.recipient(), call.agreed(&[TAG.name])?)?,
+        call.version,
+    ) {
         (Some(config), V3) => Ok(NacosAnswer::json(&json::served(&config))),
         (Some(config), _) => Ok(NacosAnswer::Config(Box::new(config)).into()),
-        (None, V3) => {
-            Ok(NacosAnswer::bare(&json!({"code": 20_004, "message": "resource not found", "data": null})).into())
-        }
+        (None, V3) => Ok(NacosAnswer::bare(
+            &json!({"code": 20_004, "message": "resource not found", "data": null}),
+        )
+        .into()),
         (None, _) => Err(NacosError::not_found("config data not exist")),
     }
 }
 
-/// Builds the filter of a search or an export from the parameters. The namespace `*` means all of them, but only with
-/// `search=blur`.
+/// Builds the filter of a search or an export from the parameters. The namespace `*` means all of
+/// them, but only with `search=blur`.
 pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
     Ok(ConfigFilter {
         group: call.config_group()?.into(),
@@ -128,32 +193,56 @@ pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
         formats: call.agreed(&["type", "types"])?.into(),
         content: call.agreed(&["configDetail", "config_detail"])?.into(),
         ..match call.config_namespace()? {
-            "*" if call.given(MODE.name) == Some("blur") => {
-                ConfigFilter { namespace: "*".into(), ..ConfigFilter::default() }
-            }
+            "*" if call.given(MODE.name) == Some("blur") => ConfigFilter {
+                namespace: "*".into(),
+                ..ConfigFilter::default()
+            },
             namespace => ConfigFilter::all_of(namespace)?,
         }
     })
 }
 
-/// Answers with a page of the configs that match the request's filter. Before v3 the page has the contents, and is
-/// refused if they are too long.
+/// Answers with a page of the configs that match the request's filter. Before v3 the page has the
+/// contents, and is refused if they are too long.
 fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&[])?;
     let filter = filter(call)?;
     let version = call.version;
-    if call.given(MODE.name).is_some_and(|mode| !mode.eq_ignore_ascii_case("blur")) {
-        check_param(ParamName::Config, &filter.id).and(check_param(ParamName::Group, &filter.group))?;
+    if call
+        .given(MODE.name)
+        .is_some_and(|mode| !mode.eq_ignore_ascii_case("blur"))
+    {
+        check_param(ParamName::Config, &filter.id)
+            .and(check_param(ParamName::Group, &filter.group))?;
     }
     let api = call.context.api.clone();
     let principal = call.context.authorize_each();
     Ok(NextStep::wait(async move {
         let (count, found) = api.find_configs(&principal, filter, page.range()).await?;
-        if version != V3 && found.iter().map(|config| config.content.len()).sum::<usize>() > limits::MESSAGE_BYTES {
-            return Err(NacosError::validation("The contents of this page are too long. Ask for a smaller page."));
+        if version != V3
+            && found
+                .iter()
+                .map(|config| config.content.len())
+                .sum::<usize>()
+                > limits::MESSAGE_BYTES
+        {
+            return Err(NacosError::validation(
+                "The contents of this page are too long. Ask for a smaller page.",
+            ));
         }
-        let list = PagedList::exact(page, count, found.iter().map(|one| json::listed(one, version, true)).collect());
-        Ok(if version == V3 { NacosAnswer::of(&list) } else { NacosAnswer::bare(&list) })
+        let list = PagedList::exact(
+            page,
+            count,
+            found
+                .iter()
+                .map(|one| json::listed(one, version, true))
+                .collect(),
+        );
+        Ok(if version == V3 {
+            NacosAnswer::of(&list)
+        } else {
+            NacosAnswer::bare(&list)
+        })
     }))
 }
 
@@ -165,7 +254,10 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let principal = call.context.authorize_each();
     let shown = move |config: &Config| match version {
         V3 => json::listed(config, version, false),
-        _ => json::merged(json::listed(config, version, false), json!({"lastModified": config.changed.at})),
+        _ => json::merged(
+            json::listed(config, version, false),
+            json!({"lastModified": config.changed.at}),
+        ),
     };
     Ok(NextStep::wait(async move {
         let (_, all) = api.find_configs(&principal, filter, 0..usize::MAX).await?;

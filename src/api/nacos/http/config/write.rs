@@ -2,29 +2,64 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    Audience, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition, Proposal,
+    Audience, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Precondition,
+    Proposal,
 };
 use serde_json::json;
 
 use super::{super::prelude::*, TAG, batch, with_key};
 
 const TEXT: Param = Param::text("content", "port: 80", "Content of the config.").required();
-const FORMAT: Param = Param::text("type", "yaml", "Format of the content. An unknown one is `text`.");
+const FORMAT: Param = Param::text(
+    "type",
+    "yaml",
+    "Format of the content. An unknown one is `text`.",
+);
 const DESCRIPTION: Param = Param::text("desc", "Settings of orders", "Description.");
-const APP: Param = Param::text("appName", "shop", "Application. Without this parameter it stays.");
-const TAGS: Param =
-    Param::text("configTags", "red", "Up to 5 tags, separated by commas. Without this parameter they stay.");
-const OLD_TAGS: Param = Param { name: "config_tags", ..TAGS };
+const APP: Param = Param::text(
+    "appName",
+    "shop",
+    "Application. Without this parameter it stays.",
+);
+const TAGS: Param = Param::text(
+    "configTags",
+    "red",
+    "Up to 5 tags, separated by commas. Without this parameter they stay.",
+);
+const OLD_TAGS: Param = Param {
+    name: "config_tags",
+    ..TAGS
+};
 const AUTHOR: Param = Param::text("srcUser", "ann", "Author of the change. Also `src_user`.");
-const DATA_KEY: Param =
-    Param::text("encryptedDataKey", "", "The key of a content that a plug-in of the client encrypts.");
-const BETA: Param =
-    Param::text("betaIps", "", "Only for clients at these addresses, separated by commas. Also a header.");
-const EXPECTED: Param =
-    Param::text("casMd5", "", "Change the config only if it does not exist, or has this MD5. Also a header.");
+const DATA_KEY: Param = Param::text(
+    "encryptedDataKey",
+    "",
+    "The key of a content that a plug-in of the client encrypts.",
+);
+const BETA: Param = Param::text(
+    "betaIps",
+    "",
+    "Only for clients at these addresses, separated by commas. Also a header.",
+);
+const EXPECTED: Param = Param::text(
+    "casMd5",
+    "",
+    "Change the config only if it does not exist, or has this MD5. Also a header.",
+);
 
 pub(super) const PUBLISH: Operation = Operation::new(OperationId::PublishConfig, publish)
-    .params(with_key![TEXT, FORMAT, DESCRIPTION, APP, TAGS, AUTHOR, DATA_KEY, BETA, TAG, EXPECTED])
+    .params(with_key![
+        TEXT,
+        FORMAT,
+        DESCRIPTION,
+        APP,
+        TAGS,
+        AUTHOR,
+        DATA_KEY,
+        BETA,
+        TAG,
+        EXPECTED
+    ])
     .faults(&[500, 503, 504]);
 
 pub(super) const PUBLISH_V1: Operation = Operation {
@@ -39,9 +74,17 @@ pub(super) const PUBLISH_V1: Operation = Operation {
         BETA,
         TAG,
         EXPECTED,
-        Param::boolean("import", "false", "Import instead, as `/v3/admin/cs/config/import`, into `namespace`.")
-            .reshaping(),
-        Param::boolean("clone", "false", "Copy instead, as `/v3/console/cs/config/clone`, into `tenant`."),
+        Param::boolean(
+            "import",
+            "false",
+            "Import instead, as `/v3/admin/cs/config/import`, into `namespace`."
+        )
+        .reshaping(),
+        Param::boolean(
+            "clone",
+            "false",
+            "Copy instead, as `/v3/console/cs/config/clone`, into `tenant`."
+        ),
     ],
     run: |call| match (call.has_mode("import"), call.has_mode("clone")) {
         (true, _) => batch::import(call),
@@ -51,27 +94,41 @@ pub(super) const PUBLISH_V1: Operation = Operation {
     ..PUBLISH
 };
 
-pub(super) const REMOVE: Operation =
-    Operation::new(OperationId::RemoveConfig, remove).params(with_key![TAG]).faults(&[503, 504]);
+pub(super) const REMOVE: Operation = Operation::new(OperationId::RemoveConfig, remove)
+    .params(with_key![TAG])
+    .faults(&[503, 504]);
 
 pub(super) const REMOVE_V1: Operation = Operation {
     params: with_key![
         TAG,
-        Param::boolean("beta", "false", "Only stop the gray release for some addresses.").reshaping(),
-        Param::text("delType", "", "With `ids`, remove the configs in the parameter `ids` instead."),
+        Param::boolean(
+            "beta",
+            "false",
+            "Only stop the gray release for some addresses."
+        )
+        .reshaping(),
+        Param::text(
+            "delType",
+            "",
+            "With `ids`, remove the configs in the parameter `ids` instead."
+        ),
     ],
     run: |call| match call.agreed(&["delType"])? {
         "ids" => batch::remove(call),
-        _ if call.has_mode("beta") => {
-            stop_beta(call, NacosAnswer::bare(&json!({"code": 200, "message": "stop beta ok", "data": true})))
-        }
+        _ if call.has_mode("beta") => stop_beta(
+            call,
+            NacosAnswer::bare(&json!({"code": 200, "message": "stop beta ok", "data": true})),
+        ),
         _ => remove(call),
     },
     ..REMOVE
 };
 
-pub(super) const STOP_BETA: Operation =
-    Operation { params: with_key![], run: |call| stop_beta(call, NacosAnswer::of(&true)), ..REMOVE };
+pub(super) const STOP_BETA: Operation = Operation {
+    params: with_key![],
+    run: |call| stop_beta(call, NacosAnswer::of(&true)),
+    ..REMOVE
+};
 
 pub(super) const DESCRIBE: Operation = Operation::new(OperationId::DescribeConfig, describe)
     .params(with_key![DESCRIPTION, TAGS])
@@ -82,17 +139,25 @@ fn propose(operation: ConfigOperation) -> NextStep {
     NextStep::propose_for(Proposal::Config(operation), NacosAnswer::of(&true))
 }
 
-/// The parameter `configTags` or `config_tags`. `None` keeps the config's tags, while an empty text removes them.
+/// The parameter `configTags` or `config_tags`. `None` keeps the config's tags, while an empty text
+/// removes them.
 fn tags(call: &NacosCall<'_>) -> Option<CompactString> {
-    call.params.get(TAGS.name).or_else(|| call.params.get(OLD_TAGS.name)).map(Into::into)
+    call.params
+        .get(TAGS.name)
+        .or_else(|| call.params.get(OLD_TAGS.name))
+        .map(Into::into)
 }
 
-/// Creates or replaces a config, or a gray release if `betaIps` or `tag` is given. `casMd5` makes it a compare-and-set.
+/// Creates or replaces a config, or a gray release if `betaIps` or `tag` is given. `casMd5` makes
+/// it a compare-and-set.
 fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name, BETA.name])?.into_inner();
     let text = call.params.text(TEXT.name);
     if text.is_empty() {
-        return Err(NacosError::Missing { name: TEXT.name, kind: "String" });
+        return Err(NacosError::Missing {
+            name: TEXT.name,
+            kind: "String",
+        });
     }
     let given = |name| call.params.get(name).map(CompactString::from);
     let attributes = ConfigAttributes {
@@ -105,38 +170,61 @@ fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         effect: given("effect"),
         schema: given("schema"),
     };
-    let audience =
-        Audience::new(call.agreed(&[BETA.name])?, call.agreed(&[TAG.name])?).map_err(NacosError::validation)?;
-    let config = Config { audience, ..Config::new(key, text, attributes, call.author()?) };
-    Ok(propose(ConfigOperation::publish(config).expecting(Precondition::of_nacos(call.agreed(&[EXPECTED.name])?))))
+    let audience = Audience::new(call.agreed(&[BETA.name])?, call.agreed(&[TAG.name])?)
+        .map_err(NacosError::validation)?;
+    let config = Config {
+        audience,
+        ..Config::new(key, text, attributes, call.author()?)
+    };
+    Ok(propose(ConfigOperation::publish(config).expecting(
+        Precondition::of_nacos(call.agreed(&[EXPECTED.name])?),
+    )))
 }
 
 /// Changes only the description and the tags of a config. Fails if its content changes meanwhile.
 fn describe(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let known = call.api.config(&call.config_key(&[])?, "")?;
     let mut config = known.ok_or_else(|| NacosError::not_found("config is not exist"))?;
-    let description = call.params.get(DESCRIPTION.name).map(Into::into).or(config.attributes.description);
-    config.attributes = ConfigAttributes { description, tags: tags(call), ..config.attributes };
+    let description = call
+        .params
+        .get(DESCRIPTION.name)
+        .map(Into::into)
+        .or(config.attributes.description);
+    config.attributes = ConfigAttributes {
+        description,
+        tags: tags(call),
+        ..config.attributes
+    };
     config.changed = call.author()?;
     let expected = Precondition::Md5(config.md5.clone());
-    Ok(propose(ConfigOperation::publish(config).expecting(expected)))
+    Ok(propose(
+        ConfigOperation::publish(config).expecting(expected),
+    ))
 }
 
 /// Removes a config, or only its gray release for the parameter `tag`.
 fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
     let tag = call.agreed(&[TAG.name])?;
-    let mut gray = Audience::new("", tag).map_err(NacosError::validation)?.gray_name();
+    let mut gray = Audience::new("", tag)
+        .map_err(NacosError::validation)?
+        .gray_name();
     // Nacos 2.5.1 wants the name of the gray release instead of its tag.
     if tag.starts_with(Audience::TAG_PREFIX) && call.api.config(&key, &gray)?.is_none() {
         gray = tag.into();
     }
     let expected = Precondition::of_nacos(call.agreed(&[EXPECTED.name])?);
-    Ok(propose(ConfigOperation::remove(ConfigKey::clone(&key), &gray, call.author()?).expecting(expected)))
+    Ok(propose(
+        ConfigOperation::remove(ConfigKey::clone(&key), &gray, call.author()?).expecting(expected),
+    ))
 }
 
 /// Removes a config's gray release for some addresses, and responds with `answer`.
 fn stop_beta(call: &NacosCall<'_>, answer: NacosAnswer) -> Result<NextStep, NacosError> {
-    let operation = ConfigOperation::remove(call.config_key(&["beta"])?.into_inner(), Audience::BETA, call.author()?);
+    let operation = ConfigOperation::remove(
+        call.config_key(&["beta"])?.into_inner(),
+        Audience::BETA,
+        call.author()?,
+    );
     Ok(NextStep::propose_for(Proposal::Config(operation), answer))
 }
