@@ -16,7 +16,7 @@ use roster::server::command::{self as server, ServerArgs};
 use roster_bench::{self as bench, BenchArgs};
 use roster_cli::OperatorCommand;
 
-/// Chosen by measurement (decision 51).
+/// Chosen by measurement (`docs/design/load.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

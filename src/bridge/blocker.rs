@@ -1,5 +1,5 @@
 //! Blockers: the reasons why a step of a migration, or the end of a link, would lose data or
-//! callers (decision 63).
+//! callers (`docs/design/origins.md`).
 
 use std::fmt;
 

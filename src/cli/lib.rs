@@ -165,8 +165,8 @@ impl ServiceGroup {
     }
 }
 
-/// Runs a command. The future is boxed so that this crate compiles it, and not the caller (decision
-/// 57).
+/// Runs a command. The future is boxed so that this crate compiles it, and not the caller
+/// (`docs/design/build.md`).
 pub fn run(command: OperatorCommand) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
     Box::pin(execute(command))
 }

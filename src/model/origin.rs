@@ -1,4 +1,4 @@
-//! Origins: other registries whose instances this cluster imports (decision 53).
+//! Origins: other registries whose instances this cluster imports (`docs/design/origins.md`).
 
 use std::fmt;
 

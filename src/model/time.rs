@@ -1,6 +1,7 @@
-//! The two clocks. Timeouts use a monotonic clock, which no change of the wall clock disturbs.
-//! Stamps of lists use a hybrid clock that follows the wall clock, because clients compare stamps
-//! of different nodes, also after restarts.
+//! The monotonic clock and the hybrid clock. Timeouts use the monotonic clock, which no change of
+//! the wall clock disturbs. Stamps of lists use the hybrid clock, which follows the wall clock,
+//! because clients compare stamps of different nodes, also after restarts. The third clock is in
+//! `steady.rs`.
 
 use std::{
     fmt,

@@ -1,4 +1,4 @@
-//! Counts the connected clients of all nodes, and rebalances them (decision 61).
+//! Counts the connected clients of all nodes, and rebalances them (`docs/design/load.md`).
 //!
 //! A node can only ask a client to reconnect. Where the client goes depends on its SDK, its list of
 //! servers and any proxy. So rebalancing works in rounds, and stops when they do not help.

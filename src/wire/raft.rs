@@ -3,7 +3,7 @@
 //! The same value is the same bytes on every node, in all releases: the fingerprints of the state
 //! depend on that. Fields and variants are encoded by name, and unknown fields are ignored. So both
 //! can be added anywhere, but never renamed. Tuples cannot grow. A new field needs
-//! `#[serde(default, skip_serializing_if = "…")]`. Decision 34 says when it may be used.
+//! `#[serde(default, skip_serializing_if = "…")]`. `docs/design/raft.md` says when it may be used.
 
 use bytes::Bytes;
 use roster_model::{Proposal, ProposalId};

@@ -1,4 +1,4 @@
-//! Single sign-on with an OpenID Connect provider (decision 69).
+//! Single sign-on with an OpenID Connect provider (`docs/design/security.md`).
 //!
 //! `provider.rs` keeps the provider's endpoints and public keys up to date. `claims.rs` verifies a
 //! token with these keys, and maps its claims to an external identity with roles. `flows.rs` gets

@@ -1,5 +1,5 @@
-//! The bridge to Kubernetes (decision 56). This file follows the labelled Services and their
-//! EndpointSlices.
+//! The bridge to Kubernetes (`docs/design/origins.md`). This file follows the labelled Services and
+//! their EndpointSlices.
 //!
 //! - `objects.rs` has the copy of both, and turns pods into instances.
 //! - `drain.rs` drains what terminating pods have registered themselves.

@@ -1,5 +1,5 @@
-//! A migration from Nacos 2.x or 3.x, or from r-nacos (decision 55). This file connects to one
-//! server.
+//! A migration from Nacos 2.x or 3.x, or from r-nacos (`docs/design/origins.md`). This file
+//! connects to one server.
 //!
 //! - `connection.rs` is gRPC. `catalog.rs`, `configs.rs`, `accounts.rs` and `clients.rs` know the
 //!   HTTP API of each version, and `responses.rs` has its JSON.

@@ -1,4 +1,5 @@
-//! Encryption at rest (decision 68): the keys, and the formats of encrypted values and files.
+//! Encryption at rest (`docs/design/storage.md`): the keys, and the formats of encrypted values and
+//! files.
 //!
 //! Each value and each file has a random salt. HKDF-SHA256 derives an AES-256-GCM key from the salt
 //! and a key of the ring. So no derived key is used for two values, and its nonces can simply

@@ -62,7 +62,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of bytes in flight on a stream, and on a connection. On a slow link they fill
 /// its queue, and the heartbeats of all connections wait behind them. Small windows also make the
-/// receiver answer often, so the sender sees the progress (decision 59).
+/// receiver answer often, so the sender sees the progress (`docs/design/membership.md`).
 const STREAM_WINDOW: u32 = 64 * 1024;
 const TRANSPORT_WINDOW: u32 = 2 * STREAM_WINDOW;
 

@@ -1,4 +1,4 @@
-//! A member checks its own data against what the other nodes say (decision 58).
+//! A member checks its own data against what the other nodes say (`docs/design/storage.md`).
 //!
 //! Raft assumes that a disk keeps what it has acknowledged, and that all nodes are in one group.
 //! These checks find where that is false. A node only ever takes itself out of service, so a stray

@@ -1,4 +1,4 @@
-//! The rules for imported instances, whatever their origin is (decision 53).
+//! The rules for imported instances, whatever their origin is (`docs/design/origins.md`).
 //!
 //! An imported instance is a publication without heartbeats. Distro replicates it like that of a
 //! client over HTTP, so it outlives its node. An [`Importer`] has what its origin said, and makes

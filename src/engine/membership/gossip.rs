@@ -1,4 +1,4 @@
-//! Relaying for members that cannot reach each other (decision 24).
+//! Relaying for members that cannot reach each other (`docs/design/distro.md`).
 //!
 //! If node A cannot reach node B, it names B in its heartbeats. Node C then tells A the incarnation
 //! of B, relays B's publications, and confirms when all are sent. So A can serve complete lists

@@ -1,5 +1,5 @@
 //! The end of a connection: its instances are removed at once, or held for a lease if the client
-//! will come back (decision 60).
+//! will come back (`docs/design/liveness.md`).
 
 use roster_model::{
     Cause, ClientId, CloseReason, HybridTime, Instance, Now, Publication, Published, ServiceKey,

@@ -1,4 +1,4 @@
-//! Tells a failed proxy from a dead client behind it (decision 60).
+//! Tells a failed proxy from a dead client behind it (`docs/design/liveness.md`).
 //!
 //! A node sees the same broken connection in both cases. The difference is that a failed proxy
 //! breaks the connections of several providers at once. So the node waits a moment before it

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Read access to a node. While it catches up with the Raft group, it answers no reads of services
-/// (decision 27).
+/// (`docs/design/raft.md`).
 #[derive(Debug)]
 pub struct Reader {
     views: Arc<Views>,

@@ -1,4 +1,4 @@
-//! Decides which site the callers of a service get (decision 54).
+//! Decides which site the callers of a service get (`docs/design/origins.md`).
 //!
 //! Each node has the instances of all linked sites, and hides those that are not in use. It decides
 //! in the same commit that changes the service. So no reader sees an empty list between two sites.

@@ -1,5 +1,5 @@
 //! Selectors of services: a subscriber gets the instances with the same labels, for example in the
-//! same zone (Nacos `LabelSelector`). Decision 43 says where the labels come from.
+//! same zone (Nacos `LabelSelector`). `docs/design/pushes.md` says where the labels come from.
 
 use std::collections::BTreeMap;
 

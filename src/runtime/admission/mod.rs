@@ -1,4 +1,5 @@
-//! Admission control: divides the CPU time of a saturated node among its callers (decision 62).
+//! Admission control: divides the CPU time of a saturated node among its callers
+//! (`docs/design/load.md`).
 //!
 //! While the worker threads keep up with their run queues, this module does nothing. When they do
 //! not, each connection needs a permit to be polled, and there is one permit for each worker. So

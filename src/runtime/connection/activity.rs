@@ -1,4 +1,5 @@
-//! When a client was last heard, and whether the network path to it has stalled (decision 60).
+//! When a client was last heard, and whether the network path to it has stalled
+//! (`docs/design/liveness.md`).
 //!
 //! SDKs send health checks while they are idle. If these stop and the connection then ends, the
 //! network has probably dropped packets, and the SDK has given up the connection to register

@@ -22,7 +22,7 @@ pub const SUPERSEDED: &[&str] = &[
     "idle / no request after set-up, detection answered, 46 s: pushes (ms after set-up)",
 ];
 
-const NAMING: &str = "Each client may publish and subscribe, whatever its labels (decision 6). \
+const NAMING: &str = "Each client may publish and subscribe, whatever its labels (`docs/design/protocols.md`). \
                       Nacos only serves clients with the label of the naming module.";
 const STREAM: &str = "Without its stream a client gets no pushes. So the end of the stream ends \
                       the connection, with an error so that SDKs reconnect. Nacos keeps the \

@@ -157,7 +157,7 @@ fn outlives_restart(
 }
 
 /// Whether two hosts took these writes over HTTP within the delay of a message. No clock can order
-/// them (decision 10).
+/// them (`docs/design/distro.md`).
 pub fn are_concurrent(world: &World, client: usize, revisions: [u32; 2]) -> bool {
     let [Some(older), Some(newer)] =
         revisions.map(|revision| world.oracle.writes.get(&(client, revision)))

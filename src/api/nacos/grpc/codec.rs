@@ -1,7 +1,7 @@
 //! Decodes the request of a unary call, and builds its HTTP response.
 //!
 //! tonic's server cannot send a list that is compressed already, so unary calls do not use it
-//! (decision 65). This follows the specification "gRPC over HTTP2".
+//! (`docs/design/pushes.md`). This follows the specification "gRPC over HTTP2".
 
 use std::{convert::Infallible, io::Read as _};
 
