@@ -48,6 +48,7 @@ mod probe;
 mod proposal;
 mod publication;
 mod quota;
+mod raft_role;
 mod service_metadata;
 mod steady;
 mod suffrage;
@@ -97,6 +98,7 @@ pub use proposal::{
 };
 pub use publication::{Publication, PublicationId, PublicationState, Version};
 pub use quota::{NamespaceQuotas, QuotaTable};
+pub use raft_role::RaftRole;
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
     Selector, ServiceMetadata,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_model::Millis;
+use roster_model::{Millis, RaftRole};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +133,8 @@ pub struct RaftMemberStatus {
     /// The id of this member.
     pub id: u64,
     /// `leader`, `follower`, `candidate`, `non-voter`, or `learner` while the node joins.
-    pub role: CompactString,
+    #[schemars(with = "String")]
+    pub role: RaftRole,
     /// The newest term that it knows.
     pub term: u64,
     /// The main address of the leader that it knows. That node may be dead.

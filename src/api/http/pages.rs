@@ -11,6 +11,7 @@ use axum::{
 };
 use roster_cluster::raft;
 use roster_engine::{acl::OperationId, membership::Cluster, node::Stats};
+use roster_model::RaftRole;
 use roster_runtime::metrics::render_as_nacos;
 use serde_json::{Value, json};
 
@@ -67,7 +68,7 @@ fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
     let leads = group
         .member
         .as_ref()
-        .is_some_and(|member| member.role == "leader");
+        .is_some_and(|member| member.role == RaftRole::Leader);
     let as_nacos = render_as_nacos(&api.metrics, &stats, api.connections.len(), leads);
     prometheus_text(own_metrics(api, &stats, &group) + &as_nacos)
 }

@@ -72,7 +72,7 @@ fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
     RaftMemberStatus {
         group: format!("{:032x}", status.group),
         id: status.id,
-        role: status.role.into(),
+        role: status.role,
         term: status.term,
         leader: status.leader,
         quorum_ago: status.quorum_ago,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
 use roster_engine::node::Reply;
-use roster_model::Suffrage;
+use roster_model::{RaftRole, Suffrage};
 use roster_runtime::metrics::names;
 
 use crate::raft::{GroupError, GroupProblem, KnownMember, Status};
@@ -25,7 +25,7 @@ pub fn publish_metrics(status: &Status) {
         ));
     }
     let is_led = member.is_led();
-    gauge!(names::RAFT_LEADER).set(flag(member.role == "leader" && is_led));
+    gauge!(names::RAFT_LEADER).set(flag(member.role == RaftRole::Leader && is_led));
     gauge!(names::RAFT_HAS_LEADER).set(flag(is_led));
     gauge!(names::RAFT_TERM).set(member.term as f64);
     let indexes = [

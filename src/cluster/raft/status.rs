@@ -2,7 +2,9 @@
 
 use openraft::{Instant, ServerState};
 use openraft_rt::WatchReceiver;
-use roster_model::{ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, Suffrage};
+use roster_model::{
+    ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, RaftRole, Suffrage,
+};
 
 use crate::raft::{
     GroupProblem,
@@ -33,8 +35,8 @@ pub struct MemberStatus {
     pub group: u128,
     /// Id of this member.
     pub id: u64,
-    /// `leader`, `follower`, `candidate`, `non-voter`, or `learner` while this node joins.
-    pub role: &'static str,
+    /// What this member does at the moment.
+    pub role: RaftRole,
     /// The newest term that this node knows.
     pub term: u64,
     /// Main address of the leader that this node knows. It may be dead.
@@ -92,7 +94,7 @@ impl MemberStatus {
     /// Whether this node has a working leader: within the last 3 s it has heard from the leader or,
     /// as the leader, from a quorum. [`leader`](Self::leader) alone may name a dead node.
     pub fn is_led(&self) -> bool {
-        let ago = if self.role == "leader" {
+        let ago = if self.role == RaftRole::Leader {
             self.quorum_ago
         } else {
             self.leader_ago
@@ -248,14 +250,14 @@ impl RunningRaft {
             group: self.identity.group,
             id: self.identity.id,
             role: match metrics.state {
-                ServerState::Leader => "leader",
-                ServerState::Follower => "follower",
-                ServerState::Candidate => "candidate",
+                ServerState::Leader => RaftRole::Leader,
+                ServerState::Follower => RaftRole::Follower,
+                ServerState::Candidate => RaftRole::Candidate,
                 ServerState::Learner if own.is_some_and(|own| own.suffrage.is_non_voter()) => {
-                    "non-voter"
+                    RaftRole::NonVoter
                 }
-                ServerState::Learner => "learner",
-                ServerState::Shutdown => "stopped",
+                ServerState::Learner => RaftRole::Learner,
+                ServerState::Shutdown => RaftRole::Stopped,
             },
             term: metrics.current_term,
             leader: self.leader().map(|(_, leader)| leader.address.into()),
@@ -297,7 +299,7 @@ mod tests {
             matched: None,
         };
         let follower = MemberStatus {
-            role: "follower",
+            role: RaftRole::Follower,
             leader: Some("n:8848".into()),
             leader_ago: Some(100),
             members: vec![other(1), other(2)],
@@ -326,7 +328,7 @@ mod tests {
             .is_led()
         );
         let leader = MemberStatus {
-            role: "leader",
+            role: RaftRole::Leader,
             quorum_ago: Some(100),
             leader_ago: None,
             ..follower

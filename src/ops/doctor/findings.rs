@@ -11,8 +11,8 @@ use roster_engine::{
     registry::{Service, Views},
 };
 use roster_model::{
-    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, Sdk, ServiceKey,
-    limits, phrase,
+    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, RaftRole, Sdk,
+    ServiceKey, limits, phrase,
 };
 use roster_runtime::{Party, admission::OverloadReport, connection::Connection};
 use roster_wire::peer::MemberState;
@@ -166,7 +166,7 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
         let problem = phrase!(language, "node-cannot-change-persistent", why);
         return Some(Finding::new(true, "no_group", problem, advice));
     };
-    let silence = if member.role == "leader" {
+    let silence = if member.role == RaftRole::Leader {
         member.quorum_ago
     } else {
         member.leader_ago
@@ -796,10 +796,13 @@ mod tests {
             )
             .is_some()
         };
-        assert!(!status("follower", Some(100), None) && !status("leader", None, Some(0)));
         assert!(
-            status("follower", Some(LEADERLESS), None)
-                && status("leader", Some(1), Some(LEADERLESS))
+            !status(RaftRole::Follower, Some(100), None)
+                && !status(RaftRole::Leader, None, Some(0))
+        );
+        assert!(
+            status(RaftRole::Follower, Some(LEADERLESS), None)
+                && status(RaftRole::Leader, Some(1), Some(LEADERLESS))
         );
         let waiting = Status {
             part: "waiting",

@@ -325,7 +325,7 @@ fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 mod tests {
     use roster_cluster::raft::{KnownMember, MemberStatus};
     use roster_engine::membership::Peer;
-    use roster_model::{Incarnation, NodeId, Suffrage};
+    use roster_model::{Incarnation, NodeId, RaftRole, Suffrage};
 
     use super::*;
 
@@ -389,7 +389,7 @@ mod tests {
             matched: None,
         };
         let mut member = MemberStatus {
-            role: "follower",
+            role: RaftRole::Follower,
             term: 7,
             leader: Some("n2:8848".into()),
             leader_ago: Some(100),
