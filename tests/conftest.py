@@ -1,0 +1,107 @@
+"""The options and fixtures that all suites share, and the installation of what tests need."""
+
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+
+from harness import ROOT
+from harness.programs import BuildError, Program
+from harness.stage import Stage
+from harness.waiting import in_parallel
+
+
+def pytest_addoption(parser):
+    group = parser.getgroup("roster")
+    group.addoption(
+        "--roster",
+        type=Path,
+        default=ROOT / "target/release/roster",
+        help="the binary to test (default: the release build)",
+    )
+    group.addoption(
+        "--install",
+        action="store_true",
+        help="only install what the selected tests need, so that they can run without a network",
+    )
+
+
+def pytest_configure():
+    # Treat SIGTERM like Ctrl-C, so that fixtures still kill their processes.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Skips the tests whose tools are missing."""
+    for item in items:
+        reasons = []
+        for requirement in requirements(item):
+            if isinstance(requirement, Program):
+                if missing := requirement.missing():
+                    reasons.append(f"{requirement.name} needs {', '.join(missing)}")
+            elif not shutil.which(requirement):
+                reasons.append(f"needs {requirement}")
+        if reasons:
+            item.add_marker(pytest.mark.skip(reason="; ".join(reasons)))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtestloop(session):
+    """Installs programs before the first test, so that no build counts against a timeout."""
+    if session.testsfailed or session.config.option.collectonly:
+        return None
+
+    programs = {
+        requirement
+        for item in session.items
+        if not item.get_closest_marker("skip")
+        for requirement in requirements(item)
+        if isinstance(requirement, Program)
+    }
+    try:
+        in_parallel(program.install for program in programs)
+    except BuildError as error:
+        pytest.exit(str(error), returncode=pytest.ExitCode.TESTS_FAILED)
+
+    if session.config.option.install:
+        names = ", ".join(sorted(program.name for program in programs))
+        pytest.exit(f"installed: {names or 'nothing'}", returncode=pytest.ExitCode.OK)
+    return None
+
+
+def requirements(item):
+    """The arguments of a test's `needs` marks, and the programs among its parameters."""
+    needed = [argument for mark in item.iter_markers("needs") for argument in mark.args]
+    if hasattr(item, "callspec"):
+        needed += [value for value in item.callspec.params.values() if isinstance(value, Program)]
+    return list(dict.fromkeys(needed))
+
+
+def pytest_make_parametrize_id(val):
+    return val.name if isinstance(val, Program) else None
+
+
+@pytest.fixture(scope="session")
+def roster(pytestconfig):
+    """The path of the binary under test."""
+    binary = pytestconfig.option.roster.resolve()
+    if not binary.is_file():
+        pytest.fail(f"there is no {binary}: build it, or name another with --roster", pytrace=False)
+    return binary
+
+
+@pytest.fixture
+def stage(roster, tmp_path):
+    """Starts nodes and clients, and kills them after the test."""
+    with Stage(roster, tmp_path) as stage:
+        yield stage
+
+
+@pytest.fixture
+def node(stage):
+    """A running node with the default settings."""
+    node = stage.node()
+    node.start()
+    return node

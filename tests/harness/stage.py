@@ -1,0 +1,63 @@
+"""The owner of the processes of a test."""
+
+import itertools
+import logging
+import os
+import sys
+from contextlib import ExitStack
+
+from harness.node import Node
+from harness.process import ClientProcess
+from harness.waiting import semaphore
+
+START = 60  # seconds until a client is connected, while others start too
+WARM_UP = 10  # seconds after which a silent client lets the next one start
+CORES = len(os.sched_getaffinity(0)) if sys.platform == "linux" else 2
+
+log = logging.getLogger(__name__)
+
+
+class Stage(ExitStack):
+    """Gives each node and client a directory, and kills them all on exit."""
+
+    def __init__(self, roster, directory):
+        super().__init__()
+        self.roster = roster
+        self.directory = directory
+        self._numbers = itertools.count(1)
+        log.info("nodes and clients write their logs to %s", directory)
+
+    def path(self, name):
+        """An unused path for the directory of a process."""
+        return self.directory / f"{next(self._numbers):03}-{name}"
+
+    def own(self, process):
+        """Returns the process or node, and kills it on exit."""
+        self.callback(process.kill)
+        return process
+
+    def node(self, *settings):
+        """A node that is not started yet."""
+        return self.own(Node(self.roster, self.path("node"), *settings))
+
+    def launch(self, sdk, server, role, *arguments, env=None):
+        """Starts the test client of an SDK. `server` is one address, or several with commas."""
+        name = f"{sdk.name} {role}"
+        directory = self.path(f"{sdk.name}-{role}")
+        argv = [*sdk.argv(directory), server, role, *arguments]
+        if not sdk.starts_slowly:
+            return self.own(ClientProcess(name, argv, directory, env))
+
+        # Twenty JVMs that start at once would starve the clients whose deadlines are running.
+        with semaphore("start", CORES):
+            process = self.own(ClientProcess(name, argv, directory, env))
+            process.started.wait(WARM_UP)
+        return process
+
+    def query(self, sdk, server, service, env=None):
+        """What a new client with the role `query` prints, by the first word of each line."""
+        process = self.launch(sdk, server, "query", service, env=env)
+        words = ("STATUS", "ALL", "HEALTHY", "EAST", "SERVICES")
+        answers = {word: process.answer(word, START) for word in words}
+        process.ends(10)
+        return answers
