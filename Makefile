@@ -15,9 +15,11 @@ verify-all: ## the gate and all slow suites, or only some: SUITES="kubernetes up
 test: ## the tests that only need Rust
 	cargo test
 
-fix: ## format the code and apply the fixes of clippy
+fix: ## format the code and apply the fixes of clippy and ruff
 	cargo fmt
 	cargo clippy --all-targets --fix --allow-dirty --allow-staged
+	tests/run ruff check --fix-only tests
+	tests/run ruff format tests
 
 book: ## build the documentation into target/book, and check its links
 	.ci/book

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import ROOT
+from harness import ROOT, sdks
 from harness.programs import BuildError, Program
 from harness.stage import Stage
 from harness.waiting import in_parallel
@@ -25,6 +25,12 @@ def pytest_addoption(parser):
         action="store_true",
         help="only install what the selected tests need, so that they can run without a network",
     )
+    group.addoption(
+        "--sdk",
+        action="append",
+        choices=[sdk.name for sdk in (*sdks.ALL, sdks.RUST)],
+        help="in tests that run all SDKs together, use only this one (repeatable)",
+    )
 
 
 def pytest_configure():
@@ -34,7 +40,9 @@ def pytest_configure():
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """Skips the tests whose tools are missing."""
+    """Moves long tests to the front, and skips the tests whose tools are missing."""
+    items.sort(key=lambda item: not item.get_closest_marker("long"))
+
     for item in items:
         reasons = []
         for requirement in requirements(item):
@@ -92,6 +100,20 @@ def roster(pytestconfig):
     return binary
 
 
+@pytest.fixture(scope="session")
+def select_sdks(pytestconfig):
+    """A function that keeps the SDKs that are available, and that `--sdk` allows."""
+    names = pytestconfig.option.sdk
+
+    def select(candidates):
+        selected = [sdk for sdk in sdks.available(candidates) if not names or sdk.name in names]
+        if not selected:
+            pytest.skip(f"needs one of {candidates}")
+        return selected
+
+    return select
+
+
 @pytest.fixture
 def stage(roster, tmp_path):
     """Starts nodes and clients, and kills them after the test."""
@@ -104,4 +126,6 @@ def node(stage):
     """A running node with the default settings."""
     node = stage.node()
     node.start()
-    return node
+    yield node
+    # A test may stop or kill the node, but the node must not crash.
+    assert node.process.child.poll() in (None, 0, -signal.SIGKILL)

@@ -40,6 +40,17 @@ class Stage(ExitStack):
         """A node that is not started yet."""
         return self.own(Node(self.roster, self.path("node"), *settings))
 
+    def start_cluster(self, seconds):
+        """Starts three nodes as a cluster, and waits until they are ready."""
+        nodes = [self.node() for _ in range(3)]
+        peers = ",".join(node.address for node in nodes)
+        for node in nodes:
+            node.settings = ("--peers", peers)
+            node.launch()
+        for node in nodes:
+            node.wait_until_ready(seconds)
+        return nodes
+
     def launch(self, sdk, server, role, *arguments, env=None):
         """Starts the test client of an SDK. `server` is one address, or several with commas."""
         name = f"{sdk.name} {role}"

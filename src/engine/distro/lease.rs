@@ -1,7 +1,7 @@
 //! How long the instances of a client stay while it looks for another connection
 //! (`docs/design/liveness.md`).
 //!
-//! The defaults are the times that `tests/clients/faults` measures with the official SDKs, with a
+//! The defaults are the times that `tests/faults` measures with the official SDKs, with a
 //! margin. `docs/reference/clients.md` has them.
 
 use roster_model::{Millis, Sdk, limits};

@@ -1,4 +1,4 @@
-"""The old Python client of the test suite: nacos-sdk-python over HTTP. ../README.md describes its commands and output."""
+"""The test client for nacos-sdk-python over HTTP. ../README.md describes its commands."""
 
 import base64
 import hashlib
@@ -9,7 +9,11 @@ from nacos import NacosClient
 from nacos.listener import SubscribeListener
 
 GROUP = "DEFAULT_GROUP"
-BEATS = ("preserved.heart.beat.interval", "preserved.heart.beat.timeout", "preserved.ip.delete.timeout")
+BEATS = (
+    "preserved.heart.beat.interval",
+    "preserved.heart.beat.timeout",
+    "preserved.ip.delete.timeout",
+)
 POLL = 1  # seconds between two polls of a subscription; the SDK's own choice is 7
 
 
@@ -18,13 +22,14 @@ def say(*words):
 
 
 def show(hosts):
-    """Formats a list: sorted `ip:port/version/weight`, with `!` after unhealthy instances, or `-` if it is empty."""
+    """Sorted `ip:port/version/weight`, with `!` after unhealthy instances, or `-` for none."""
     return ",".join(sorted(show_one(host) for host in hosts)) or "-"
 
 
 def show_one(host):
     health = "" if host["healthy"] else "!"
-    return f"{host['ip']}:{host['port']}/{host['metadata'].get('version')}/{host['weight']:.0f}{health}"
+    version = host["metadata"].get("version")
+    return f"{host['ip']}:{host['port']}/{version}/{host['weight']:.0f}{health}"
 
 
 def commands():
@@ -36,7 +41,7 @@ def commands():
 
 
 def obey(names, target):
-    """Runs the method of the target that each line from stdin names, and prints whether it succeeded."""
+    """Calls the method that each line from stdin names, and prints whether it succeeded."""
     for name, *arguments in commands():
         try:
             done = name in names and getattr(target, name)(*arguments)
@@ -51,7 +56,7 @@ class Publisher:
         self.service = service
         self.ip, port = address.split(":")
         self.port = int(port)
-        self.beats = dict(zip(BEATS, beats.split(",")))
+        self.beats = dict(zip(BEATS, beats.split(","), strict=True))
         self.version = 1
 
     def add(self, port, **options):
@@ -82,7 +87,9 @@ class Publisher:
         return self.register() and self.add(self.port + 1, cluster_name="east", healthy=False)
 
     def unbatch(self):
-        return self.client.remove_naming_instance(self.service, self.ip, self.port + 1, cluster_name="east")
+        return self.client.remove_naming_instance(
+            self.service, self.ip, self.port + 1, cluster_name="east"
+        )
 
     def override(self, version):
         self.version = int(version)
@@ -90,7 +97,8 @@ class Publisher:
             self.service,
             self.ip,
             self.port,
-            cluster_name="None",  # so the SDK calls it at registration when it is given none, but not here
+            # The SDK uses this name for a registration without a cluster, but not for a change.
+            cluster_name="None",
             weight=self.version,
             metadata=self.metadata(),
         )
@@ -151,7 +159,9 @@ class Editor:
         return self.client.remove_config(name, GROUP)
 
     def listen(self, name):
-        self.client.add_config_watcher(name, GROUP, lambda change: say("CHANGED", name, digest(change["content"])))
+        self.client.add_config_watcher(
+            name, GROUP, lambda change: say("CHANGED", name, digest(change["content"]))
+        )
         return True
 
 
@@ -164,9 +174,14 @@ def main(server, role, *arguments):
     if "NACOS_TLS" in os.environ:
         server = f"https://{server}"  # the SDK does not check the certificate
     client = NacosClient(
-        server, username=os.environ.get("NACOS_USERNAME"), password=os.environ.get("NACOS_PASSWORD"), logDir="logs"
+        server,
+        username=os.environ.get("NACOS_USERNAME"),
+        password=os.environ.get("NACOS_PASSWORD"),
+        logDir="logs",
     )
-    {"publish": publish, "watch": watch, "query": query, "configs": configs}[role](client, *arguments)
+    {"publish": publish, "watch": watch, "query": query, "configs": configs}[role](
+        client, *arguments
+    )
     os._exit(0)  # a timer that polls at this moment would start anew and keep the process alive
 
 

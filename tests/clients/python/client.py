@@ -1,4 +1,4 @@
-"""The Python client of the test suite: nacos-sdk-python over gRPC. ../README.md describes its commands and output."""
+"""The test client for nacos-sdk-python over gRPC. ../README.md describes its commands."""
 
 import asyncio
 import base64
@@ -28,7 +28,7 @@ def say(*words):
 
 
 def show(instances):
-    """Formats a list: sorted `ip:port/version/weight`, with `!` after unhealthy instances, or `-` if it is empty."""
+    """Sorted `ip:port/version/weight`, with `!` after unhealthy instances, or `-` for none."""
     return ",".join(sorted(show_one(instance) for instance in instances)) or "-"
 
 
@@ -46,7 +46,7 @@ async def commands():
 
 
 async def obey(names, target):
-    """Runs the method of the target that each line from stdin names, and prints whether it succeeded."""
+    """Calls the method that each line from stdin names, and prints whether it succeeded."""
     async for name, *arguments in commands():
         try:
             done = name in names and await getattr(target, name)(*arguments)
@@ -70,7 +70,8 @@ def settings(server):
         .load_cache_at_start(False)
         .build()
     )
-    config.update_cache_when_empty = True  # otherwise the SDK hides the departure of the last instance
+    # Otherwise the SDK hides the departure of the last instance.
+    config.update_cache_when_empty = True
     return config
 
 
@@ -154,7 +155,10 @@ async def query(naming, service):
     async def instances(clusters=(), healthy_only=None):
         return await naming.list_instances(
             ListInstanceParam(
-                service_name=service, clusters=list(clusters), healthy_only=healthy_only, subscribe=False
+                service_name=service,
+                clusters=list(clusters),
+                healthy_only=healthy_only,
+                subscribe=False,
             )
         )
 
