@@ -22,6 +22,31 @@ def wait_until(condition, seconds, what, pause=PAUSE):
     return result
 
 
+def wait_for_value(read, expected, seconds=60, pause=0.1, retry_on=()):
+    """Calls `read` until it returns the expected value. Returns how many seconds that took."""
+    start = time.monotonic()
+    while True:
+        try:
+            actual = read()
+        except retry_on as error:
+            actual = error
+
+        elapsed = time.monotonic() - start
+        if actual == expected:
+            return elapsed
+        assert elapsed < seconds, (
+            f"expected {expected!r:.600}, but after {seconds} s it is {actual!r:.600}"
+        )
+        time.sleep(pause)
+
+
+def in_background(call, *arguments):
+    """Runs a call in a thread that does not delay the end of the run. Returns the thread."""
+    thread = threading.Thread(target=call, args=arguments, daemon=True)
+    thread.start()
+    return thread
+
+
 def in_parallel(calls):
     """Runs each call in a thread, and waits for all. Logs each failure, and raises the first."""
     failures = []
