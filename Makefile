@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify verify-all test fix book origins-measure bench bench-baseline fuzz sim chaos release audit
+.PHONY: run verify verify-all test fix book manifests origins-measure bench bench-baseline fuzz sim chaos release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -24,9 +24,12 @@ fix: ## format the code and apply the fixes of clippy and ruff
 book: ## build the documentation into target/book, and check its links
 	.ci/book
 
+manifests: ## generate deploy/kubernetes.yaml from the Helm chart
+	tests/run pytest tests/deploy -k manifests_are_current --write-manifests
+
 origins-measure: ## measure a migration and a link; BASELINE names the binary of an older release
 	cargo build --release --features load
-	tests/origins/measure $(if $(BASELINE),--baseline $(BASELINE))
+	tests/run pytest tests/origins/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
 
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor

@@ -1,4 +1,4 @@
-# Generated from helm/roster by `tests/deploy/check --write`. Do not edit. The chart has the explanations.
+# Generated from helm/roster by `make manifests`. Do not edit. The chart has the explanations.
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,8 +1,8 @@
 //! Checks the files in `deploy/` and `docs/guides/` against the program: metrics, labels, settings,
 //! ports and probes.
 //!
-//! This needs only the program. `tests/deploy/check` checks the same files with other tools, and
-//! `tests/deploy/namespaces` runs the documented commands.
+//! This needs only the program. `tests/deploy` checks the same files with other tools, and
+//! runs the documented commands.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

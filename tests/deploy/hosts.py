@@ -1,7 +1,7 @@
 """Simulated machines: each is a set of namespaces with its own address, disk and processes.
 
-They are connected by a bridge in a separate namespace, so nothing changes on the real machine. When a machine is removed, its
-processes end. Needs root.
+They are connected by a bridge in a separate namespace, so nothing changes on the real machine.
+When a machine is removed, its processes end. Needs root.
 """
 
 import itertools
@@ -9,15 +9,19 @@ import os
 import pathlib
 import shutil
 import subprocess
-import sys
 import tempfile
-import time
 
-DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
+import pytest
+
+from harness import ROOT
+from harness.commands import CommandError, run
+from harness.waiting import wait_until
+
+DEPLOY = ROOT / "deploy"
 # Directories that each machine has on its own.
 OWN = ["etc", "usr/local", "var/lib"]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# The password of the first admin, for nodes, and the login with it, which docs/guides/deploy.md sets in each shell.
+# The password of the first admin, and the login that docs/guides/deploy.md sets in each shell.
 ADMIN = {"ROSTER_ADMIN_PASSWORD": "change-me"}
 LOGIN = {"ROSTER_LOGIN": "nacos:change-me"}
 ENVIRONMENT = LOGIN | {"PATH": PATH, "HOME": "/root", "LANG": "C.UTF-8", "RUST_BACKTRACE": "0"}
@@ -28,7 +32,8 @@ dir=$1 name=$2 binary=$3 deploy=$4
 shift 4
 for own; do
     mkdir -p "$dir/$own/upper" "$dir/$own/work"
-    mount -t overlay overlay -o "lowerdir=/$own,upperdir=$dir/$own/upper,workdir=$dir/$own/work" "/$own"
+    mount -t overlay overlay \
+        -o "lowerdir=/$own,upperdir=$dir/$own/upper,workdir=$dir/$own/work" "/$own"
 done
 mount -t tmpfs tmpfs /run
 mount -t tmpfs tmpfs /srv
@@ -43,29 +48,31 @@ exec sleep infinity
 """
 
 
-class Failed(Exception):
-    """A command failed that must not fail."""
+def can_create_namespaces():
+    if os.geteuid() != 0 or not shutil.which("unshare"):
+        return False
+    return subprocess.run(["unshare", "--net", "true"], capture_output=True).returncode == 0
 
 
-def wait_for(what, condition, seconds=30):
-    """Waits until condition() is true. `what` describes it for the error."""
-    until = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > until:
-            raise Failed(f"waited {seconds} s in vain until {what}")
-        time.sleep(0.1)
+# The marks of tests with machines. Unlike `skipif`, `skip` also prevents installations.
+NEEDS_MACHINES = [pytest.mark.needs("nsenter", "ip", "setpriv")]
+if not can_create_namespaces():
+    NEEDS_MACHINES.append(pytest.mark.skip("needs root, and the right to create namespaces"))
 
 
 class Host:
     """A simulated machine."""
 
     def __init__(self, network, name, address):
-        self.network, self.name, self.address = network, name, address
+        self.name = name
+        self.address = address
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix=f"{name}-", dir=network.dir))
+
         setup = ["sh", "-c", SETUP, "setup", self.dir, name, network.binary, DEPLOY, *OWN]
         spaces = ["--mount", "--net", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
         self.holder = subprocess.Popen(["unshare", *spaces, *setup], stdin=subprocess.DEVNULL)
-        wait_for(f"{name} is set up", (self.dir / "ready").exists)
+        wait_until((self.dir / "ready").exists, 30, f"the setup of {name}", pause=0.1)
+
         children = pathlib.Path(f"/proc/{self.holder.pid}/task/{self.holder.pid}/children")
         self.pid = int(children.read_text().split()[0])
         if address:
@@ -80,32 +87,49 @@ class Host:
         command = self.command(shell, "-euc", "cd /srv/roster 2>/dev/null || cd /\n" + script)
         environment = ENVIRONMENT | (env or {})
         try:
-            done = subprocess.run(
-                command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                text=True, timeout=seconds, env=environment,
+            result = subprocess.run(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                timeout=seconds,
+                env=environment,
             )
-        except subprocess.TimeoutExpired as late:
-            said = (late.stdout or b"").decode(errors="replace")
-            raise Failed(f"{self.name}: not done in {seconds} s: {script}\n{said}{self.log()}") from None
-        if done.returncode:
+        except subprocess.TimeoutExpired as timeout:
+            output = (timeout.stdout or b"").decode(errors="replace")
+            raise CommandError(
+                f"{self.name}: not done in {seconds} s: {script}\n{output}{self.log()}"
+            ) from None
+
+        if result.returncode:
             # Summaries have only the first line, so the reason is there too.
-            reason = " / ".join(done.stdout.strip().splitlines()[-3:])
-            raise Failed(f"{self.name}: exit code {done.returncode}: {reason}\n{script}\n{done.stdout}{self.log()}")
-        return done.stdout
+            reason = " / ".join(result.stdout.strip().splitlines()[-3:])
+            raise CommandError(
+                f"{self.name}: exit code {result.returncode}: {reason}\n"
+                f"{script}\n{result.stdout}{self.log()}"
+            )
+        return result.stdout
 
     def start(self, *command, env=None, log="log"):
         """Starts a process and does not wait for it."""
         with open(self.dir / log, "ab") as out:
             return subprocess.Popen(
-                self.command(*command), stdin=subprocess.DEVNULL, stdout=out, stderr=out,
+                self.command(*command),
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=out,
                 env=ENVIRONMENT if env is None else env,
             )
 
     def log(self):
         """The last lines of the logs of this machine."""
-        said = [self.dir / "log", self.dir / "var/lib/upper/roster.log"]
-        texts = [path.read_text(errors="replace") for path in said if path.exists()]
-        return "".join("".join(f"    {line}\n" for line in text.splitlines()[-15:]) for text in texts)
+        paths = [self.dir / "log", self.dir / "var/lib/upper/roster.log"]
+        lines = []
+        for path in paths:
+            if path.exists():
+                lines += path.read_text(errors="replace").splitlines()[-15:]
+        return "".join(f"    {line}\n" for line in lines)
 
     def lose(self):
         """Removes the machine with its disk."""
@@ -116,11 +140,9 @@ class Host:
 class Network:
     """A bridge with its machines."""
 
-    def __init__(self, binary):
-        if os.geteuid():
-            sys.exit("needs root: network namespaces are made")
+    def __init__(self, binary, directory):
         self.binary = pathlib.Path(binary).resolve()
-        self.dir = pathlib.Path(tempfile.mkdtemp(prefix="roster-deploy-"))
+        self.dir = directory
         self.numbers = itertools.count(1)
         self.hosts = []
         self.switch = Host(self, "switch", None)
@@ -133,19 +155,28 @@ class Network:
         self.hosts.append(host)
         return host
 
+    def named_hosts(self, names):
+        """Creates machines that resolve each other's names, like the services of Compose."""
+        hosts = [self.host(name, f"203.0.113.{number}") for number, name in enumerate(names, 11)]
+        lines = [f"{host.address} {host.name}\n" for host in hosts]
+        hosts_file = self.dir / "hosts"
+        hosts_file.write_text("127.0.0.1 localhost\n" + "".join(lines))
+        for host in hosts:
+            host.sh(f"mount --bind {hosts_file} /etc/hosts")
+        return hosts
+
     def plug_in(self, host):
         port = f"port{next(self.numbers)}"
-        subprocess.run(
-            ["ip", "link", "add", port, "netns", str(self.switch.pid), "type", "veth", "peer", "name", "eth0", "netns",
-             str(host.pid)],
-            check=True,
-        )
+        peer = ["peer", "name", "eth0", "netns", str(host.pid)]
+        run("ip", "link", "add", port, "netns", str(self.switch.pid), "type", "veth", *peer)
         self.switch.sh(f"ip link set {port} master bridge up")
-        # A new machine with the same address gets the same MAC address. Otherwise its neighbours would send to the old one.
+
+        # A new machine with the same address gets the same MAC address. Otherwise its neighbours
+        # would send to the old one.
         mac = "02:00:" + ":".join(f"{int(part):02x}" for part in host.address.split("."))
         host.sh(
-            f"ip link set eth0 address {mac}; ip address add {host.address}/24 dev eth0; ip link set eth0 up;"
-            " ip route add default dev eth0"
+            f"ip link set eth0 address {mac}; ip address add {host.address}/24 dev eth0;"
+            " ip link set eth0 up; ip route add default dev eth0"
         )
 
     def __enter__(self):
@@ -154,4 +185,3 @@ class Network:
     def __exit__(self, *_):
         for host in self.hosts:
             host.lose()
-        shutil.rmtree(self.dir, ignore_errors=True)

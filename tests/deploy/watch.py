@@ -1,7 +1,8 @@
 """Sends heartbeats for an instance, and checks that no list lacks it while nodes stop and start.
 
-    watch.py STOP ADDRESS...    until the file STOP exists; prints how many lists were read, fails if the instance was missing
+    watch.py STOP ADDRESS...
 
+Runs until the file STOP exists. Prints how many lists it read, and fails if one was empty.
 Nodes that do not answer, or answer with 503, are ignored.
 """
 
@@ -19,8 +20,12 @@ INSTANCE = "serviceName=watched&ip=192.0.2.200&port=8080"
 
 
 def ask(method, address, path):
-    login = {"Authorization": "Basic " + base64.b64encode(os.environ["ROSTER_LOGIN"].encode()).decode()}
-    request = urllib.request.Request(f"http://{address}/nacos/v1/ns/{path}", method=method, headers=login)
+    login = {
+        "Authorization": "Basic " + base64.b64encode(os.environ["ROSTER_LOGIN"].encode()).decode()
+    }
+    request = urllib.request.Request(
+        f"http://{address}/nacos/v1/ns/{path}", method=method, headers=login
+    )
     try:
         with urllib.request.urlopen(request, timeout=2) as answer:
             return answer.read()
@@ -29,18 +34,24 @@ def ask(method, address, path):
 
 
 def main():
-    stop, addresses = pathlib.Path(sys.argv[1]), sys.argv[2:]
+    stop = pathlib.Path(sys.argv[1])
+    addresses = sys.argv[2:]
     turns = itertools.cycle(addresses)
-    until = time.monotonic() + 10
+
+    deadline = time.monotonic() + 10
     while not ask("POST", next(turns), f"instance?{INSTANCE}"):
-        assert time.monotonic() < until, "nobody took the registration"
+        assert time.monotonic() < deadline, "nobody took the registration"
     time.sleep(1)
-    read, missing, beaten = 0, [], time.monotonic()
+
+    read = 0
+    missing = []
+    last_beat = time.monotonic()
     while not stop.exists():
-        if time.monotonic() - beaten > 2:
-            # Like an SDK, use the next address if one does not answer.
-            if any(ask("PUT", next(turns), f"instance/beat?{INSTANCE}") for _ in addresses):
-                beaten = time.monotonic()
+        # Like an SDK, use the next address if one does not answer.
+        attempts = (ask("PUT", next(turns), f"instance/beat?{INSTANCE}") for _ in addresses)
+        if time.monotonic() - last_beat > 2 and any(attempts):
+            last_beat = time.monotonic()
+
         for address in addresses:
             answer = ask("GET", address, "instance/list?serviceName=watched")
             if answer is not None:
@@ -48,8 +59,10 @@ def main():
                 if not json.loads(answer)["hosts"]:
                     missing.append(f"{address} after {read} lists")
         time.sleep(0.1)
+
     print(f"{read} lists, {len(missing)} without the instance", *missing[:5], sep="\n    ")
     sys.exit(1 if missing else 0)
 
 
-main()
+if __name__ == "__main__":
+    main()

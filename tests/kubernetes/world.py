@@ -1,28 +1,33 @@
-"""Three nodes with the roles of the chart, and the objects of Kubernetes. The tests play the kubelet."""
+"""Nodes with the chart's roles, and the objects of Kubernetes. The tests play the kubelet."""
 
 import contextlib
 import http.client
 import json
 import signal
-import threading
 import time
+from functools import partial
 from urllib.parse import urlencode
 
-from control_plane import ROOT, output, until
-from harness import HOST, Clock, Failure, Node
+from harness import HOST
+from harness.commands import run
+from harness.waiting import in_background
+from kubernetes.control_plane import CHART, RequestError, eventually
 
 CORE = "/api/v1/namespaces/default"
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
-LABEL, SERVICE_NAME, MANAGED_BY = "roster/bridge", "kubernetes.io/service-name", "endpointslice.kubernetes.io/managed-by"
+LABEL = "roster/bridge"
+SERVICE_NAME = "kubernetes.io/service-name"
+MANAGED_BY = "endpointslice.kubernetes.io/managed-by"
 HTTP = {"name": "http", "port": 80, "targetPort": 8080}
 # Longer than the bridge keeps an address that has vanished.
 LINGER = 6
 
 
-def stays(read, wanted, seconds=LINGER):
+def consistently(read, wanted, seconds=LINGER):
+    """Checks that `read` keeps returning the value."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        until(read, wanted, 0)
+        eventually(read, wanted, 0)
         time.sleep(0.2)
 
 
@@ -36,68 +41,106 @@ def paused(process):
 
 
 class Watch:
-    """Follows a service at one node, and notes each revision in which a needed IP cannot be called."""
+    """Follows a service at one node, and notes each needed IP that a revision lacks."""
 
     def __init__(self, node, service):
-        self.needed, self.callable, self.missed, self.revisions = set(), set(), set(), 0
+        self.hosts = {}
+        self.needed = set()
+        self.callable = set()
+        self.missed = set()
+        self.revisions = 0
+
         connection = http.client.HTTPConnection(HOST, node.port)
         connection.request("GET", f"/roster/v1/watch?service={service}")
-        self.thread = threading.Thread(target=self.follow, args=[connection.getresponse()], daemon=True)
-        self.thread.start()
+        self.thread = in_background(self._follow, connection.getresponse())
 
-    def follow(self, lines):
-        hosts, event = {}, None
+    def wait_for(self, ips):
+        """Waits until at least these IPs can be called."""
+        eventually(lambda: ips - self.callable, set())
+
+    def wait_for_exactly(self, ips):
+        eventually(lambda: ips ^ self.callable, set())
+
+    def _follow(self, lines):
+        event = None
         with contextlib.suppress(OSError, http.client.HTTPException):
             for line in lines:
                 field, _, value = line.decode().strip().partition(": ")
                 if field == "event":
                     event = value
                 elif field == "data" and event == "revision":
-                    now = {ip for (ip, _), host in hosts.items() if host["healthy"] and host["enabled"]}
-                    self.missed |= self.needed - now
-                    self.callable = now
-                    self.revisions += 1
+                    self._finish_revision()
                 elif field == "data":
-                    change = json.loads(value)
-                    if event != "service" or change["replace"]:
-                        hosts = {}
-                    hosts |= {(host["ip"], host["port"]): host for host in change.get("hosts", [])}
-                    for host in change.get("removed", []):
-                        hosts.pop((host["ip"], host["port"]), None)
+                    self._apply(event, json.loads(value))
+
+    def _apply(self, event, change):
+        if event != "service" or change["replace"]:
+            self.hosts.clear()
+        for host in change.get("hosts", []):
+            self.hosts[host["ip"], host["port"]] = host
+        for host in change.get("removed", []):
+            self.hosts.pop((host["ip"], host["port"]), None)
+
+    def _finish_revision(self):
+        ips = {host["ip"] for host in self.hosts.values() if host["healthy"] and host["enabled"]}
+        self.missed |= self.needed - ips
+        self.callable = ips
+        self.revisions += 1
 
 
 class World:
-    def __init__(self, plane, binary, cleanup):
-        self.plane, self.call, self.binary, self.cleanup = plane, plane.call, binary, cleanup
-        self.clock, self.watches, self.fleet = Clock(3600), {}, set()
+    """A control plane, and three nodes that bridge its namespaces `default` and `shop`."""
+
+    def __init__(self, plane, stage):
+        self.plane = plane
+        self.call = plane.call
+        self.stage = stage
+        self.fleet = set()  # the IPs of the service `fleet` that must be callable
+        self.watches = {}  # of that service, by node
+
         for name in ("registry", "shop", "private"):
-            self.call("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
-            until(lambda: bool(self.call("GET", f"/api/v1/namespaces/{name}/serviceaccounts/default")))
-        self.call("POST", "/api/v1/nodes", {"metadata": {"name": "machine", "labels": {"topology.kubernetes.io/zone": "east"}}})
+            plane.create_namespace(name)
+        machine = {"name": "machine", "labels": {"topology.kubernetes.io/zone": "east"}}
+        self.call("POST", "/api/v1/nodes", {"metadata": machine})
+
         self.install_chart()
-        self.nodes = self.cluster(3, "registry")
+        self.nodes = self.start_cluster(3, "registry")
 
     def install_chart(self, namespace="registry", bridged="default=public+prod,shop", write="true"):
         values = f"replicas=0,bridge.writeSlices={write},bridge.namespaces={{{bridged}}}"
-        output("helm", "-n", namespace, "upgrade", "--install", "roster", ROOT / "deploy/helm/roster", "--set", values)
+        run("helm", "-n", namespace, "upgrade", "--install", "roster", CHART, "--set", values)
 
-    def cluster(self, size, namespace):
-        """Starts nodes with the account and the namespaces that the pods of an installed chart would have."""
-        pod = self.call("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets/roster")["spec"]["template"]["spec"]
-        assert pod["automountServiceAccountToken"]
-        token = output("kubectl", "-n", namespace, "create", "token", pod["serviceAccountName"]).strip()
-        [scope] = [one for one in pod["containers"][0]["env"] if one["name"] == "ROSTER_KUBERNETES_NAMESPACES"]
-        assert "value" in scope or scope["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.namespace"
-        env = {scope["name"]: scope.get("value", namespace), "KUBECONFIG": self.plane.kubeconfig(namespace, token)}
-        nodes = [Node(self.binary, self.plane.directory / f"{namespace}-{number}", self.clock) for number in range(size)]
+    def start_cluster(self, size, namespace):
+        """Starts nodes in place of the pods of the chart that is installed in a namespace."""
+        env = self._pod_environment(namespace)
+        nodes = [self.stage.node() for _ in range(size)]
+        peers = ",".join(node.address for node in nodes)
         for node in nodes:
-            node.env, node.settings = env, ["--peers", ",".join(one.address for one in nodes)]
-            self.cleanup.callback(node.kill)
+            node.env = env
+            node.settings = ["--peers", peers]
             node.launch()
+
         for node in nodes:
             node.wait_until_ready(60)
-            until(lambda: self.status(node).get("state"), "following")
+            self.wait_for_state("following", node)
         return nodes
+
+    def _pod_environment(self, namespace):
+        """The variables that give a node the account and the bridged namespaces of a pod."""
+        statefulset = self.call("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets/roster")
+        pod = statefulset["spec"]["template"]["spec"]
+        assert pod["automountServiceAccountToken"]
+        token = run("kubectl", "-n", namespace, "create", "token", pod["serviceAccountName"])
+
+        name = "ROSTER_KUBERNETES_NAMESPACES"
+        [scope] = [variable for variable in pod["containers"][0]["env"] if variable["name"] == name]
+        if "value" not in scope:
+            assert scope["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.namespace"
+
+        return {
+            name: scope.get("value", namespace),
+            "KUBECONFIG": self.plane.kubeconfig(namespace, token.strip()),
+        }
 
     def kill(self, node):
         if watch := self.watches.pop(node, None):
@@ -114,60 +157,105 @@ class World:
 
     def ask(self, path, method="GET", node=None, **query):
         for _ in range(10):
-            if (text := (node or self.nodes[0]).get(f"{path}?{urlencode(query)}", method)) is not None:
+            text = (node or self.nodes[0]).get(f"{path}?{urlencode(query)}", method)
+            if text is not None:
                 return text
             time.sleep(0.5)
-        raise Failure(f"Roster refuses {method} {path} {query}")
+        raise RequestError(f"Roster refuses {method} {path} {query}")
 
     def status(self, node=None):
         return next(iter(json.loads(self.ask("/roster/v1/origins", node=node))), {})
 
+    def wait_for_state(self, state, node=None):
+        eventually(lambda: self.status(node).get("state"), state)
+
     def reports(self, text):
         return any(text in line for line in self.status()["differences"])
 
-    def bridging(self):
-        until(lambda: self.status()["state"], "following")
+    def bridging_node(self):
+        self.wait_for_state("following")
         return {node.address: node for node in self.nodes}[self.status()["node"]]
 
     def metric(self, start):
         """The sum of all nodes."""
-        lines = [line for node in self.nodes for line in self.ask("/metrics", node=node).splitlines() if line.startswith(start)]
+        lines = [
+            line
+            for node in self.nodes
+            for line in self.ask("/metrics", node=node).splitlines()
+            if line.startswith(start)
+        ]
         assert lines, start
         return sum(float(line.split()[-1]) for line in lines)
 
     def register(self, service, ip, port=8080, method="POST", **more):
         """The instance needs no heartbeats."""
-        metadata = json.dumps({"preserved.heart.beat.timeout": "3600000", "preserved.ip.delete.timeout": "3600000"})
-        self.ask("/nacos/v1/ns/instance", method, serviceName=service, ip=ip, port=port, metadata=metadata, **more)
+        metadata = json.dumps(
+            {"preserved.heart.beat.timeout": "3600000", "preserved.ip.delete.timeout": "3600000"}
+        )
+        self.ask(
+            "/nacos/v1/ns/instance",
+            method,
+            serviceName=service,
+            ip=ip,
+            port=port,
+            metadata=metadata,
+            **more,
+        )
 
     def hosts(self, service, **more):
-        return json.loads(self.ask("/nacos/v1/ns/instance/list", serviceName=service, **more))["hosts"]
+        return json.loads(self.ask("/nacos/v1/ns/instance/list", serviceName=service, **more))[
+            "hosts"
+        ]
 
     def listed(self, service, **more):
         """What clients get, with `!` after unhealthy instances."""
-        return sorted(f"{one['ip']}:{one['port']}{'' if one['healthy'] else '!'}" for one in self.hosts(service, **more))
+        return sorted(
+            f"{host['ip']}:{host['port']}{'' if host['healthy'] else '!'}"
+            for host in self.hosts(service, **more)
+        )
 
-    def lists(self, service, *wanted, **more):
-        return sum(until(lambda: self.listed(service, node=node, **more), sorted(wanted)) for node in self.nodes)
+    def wait_for_list(self, service, *wanted, **more):
+        """Waits until each node lists exactly these instances. Returns the seconds."""
+        return sum(
+            eventually(partial(self.listed, service, node=node, **more), sorted(wanted))
+            for node in self.nodes
+        )
 
-    def service(self, name, namespace="default", annotations=None, label="true", **spec):
+    def create_service(self, name, namespace="default", annotations=None, label="true", **spec):
         metadata = {"name": name, "labels": {LABEL: label}, "annotations": annotations}
         spec = {"selector": {"app": name}, "ports": [HTTP], **spec}
-        return self.call("POST", f"/api/v1/namespaces/{namespace}/services", {"metadata": metadata, "spec": spec})
+        return self.call(
+            "POST", f"/api/v1/namespaces/{namespace}/services", {"metadata": metadata, "spec": spec}
+        )
 
-    def edit(self, name, metadata=None, **spec):
+    def edit_service(self, name, metadata=None, **spec):
         self.call("PATCH", f"{CORE}/services/{name}", {"metadata": metadata or {}, "spec": spec})
 
-    def pod(self, app, *ips, ready=True, namespace="default", name=None, ports=()):
+    def create_pod(self, app, *ips, ready=True, namespace="default", name=None, ports=()):
         """Returns its path."""
-        pods, name = f"/api/v1/namespaces/{namespace}/pods", name or f"{app}-{ips[0]}"
-        spec = {"nodeName": "machine", "containers": [{"name": "main", "image": "none", "ports": ports}]}
+        pods = f"/api/v1/namespaces/{namespace}/pods"
+        name = name or f"{app}-{ips[0]}"
+        spec = {
+            "nodeName": "machine",
+            "containers": [{"name": "main", "image": "none", "ports": ports}],
+        }
         self.call("POST", pods, {"metadata": {"name": name, "labels": {"app": app}}, "spec": spec})
-        self.set_ready(f"{pods}/{name}", ready, phase="Running", podIP=ips[0], podIPs=[{"ip": ip} for ip in ips])
+
+        self.set_ready(
+            f"{pods}/{name}",
+            ready,
+            phase="Running",
+            podIP=ips[0],
+            podIPs=[{"ip": ip} for ip in ips],
+        )
         return f"{pods}/{name}"
 
     def set_ready(self, pod, ready, **status):
-        self.call("PATCH", f"{pod}/status", {"status": {"conditions": [{"type": "Ready", "status": str(ready)}], **status}})
+        self.call(
+            "PATCH",
+            f"{pod}/status",
+            {"status": {"conditions": [{"type": "Ready", "status": str(ready)}], **status}},
+        )
 
     def terminate(self, pod):
         self.call("DELETE", pod)
@@ -175,30 +263,49 @@ class World:
     def remove(self, pod):
         self.call("DELETE", f"{pod}?gracePeriodSeconds=0")
 
-    def slice(self, service, manager, ip, **endpoint):
+    def create_slice(self, service, manager, ip, **endpoint):
         """Writes a slice by hand."""
-        metadata = {"name": f"{service}-{ip}", "labels": {LABEL: "true", SERVICE_NAME: service, MANAGED_BY: manager}}
-        content = {"ports": [{"name": "http", "port": 8080}], "endpoints": [{"addresses": [ip], **endpoint}]}
+        metadata = {
+            "name": f"{service}-{ip}",
+            "labels": {LABEL: "true", SERVICE_NAME: service, MANAGED_BY: manager},
+        }
+        content = {
+            "ports": [{"name": "http", "port": 8080}],
+            "endpoints": [{"addresses": [ip], **endpoint}],
+        }
         return self.call("POST", SLICES, {"metadata": metadata, "addressType": "IPv4", **content})
 
     def slices(self, service, manager="roster-"):
-        found = self.call("GET", f"{SLICES}?labelSelector={SERVICE_NAME}={service}")["items"]
-        return [one for one in found if one["metadata"]["labels"].get(MANAGED_BY, "").startswith(manager)]
+        """The slices of a service whose manager's name begins like this."""
+        items = self.call("GET", f"{SLICES}?labelSelector={SERVICE_NAME}={service}")["items"]
+        return [
+            item
+            for item in items
+            if item["metadata"]["labels"].get(MANAGED_BY, "").startswith(manager)
+        ]
 
     def exported(self, service):
-        ends = [(end, port) for one in self.slices(service) for end in one["endpoints"] or [] for port in one["ports"]]
-        return sorted(f"{ip}:{port['port']}" for end, port in ends for ip in end["addresses"])
+        """The addresses in the slices that any Roster has written for a service."""
+        addresses = []
+        for item in self.slices(service):
+            for endpoint in item["endpoints"] or []:
+                for ip in endpoint["addresses"]:
+                    addresses += [f"{ip}:{port['port']}" for port in item["ports"]]
+        return sorted(addresses)
 
-    def exports(self, service, *wanted):
-        return until(lambda: self.exported(service), sorted(wanted))
+    def wait_for_export(self, service, *wanted):
+        return eventually(lambda: self.exported(service), sorted(wanted))
 
     def need(self, ips):
         """These pods of the service `fleet` must become callable at all nodes, and stay so."""
         self.fleet = ips
         for node in self.nodes:
-            watch = self.watches[node] = self.watches.get(node) or Watch(node, "fleet")
-            until(lambda: ips - watch.callable, set())
+            if node not in self.watches:
+                self.watches[node] = Watch(node, "fleet")
+            watch = self.watches[node]
+            watch.wait_for(ips)
             watch.needed = ips
+
             missed, watch.missed = watch.missed, set()
             assert not missed, f"{len(missed)} ready pods were missing at {node.address}"
             assert watch.thread.is_alive()

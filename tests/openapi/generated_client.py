@@ -1,10 +1,18 @@
-"""Registers, lists and drains an instance with the package that openapi-python-client generates. Usage: URL of a node."""
+"""Registers, lists and drains an instance with the package that openapi-python-client generates.
+
+The argument is the URL of a node.
+"""
 
 import sys
 
 from roster_client import Client
 from roster_client.api.roster import drain_instance, list_instances, register_instance
-from roster_client.models import DrainInstanceBody, ErrorResponse, RegisterInstanceBody, RegisterInstanceBodyMetadata
+from roster_client.models import (
+    DrainInstanceBody,
+    ErrorResponse,
+    RegisterInstanceBody,
+    RegisterInstanceBodyMetadata,
+)
 
 client = Client(base_url=sys.argv[1])
 metadata = RegisterInstanceBodyMetadata.from_dict({"zone": "a"})
@@ -20,9 +28,13 @@ def listed():
 
 assert listed() == [("127.0.0.5", 8080, "a"), ("127.0.0.6", 8080, "a")], listed()
 
-drain = drain_instance.sync(client=client, body=DrainInstanceBody(service="billing", ip="127.0.0.5", port=8080))
-assert drain.drained and drain.instances == 1, drain
+drain = drain_instance.sync(
+    client=client, body=DrainInstanceBody(service="billing", ip="127.0.0.5", port=8080)
+)
+assert drain.drained, drain
+assert drain.instances == 1, drain
 assert listed() == [("127.0.0.6", 8080, "a")], listed()
 
 error = list_instances.sync(client=client, service="")
-assert isinstance(error, ErrorResponse) and error.reason == "parameter-blank", error
+assert isinstance(error, ErrorResponse), error
+assert error.reason == "parameter-blank", error

@@ -6,41 +6,54 @@ import threading
 import time
 from contextlib import suppress
 
-from stage import background
 from harness import HOST
+from harness.waiting import in_background
 
 
 class Relay:
     """Passes connections on to the port `target`, with `delay` seconds in each direction."""
 
     def __init__(self, target, delay=0, port=0):
-        self.target, self.delay = target, delay
+        self.target = target
+        self.delay = delay
         self.sent, self.received = [], []  # the bytes of each connection, seen from its client
         self.sockets = []
         self.passes = threading.Event()  # without it the line is silent
         self.passes.set()
+
         self.listener = socket.create_server((HOST, port))
         self.address = f"{HOST}:{self.listener.getsockname()[1]}"
-        background(self.accept)
+        in_background(self.accept)
 
     def bytes(self):
         return sum(map(len, self.sent + self.received))
 
     def accept(self):
         while True:
-            client, _ = self.listener.accept()
+            try:
+                client, _ = self.listener.accept()
+            except OSError:
+                return  # the relay was killed
+
             try:
                 server = socket.create_connection((HOST, self.target))
             except OSError:
                 client.close()
                 continue
-            for source, sink, records in ((client, server, self.sent), (server, client, self.received)):
-                source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self.sockets.append(source)
-                records.append(bytearray())
-                line = queue.Queue(256)
-                background(self.read, source, line, records[-1])
-                background(self.write, sink, line)
+
+            self.sent.append(self.forward(client, server))
+            self.received.append(self.forward(server, client))
+
+    def forward(self, source, sink):
+        """Starts one direction of a connection. Returns the buffer that records its bytes."""
+        source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.sockets.append(source)
+
+        record = bytearray()
+        line = queue.Queue(256)
+        in_background(self.read, source, line, record)
+        in_background(self.write, sink, line)
+        return record
 
     def read(self, source, line, record):
         with suppress(OSError):
@@ -60,6 +73,14 @@ class Relay:
     def drop(self):
         """Ends all connections."""
         ended, self.sockets = self.sockets, []
-        for one in ended:
+        for connection in ended:
             with suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def kill(self):
+        # Closing alone would not wake the thread that waits in `accept`.
+        with suppress(OSError):
+            self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+        self.drop()
+        self.passes.set()

@@ -1,4 +1,4 @@
-# ../../kubernetes.yaml is generated from these defaults. After a change, run `tests/deploy/check --write`.
+# ../../kubernetes.yaml is generated from these defaults. After a change, run `make manifests`.
 
 # Number of nodes. Up to maxVoters, use an odd number. Additional nodes join by themselves. Before you reduce the number, let
 # the last nodes leave (docs/guides/members.md).

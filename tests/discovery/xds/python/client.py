@@ -1,4 +1,4 @@
-"""Calls a gRPC service again and again, and prints the result of each call. ../README.md describes the arguments."""
+"""Calls a gRPC service repeatedly, and prints each result. ../README.md describes the arguments."""
 
 import sys
 import time

@@ -1,14 +1,20 @@
-"""Tests the StatefulSet of deploy/kubernetes.yaml on simulated machines, and does what Kubernetes would do with its pods.
+"""Runs the StatefulSet of deploy/kubernetes.yaml on simulated machines, as Kubernetes would.
 
-A pod is a machine with a read-only root and a claim as its only disk. It has the command, user and environment of the manifest. Names
-are resolved with a shared hosts file. A pod is added to it when it starts, each time with a new address.
+A pod is a machine with a read-only root and a claim as its only disk. It has the command, user and
+environment of the manifest. Names are resolved with a shared hosts file. A pod is added to it when
+it starts, each time with a new address.
 """
 
 import itertools
 import time
 
 import yaml
-from hosts import ADMIN, DEPLOY, PATH, Failed, Network, wait_for
+
+from deploy.hosts import ADMIN, DEPLOY, NEEDS_MACHINES, PATH
+from harness.commands import CommandError
+from harness.waiting import wait_until
+
+pytestmark = NEEDS_MACHINES
 
 SUBNET = "198.51.100."
 CLIENT = SUBNET + "250"
@@ -41,13 +47,20 @@ class Pod:
             """
         )
         if cluster.container["securityContext"]["readOnlyRootFilesystem"]:
-            self.host.sh("cd /; umount -l /srv; for at in / /etc /usr/local /var/lib; do mount -o remount,bind,ro $at; done")
+            self.host.sh(
+                "cd /; umount -l /srv;"
+                " for at in / /etc /usr/local /var/lib; do mount -o remount,bind,ro $at; done"
+            )
         cluster.name(self)
         self.process = self.host.start(*self.command(), env=self.environment())
 
     def command(self):
         security = self.cluster.spec["securityContext"]
-        ids = [f"--reuid={security['runAsUser']}", f"--regid={security['runAsGroup']}", "--clear-groups"]
+        ids = [
+            f"--reuid={security['runAsUser']}",
+            f"--regid={security['runAsGroup']}",
+            "--clear-groups",
+        ]
         caps = ["--no-new-privs", "--inh-caps=-all", "--bounding-set=-all"]
         container = self.cluster.container
         start = ["sh", "-c", 'echo $$ > /run/pid && exec "$@"', "start"]
@@ -56,7 +69,7 @@ class Pod:
     def environment(self):
         env = {"PATH": PATH}
         for variable in self.cluster.container["env"]:
-            # There is no API server here, and the binary need not have the bridge. tests/kubernetes tests it.
+            # There is no API server here, and the binary need not have the bridge.
             if variable["name"] == "ROSTER_KUBERNETES_NAMESPACES":
                 continue
             source = variable.get("valueFrom", {})
@@ -81,27 +94,25 @@ class Pod:
         seconds = self.cluster.container[probe]["timeoutSeconds"]
         try:
             self.cluster.client.sh(f"curl --fail --silent --max-time {seconds} {url}")
-        except Failed:
+        except CommandError:
             return False
         return True
 
     def await_ready(self):
         started = self.cluster.container["startupProbe"]
-        patience = started["periodSeconds"] * started["failureThreshold"]
-        wait_for(f"{self.name} has started", lambda: self.answers("startupProbe"), patience)
-        wait_for(f"{self.name} is ready", lambda: self.answers("readinessProbe"), 40)
+        timeout = started["periodSeconds"] * started["failureThreshold"]
+        wait_until(lambda: self.answers("startupProbe"), timeout, f"the startup of {self.name}")
+        wait_until(lambda: self.answers("readinessProbe"), 40, f"the readiness of {self.name}")
 
     def end(self):
-        """Stops the pod like Kubernetes does: first the hook, then the signal. Both together must end within the grace period."""
+        """Stops the pod like Kubernetes: the hook and then the signal, within the grace period."""
         began, grace = time.monotonic(), self.cluster.spec["terminationGracePeriodSeconds"]
         hook = self.cluster.container["lifecycle"]["preStop"]["exec"]["command"]
         self.host.sh(" ".join(hook), seconds=grace, shell="sh")
         self.host.sh("kill -TERM $(cat /run/pid)")
         code = self.process.wait(grace - (time.monotonic() - began))
-        if code:
-            raise Failed(f"{self.name} ended with {code}\n{self.host.log()}")
+        assert code == 0, f"{self.name}:\n{self.host.log()}"
         self.host.lose()
-        return time.monotonic() - began
 
 
 class StatefulSet:
@@ -109,9 +120,14 @@ class StatefulSet:
 
     def __init__(self, network):
         self.network = network
-        objects = {one["kind"]: one for one in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
+        objects = {
+            one["kind"]: one for one in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+        }
         manifest = objects["StatefulSet"]
-        self.replicas, self.spec = manifest["spec"]["replicas"], manifest["spec"]["template"]["spec"]
+        self.replicas, self.spec = (
+            manifest["spec"]["replicas"],
+            manifest["spec"]["template"]["spec"],
+        )
         self.container = self.spec["containers"][0]
         self.service = manifest["spec"]["serviceName"]
         self.settings = objects["ConfigMap"]["data"]["roster.toml"]
@@ -119,10 +135,15 @@ class StatefulSet:
         self.hosts = network.dir / "hosts"
         self.hosts.write_text("127.0.0.1 localhost\n")
         self.client = network.host("client", CLIENT)
-        self.client.sh(f"install -m 0755 roster /usr/local/bin/roster; mount --bind {self.hosts} /etc/hosts")
+        self.client.sh(
+            f"install -m 0755 roster /usr/local/bin/roster; mount --bind {self.hosts} /etc/hosts"
+        )
         # One certificate for all pods, as in docs/guides/kubernetes.md.
         self.certificates = network.dir / "certificates"
-        self.client.sh(f"roster cert --dir {self.certificates} 'roster.registry,*.{self.service}'; rm {self.certificates}/ca.key")
+        self.client.sh(
+            f"roster cert --dir {self.certificates} 'roster.registry,*.{self.service}';"
+            f" rm {self.certificates}/ca.key"
+        )
         self.pods = {}
 
     def name(self, pod):
@@ -140,72 +161,73 @@ class StatefulSet:
     def await_members(self, voters):
         """Waits until all running nodes see each other as up, and this many members vote."""
         for number in self.pods:
+            status = f"roster cluster status --server {self.at(number)}"
             script = f"""
-                until test "$(roster cluster status --server {self.at(number)} | grep -c ' up ')" = {len(self.pods) - 1} &&
-                      test "$(roster cluster status --server {self.at(number)} | grep -cE '8848 +[0-9a-f]+ +yes')" = {voters}
+                until test "$({status} | grep -c ' up ')" = {len(self.pods) - 1} &&
+                      test "$({status} | grep -cE '8848 +[0-9a-f]+ +yes')" = {voters}
                 do sleep 0.2; done"""
             self.client.sh(script, seconds=60)
 
     def write(self, name):
-        self.client.sh(f"roster instance register {name} --ip 127.0.0.9 --port 5432 --persistent --server {self.at(0)}")
+        self.client.sh(
+            f"roster instance register {name} --ip 127.0.0.9 --port 5432 --persistent"
+            f" --server {self.at(0)}"
+        )
 
     def read(self, *names):
         for number, name in itertools.product(self.pods, names):
-            script = f"until roster instance list {name} --server {self.at(number)} | grep 127.0.0.9; do sleep 0.2; done"
+            command = f"roster instance list {name} --server {self.at(number)}"
+            script = f"until {command} | grep 127.0.0.9; do sleep 0.2; done"
             self.client.sh(script, seconds=30)
 
 
-def run(roster, report):
-    """Starts three pods, updates them, replaces a lost claim, and changes the number of pods."""
-    with Network(roster) as network:
-        pods = StatefulSet(network)
-        for number in range(pods.replicas):
-            pods.start(number)
-            # The names of later pods do not exist yet.
-            time.sleep(1)
-        for pod in pods.pods.values():
-            pod.await_ready()
-            assert pod.answers("livenessProbe")
-        pods.await_members(3)
-        pods.write("first")
-        pods.read("first")
-        report("passed", "statefulset: three pods bootstrap a cluster, though names appear one by one")
+def test_pods_bootstrap_update_fail_and_scale(network):
+    # Three pods bootstrap a cluster, although their names appear one by one.
+    pods = StatefulSet(network)
+    for number in range(pods.replicas):
+        pods.start(number)
+        # The names of later pods do not exist yet.
+        time.sleep(1)
+    for pod in pods.pods.values():
+        pod.await_ready()
+        assert pod.answers("livenessProbe")
+    pods.await_members(3)
+    pods.write("first")
+    pods.read("first")
 
-        took = []
-        for number in reversed(range(pods.replicas)):
-            took.append(pods.pods.pop(number).end())
-            pods.start(number)
-            pods.pods[number].await_ready()
-            pods.await_members(3)
-        pods.read("first")
-        times = ", ".join(f"{seconds:.1f} s" for seconds in took)
-        report("passed", f"statefulset: an update pod by pod, each with another address after it (ended within {times})")
-
-        for number in (1, 2):
-            pods.pods.pop(number).host.lose()
-        survivor = pods.pods[0]
-        time.sleep(5)
-        assert survivor.answers("livenessProbe") and survivor.answers("readinessProbe")
-        report("passed", "statefulset: with two pods of three gone the third stays live and ready")
-
-        for number in (1, 2):
-            pods.start(number)
+    # An update replaces pod after pod. Each gets another address.
+    for number in reversed(range(pods.replicas)):
+        pods.pods.pop(number).end()
+        pods.start(number)
+        pods.pods[number].await_ready()
         pods.await_members(3)
-        pods.pods.pop(1).host.lose()
-        claim = network.dir / "claim-roster-1"
-        claim.rename(network.dir / "removed")
-        pods.start(1)
-        pods.await_members(3)
-        pods.read("first")
-        report("passed", "statefulset: a pod without its claim comes back as another member")
+    pods.read("first")
 
-        pods.start(3)
-        pods.pods[3].await_ready()
-        pods.await_members(4)
-        pods.write("second")
-        pods.read("first", "second")
-        pods.client.sh(f"roster cluster leave --server {pods.at(3)}")
-        if pods.pods.pop(3).process.wait(20):
-            raise Failed("the pod that left did not end with 0")
-        pods.await_members(3)
-        report("passed", "statefulset: a fourth pod joins by itself, leaves and ends")
+    # With two pods of three gone, the third stays live and ready.
+    for number in (1, 2):
+        pods.pods.pop(number).host.lose()
+    survivor = pods.pods[0]
+    time.sleep(5)
+    assert survivor.answers("livenessProbe")
+    assert survivor.answers("readinessProbe")
+
+    # They return. Then a pod loses its claim, and comes back as another member.
+    for number in (1, 2):
+        pods.start(number)
+    pods.await_members(3)
+    pods.pods.pop(1).host.lose()
+    claim = network.dir / "claim-roster-1"
+    claim.rename(network.dir / "removed")
+    pods.start(1)
+    pods.await_members(3)
+    pods.read("first")
+
+    # A fourth pod joins by itself, leaves and ends.
+    pods.start(3)
+    pods.pods[3].await_ready()
+    pods.await_members(4)
+    pods.write("second")
+    pods.read("first", "second")
+    pods.client.sh(f"roster cluster leave --server {pods.at(3)}")
+    assert pods.pods.pop(3).process.wait(20) == 0
+    pods.await_members(3)
