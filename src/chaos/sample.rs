@@ -2,13 +2,13 @@
 //! open files.
 
 use std::{
-    fs,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use roster_process::ProcessStats;
-use tokio::time::{MissedTickBehavior, interval};
+use futures_util::future::join_all;
+use roster_process::{ProcessStats, open_files};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -44,49 +44,36 @@ impl Sampler {
     pub(crate) async fn run(self, end: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut answered = 0;
-        let mut failed = 0;
+        let mut answered_before = 0;
+        let mut failed_before = 0;
+
         while end.run_until_cancelled(ticks.tick()).await.is_some() {
-            let mut sample = RunSample {
-                at: self.journal.seconds(),
-                ..RunSample::default()
-            };
-            (sample.resident, sample.descriptors) = self.sizes();
-            sample.disk = self
-                .nodes
-                .all
-                .iter()
-                .map(|node| file_bytes(&node.data))
-                .max()
-                .unwrap_or(0);
-            let now_answered = self.callers.answered.load(Relaxed);
-            let now_failed = self.callers.failed.load(Relaxed);
-            sample.answered = now_answered - answered;
-            sample.failed = now_failed - failed;
-            answered = now_answered;
-            failed = now_failed;
+            let mut sample = self.measure_resources();
+
+            // A sample has the calls since the previous sample.
+            sample.answered = self.callers.answered.load(Relaxed) - answered_before;
+            sample.failed = self.callers.failed.load(Relaxed) - failed_before;
+            answered_before += sample.answered;
+            failed_before += sample.failed;
+
             let now = self.journal.millis();
-            sample.lag = self
-                .watches
-                .iter()
-                .filter_map(|watch| watch.lag(now))
-                .max()
-                .unwrap_or(0);
+            let lags = self.watches.iter().filter_map(|watch| watch.lag(now));
+            sample.lag = lags.max().unwrap_or(0);
             sample.push = std::mem::take(&mut *self.shared.slowest.lock());
-            // Paused nodes do not answer, so ask all nodes at the same time and with a short
-            // timeout.
-            let asked = (0..self.nodes.all.len()).map(|number| {
-                let nodes = self.nodes.clone();
-                async move { tokio::time::timeout(EVERY, nodes.is_ready(number)).await == Ok(true) }
-            });
-            let ready = asked
-                .collect::<tokio::task::JoinSet<bool>>()
-                .join_all()
-                .await;
-            sample.ready = ready.into_iter().filter(|ready| *ready).count();
+            sample.ready = self.count_ready_nodes().await;
+
             self.journal.sample(sample);
             self.check_limits(&sample);
         }
+    }
+
+    /// Asks all nodes at the same time and with a short timeout, because paused nodes do not
+    /// answer.
+    async fn count_ready_nodes(&self) -> usize {
+        let requests =
+            (0..self.nodes.all.len()).map(|node| timeout(EVERY, self.nodes.is_ready(node)));
+        let answers = join_all(requests).await;
+        answers.iter().filter(|answer| **answer == Ok(true)).count()
     }
 
     /// Records a violation for each resource limit that the sample exceeds, and for each node that
@@ -110,6 +97,7 @@ impl Sampler {
                 format!("a node has {} open files", sample.descriptors),
             );
         }
+
         for node in &self.nodes.all {
             if let Some(status) = node.ended() {
                 self.journal.violated(
@@ -120,17 +108,23 @@ impl Sampler {
         }
     }
 
-    /// The highest resident memory in bytes, and the highest number of open files, among the
-    /// running nodes. Each is 0 if it cannot be read.
-    fn sizes(&self) -> (u64, usize) {
-        let pids = || self.nodes.all.iter().filter_map(|node| node.pid());
-        let resident = pids()
-            .filter_map(|pid| ProcessStats::take(pid).ok())
-            .map(|reading| reading.resident_bytes)
-            .max();
-        let open = pids()
-            .filter_map(|pid| Some(fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count()))
-            .max();
-        (resident.unwrap_or(0), open.unwrap_or(0))
+    /// Starts a sample with the highest memory, number of open files and size on disk among the
+    /// nodes. Each is 0 if it cannot be read.
+    fn measure_resources(&self) -> RunSample {
+        let mut sample = RunSample {
+            at: self.journal.seconds(),
+            ..RunSample::default()
+        };
+
+        for node in &self.nodes.all {
+            if let Some(pid) = node.pid() {
+                if let Ok(stats) = ProcessStats::take(pid) {
+                    sample.resident = sample.resident.max(stats.resident_bytes);
+                }
+                sample.descriptors = sample.descriptors.max(open_files(pid).unwrap_or(0));
+            }
+            sample.disk = sample.disk.max(file_bytes(&node.data));
+        }
+        sample
     }
 }

@@ -27,4 +27,4 @@ pub use cpu_limit::CpuLimit;
 pub use launcher::{ClusterSize, NodeLauncher, this_program};
 pub use login::login_of_commands;
 pub use ports::{free_ports, is_free_port};
-pub use process_stats::{ProcessStats, ResourceMeter, ResourceUsage, written_bytes};
+pub use process_stats::{ProcessStats, ResourceMeter, ResourceUsage, open_files, written_bytes};

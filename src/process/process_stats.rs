@@ -5,12 +5,10 @@
     reason = "real processes are measured in real time"
 )]
 
-use std::{collections::BTreeMap, fs, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-/// `USER_HZ`: on Linux it is always 100 for programs.
-const TICK: Duration = Duration::from_millis(10);
 /// The CPU time in ticks may be wrong by one tick for each of its two values, and by what the
 /// scheduler has not counted yet.
 const TICK_ERROR: Duration = Duration::from_millis(50);
@@ -19,7 +17,7 @@ const TICK_ERROR: Duration = Duration::from_millis(50);
 pub struct ProcessStats {
     ticks: Duration,
     /// CPU time in nanoseconds, by thread.
-    threads: BTreeMap<u32, u64>,
+    threads: BTreeMap<i32, u64>,
     /// The resident memory.
     pub resident_bytes: u64,
     /// The highest resident memory since the start of the process.
@@ -29,42 +27,26 @@ pub struct ProcessStats {
 impl ProcessStats {
     /// Reads the current CPU time and memory of a process from `/proc`.
     pub fn take(pid: u32) -> Result<Self> {
-        let read = |name: &str| {
-            let path = format!("/proc/{pid}/{name}");
-            fs::read_to_string(&path).with_context(|| format!("reading {path}"))
-        };
-        let ticks = cpu_ticks(&read("stat")?)
-            .with_context(|| format!("/proc/{pid}/stat has no CPU times"))?;
-        let status = read("status")?;
-        let memory = |name| {
-            memory_bytes(&status, name).with_context(|| format!("/proc/{pid}/status has no {name}"))
-        };
-        let resident_bytes = memory("VmRSS:")?;
-        let peak_resident_bytes = memory("VmHWM:")?;
-        let ticks = TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
-        Ok(Self {
-            ticks,
-            threads: threads(pid),
-            resident_bytes,
-            peak_resident_bytes,
-        })
+        system::stats(pid)
     }
 
     /// Reads the CPU time and memory of several processes, and adds them up. `None` if `pids` is
     /// empty.
     pub fn of(pids: &[u32]) -> Result<Option<Self>> {
-        let each = pids
-            .iter()
-            .map(|pid| Self::take(*pid))
-            .collect::<Result<Vec<_>>>()?;
-        Ok(each.into_iter().reduce(|mut sum, one| {
-            sum.ticks += one.ticks;
+        let Some((first, others)) = pids.split_first() else {
+            return Ok(None);
+        };
+
+        let mut sum = Self::take(*first)?;
+        for pid in others {
+            let stats = Self::take(*pid)?;
+            sum.ticks += stats.ticks;
             // Thread ids are unique on a machine, so two processes never share one.
-            sum.threads.extend(one.threads);
-            sum.resident_bytes += one.resident_bytes;
-            sum.peak_resident_bytes += one.peak_resident_bytes;
-            sum
-        }))
+            sum.threads.extend(stats.threads);
+            sum.resident_bytes += stats.resident_bytes;
+            sum.peak_resident_bytes += stats.peak_resident_bytes;
+        }
+        Ok(Some(sum))
     }
 
     /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses
@@ -86,52 +68,79 @@ impl ProcessStats {
 
 /// Bytes that a process has written to disks. Files in memory do not count.
 pub fn written_bytes(pid: u32) -> Result<u64> {
-    let path = format!("/proc/{pid}/io");
-    let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    let bytes = text
-        .lines()
-        .find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
-    bytes.with_context(|| format!("{path} has no write_bytes"))
+    system::written_bytes(pid)
 }
 
-/// Reads the CPU time of each thread of a process, in nanoseconds by thread id. Threads that end
-/// meanwhile are left out. Empty if the kernel has no `schedstat` files; `cpu_since` then uses the
-/// coarser clock ticks.
-fn threads(pid: u32) -> BTreeMap<u32, u64> {
-    let Ok(entries) = fs::read_dir(format!("/proc/{pid}/task")) else {
-        return BTreeMap::new();
-    };
-    entries
-        .filter_map(|entry| {
-            let entry = entry.ok()?;
-            let thread = entry.file_name().to_str()?.parse().ok()?;
-            let text = fs::read_to_string(entry.path().join("schedstat")).ok()?;
-            Some((thread, running_nanos(&text)?))
+/// The number of files and sockets that a process has open.
+pub fn open_files(pid: u32) -> Result<usize> {
+    system::open_files(pid)
+}
+
+#[cfg(target_os = "linux")]
+mod system {
+    use std::{collections::BTreeMap, time::Duration};
+
+    use anyhow::{Context, Result};
+    use procfs::process::Process;
+
+    use super::ProcessStats;
+
+    fn open(pid: u32) -> Result<Process> {
+        Process::new(pid.try_into()?).with_context(|| format!("reading /proc/{pid}"))
+    }
+
+    pub(super) fn stats(pid: u32) -> Result<ProcessStats> {
+        let process = open(pid)?;
+        let stat = process.stat()?;
+        let cpu_millis = (stat.utime + stat.stime) * 1_000 / procfs::ticks_per_second();
+
+        let status = process.status()?;
+        let (Some(resident_kib), Some(peak_kib)) = (status.vmrss, status.vmhwm) else {
+            anyhow::bail!("/proc/{pid}/status has no resident memory");
+        };
+
+        Ok(ProcessStats {
+            ticks: Duration::from_millis(cpu_millis),
+            threads: thread_times(&process),
+            resident_bytes: resident_kib * 1024,
+            peak_resident_bytes: peak_kib * 1024,
         })
-        .collect()
+    }
+
+    /// Reads the CPU time of each thread, in nanoseconds by thread id. Threads that end meanwhile
+    /// are left out. Empty if the kernel has no `schedstat` files; `cpu_since` then uses the
+    /// coarser clock ticks.
+    fn thread_times(process: &Process) -> BTreeMap<i32, u64> {
+        let mut times = BTreeMap::new();
+        let Ok(threads) = process.tasks() else {
+            return times;
+        };
+        for thread in threads.flatten() {
+            if let Ok(schedstat) = thread.schedstat() {
+                times.insert(thread.tid, schedstat.sum_exec_runtime);
+            }
+        }
+        times
+    }
+
+    pub(super) fn written_bytes(pid: u32) -> Result<u64> {
+        Ok(open(pid)?.io()?.write_bytes)
+    }
+
+    pub(super) fn open_files(pid: u32) -> Result<usize> {
+        Ok(open(pid)?.fd_count()?)
+    }
 }
 
-/// Parses the CPU time of a process (user plus system), in ticks of 10 ms, from `/proc/PID/stat`.
-/// The command name may contain spaces and brackets, so the fields are counted from the end of that
-/// name.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
-}
+#[cfg(not(target_os = "linux"))]
+mod system {
+    pub(super) use self::{
+        unsupported as open_files, unsupported as stats, unsupported as written_bytes,
+    };
 
-/// Parses the CPU time of a thread, in nanoseconds, from its file `schedstat`.
-fn running_nanos(schedstat: &str) -> Option<u64> {
-    schedstat.split_ascii_whitespace().next()?.parse().ok()
-}
-
-/// Parses the line `name`, such as `VmRSS:`, of `/proc/PID/status`, and converts it to bytes.
-fn memory_bytes(status: &str, name: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-    let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes * 1024)
+    pub(super) fn unsupported<T>(pid: u32) -> anyhow::Result<T> {
+        anyhow::bail!("cannot measure process {pid}: only Linux has /proc")
+    }
 }
 
 /// Measures one phase of a workload.
@@ -197,25 +206,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpu_times_are_found_behind_an_odd_command_name() {
-        let line = "42 (a) b (c)) S 1 42 42 0 -1 4194560 1 2 3 4 150 27 5 6 20 0 8 0 100 200 300";
-        assert_eq!(cpu_ticks(line), Some(177));
-        assert_eq!(cpu_ticks("42 (short) S 1"), None);
+    fn a_process_with_an_odd_command_name_can_be_read() {
+        // The name is a field of `stat`, in brackets. A thread can be read like a process.
+        let thread = std::thread::Builder::new().name("a) b (c)".to_owned());
+        let reading = thread.spawn(|| {
+            let path = std::fs::read_link("/proc/thread-self").unwrap();
+            let id = path.file_name().unwrap().to_str().unwrap();
+            ProcessStats::take(id.parse().unwrap())
+        });
+        reading.unwrap().join().unwrap().unwrap();
     }
 
     #[test]
-    fn memory_and_thread_time_are_parsed() {
-        assert_eq!(
-            memory_bytes("Name:\tx\nVmRSS:\t   2048 kB\nRssAnon:\t1 kB\n", "VmRSS:"),
-            Some(2048 * 1024)
-        );
-        assert_eq!(memory_bytes("Name:\tkthreadd\n", "VmRSS:"), None);
-        assert_eq!(running_nanos("1677045 6500 2\n"), Some(1_677_045));
+    fn memory_is_in_bytes_and_open_files_are_counted() {
+        let block = std::hint::black_box(vec![1_u8; 1 << 19]);
+        let stats = ProcessStats::take(std::process::id()).unwrap();
+        assert!((block.len() as u64..1 << 29).contains(&stats.resident_bytes));
+        assert!(stats.peak_resident_bytes >= stats.resident_bytes);
+        assert!(open_files(std::process::id()).unwrap() >= 3);
+        assert!(ProcessStats::take(0).is_err());
     }
 
     #[test]
     fn ticks_take_over_when_a_thread_ended() {
-        let reading = |ticks, threads: &[(u32, u64)]| ProcessStats {
+        let reading = |ticks, threads: &[(i32, u64)]| ProcessStats {
             ticks: Duration::from_millis(ticks),
             threads: threads.iter().copied().collect(),
             resident_bytes: 0,

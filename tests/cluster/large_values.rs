@@ -143,15 +143,8 @@ async fn many_versions_of_a_large_config_need_bounded_disk_and_memory() {
     node.stop().await;
     node.start_again();
     node.wait_until_ready().await;
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).expect("reads");
-    let peak = status.lines().find_map(|line| {
-        line.strip_prefix("VmHWM:")?
-            .trim()
-            .strip_suffix(" kB")?
-            .parse::<u64>()
-            .ok()
-    });
-    let (disk, memory) = (disk >> 20, peak.expect("is reported") >> 10);
+    let stats = roster_process::ProcessStats::take(node.pid()).expect("reads");
+    let (disk, memory) = (disk >> 20, stats.peak_resident_bytes >> 20);
     println!("at most {disk} MiB on disk, and {memory} MiB of memory for a restart");
     assert!(disk <= 400 && memory <= 170);
     assert!(config(&node, "app").await.1.starts_with("1599"));

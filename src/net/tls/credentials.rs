@@ -10,7 +10,7 @@ use tokio_rustls::rustls::{
     server::{NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use webpki::{EndEntityCert, KeyUsage};
+use webpki::EndEntityCert;
 
 use crate::tls::provider;
 
@@ -183,19 +183,20 @@ pub fn client(
     })
 }
 
-/// Reads when a certificate expires, as the duration since the Unix epoch (1970). The crate
-/// `webpki` reveals that date only in its error for an expired certificate, so this verifies the
-/// certificate at the latest possible time.
+/// Reads when a certificate expires, as the duration since the Unix epoch (1970). Fails if the
+/// certificate is valid at no time.
 fn expiry(certificate: &CertificateDer<'_>) -> Result<Duration, rustls::Error> {
-    let unusable = |error: webpki::Error| rustls::Error::General(error.to_string());
-    let certificate = EndEntityCert::try_from(certificate).map_err(unusable)?;
-    let end = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    match certificate.verify_for_usage(&[], &[], &[], end, KeyUsage::server_auth(), None, None) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => {
-            Ok(Duration::from_secs(not_after.as_secs()))
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
+        .map_err(|error| rustls::Error::General(error.to_string()))?;
+    let validity = parsed.validity();
+
+    match u64::try_from(validity.not_after.timestamp()) {
+        Ok(seconds) if validity.not_before <= validity.not_after => {
+            Ok(Duration::from_secs(seconds))
         }
-        Err(error) => Err(unusable(error)),
-        Ok(_) => Ok(Duration::MAX),
+        _ => Err(rustls::Error::General(
+            "invalid period of validity".to_owned(),
+        )),
     }
 }
 

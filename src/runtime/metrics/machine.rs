@@ -1,7 +1,5 @@
 //! The load of the machine.
 
-use std::fs;
-
 use parking_lot::Mutex;
 
 /// The load of the machine. Zero where the system does not report it.
@@ -15,13 +13,20 @@ pub struct MachineUsage {
     pub memory: f64,
 }
 
-/// Reads the load of the machine. Stores the busy and the total processor time of the last call.
-pub(super) struct Machine(Mutex<[f64; 2]>);
+/// The time of all processors since the machine started, in clock ticks.
+#[derive(Clone, Copy, Default)]
+struct CpuTicks {
+    busy: f64,
+    total: f64,
+}
+
+/// Reads the load of the machine. Stores the processor times of the last call.
+pub(super) struct Machine(Mutex<CpuTicks>);
 
 impl Machine {
     /// Reads the processor times now, as the base for the first measurement of CPU use.
     pub(super) fn new() -> Self {
-        Self(Mutex::new(processors().unwrap_or_default()))
+        Self(Mutex::new(system::cpu_ticks().unwrap_or_default()))
     }
 
     /// Reads the machine's CPU use since the last call, its load average and its memory use from
@@ -29,59 +34,85 @@ impl Machine {
     pub(super) fn usage(&self) -> MachineUsage {
         MachineUsage {
             cpu: self.cpu().unwrap_or_default(),
-            load: numbers("loadavg", "")
-                .and_then(|load| load.first().copied())
-                .unwrap_or_default(),
-            memory: memory().unwrap_or_default(),
+            load: system::load_average().unwrap_or_default(),
+            memory: system::memory_in_use().unwrap_or_default(),
         }
     }
 
     /// The fraction of the machine's CPU time that was used since the last call. `None` if it is
     /// unknown.
     fn cpu(&self) -> Option<f64> {
-        let [busy, all] = processors()?;
-        let [busy_before, all_before] = std::mem::replace(&mut *self.0.lock(), [busy, all]);
-        share(busy - busy_before, all - all_before)
+        let now = system::cpu_ticks()?;
+        let before = std::mem::replace(&mut *self.0.lock(), now);
+        fraction(now.busy - before.busy, now.total - before.total)
     }
-}
-
-/// Busy and total time of all processors since the machine started.
-fn processors() -> Option<[f64; 2]> {
-    let times = numbers("stat", "cpu ")?;
-    // Columns 4 and 5 are idle time. Guest time, from column 9 on, is already part of other
-    // columns.
-    let idle = times.get(3)? + times.get(4)?;
-    let all: f64 = times.iter().take(8).sum();
-    Some([all - idle, all])
-}
-
-/// The fraction of the machine's memory that is in use. `None` without `/proc`.
-fn memory() -> Option<f64> {
-    let size = |name| numbers("meminfo", name)?.first().copied();
-    let all = size("MemTotal:")?;
-    share(all - size("MemAvailable:")?, all)
 }
 
 /// The resident memory of this process, in bytes. `None` without `/proc`.
 pub fn resident_bytes() -> Option<u64> {
-    Some(*numbers("self/status", "VmRSS:")?.first()? as u64 * 1024)
+    system::resident_bytes()
 }
 
 /// `part / whole`, clamped to between 0 and 1. `None` unless `whole` is positive.
-fn share(part: f64, whole: f64) -> Option<f64> {
+fn fraction(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| (part / whole).clamp(0.0, 1.0))
 }
 
-/// Finds the first line of `/proc/{file}` that begins with `name`, and returns the numbers that
-/// follow. `None` if there is no such line or file, as on systems other than Linux.
-fn numbers(file: &str, name: &str) -> Option<Vec<f64>> {
-    let text = fs::read_to_string(format!("/proc/{file}")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    Some(
-        line.split_whitespace()
-            .map_while(|word| word.parse().ok())
-            .collect(),
-    )
+#[cfg(target_os = "linux")]
+mod system {
+    use procfs::{Current, CurrentSI, KernelStats, LoadAverage, Meminfo, process::Process};
+
+    use super::{CpuTicks, fraction};
+
+    pub(super) fn cpu_ticks() -> Option<CpuTicks> {
+        let ticks = KernelStats::current().ok()?.total;
+
+        // The time of guests is already part of `user` and `nice`.
+        let interrupts = ticks.irq.unwrap_or(0) + ticks.softirq.unwrap_or(0);
+        let busy = ticks.user + ticks.nice + ticks.system + interrupts + ticks.steal.unwrap_or(0);
+        let idle = ticks.idle + ticks.iowait?;
+        Some(CpuTicks {
+            busy: busy as f64,
+            total: (busy + idle) as f64,
+        })
+    }
+
+    pub(super) fn load_average() -> Option<f64> {
+        // The kernel reports two decimals. Widening the `f32` would invent further digits.
+        let load = f64::from(LoadAverage::current().ok()?.one);
+        Some((load * 100.0).round() / 100.0)
+    }
+
+    pub(super) fn memory_in_use() -> Option<f64> {
+        let memory = Meminfo::current().ok()?;
+        let used = memory.mem_total.saturating_sub(memory.mem_available?);
+        fraction(used as f64, memory.mem_total as f64)
+    }
+
+    pub(super) fn resident_bytes() -> Option<u64> {
+        let pages = Process::myself().ok()?.statm().ok()?.resident;
+        Some(pages * procfs::page_size())
+    }
+}
+
+/// Other systems have no `/proc`, so nothing is known.
+#[cfg(not(target_os = "linux"))]
+mod system {
+    pub(super) fn cpu_ticks() -> Option<super::CpuTicks> {
+        None
+    }
+
+    pub(super) fn load_average() -> Option<f64> {
+        None
+    }
+
+    pub(super) fn memory_in_use() -> Option<f64> {
+        None
+    }
+
+    pub(super) fn resident_bytes() -> Option<u64> {
+        None
+    }
 }
 
 #[cfg(test)]
