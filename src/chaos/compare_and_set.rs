@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::Result;
+use fastrand::Rng;
 use parking_lot::Mutex;
 use reqwest::Method;
 use roster_model::md5_of;
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     journal::Promise,
     persistent::{NAMES, PersistentWorkload, retry_read},
-    random::SeededRng,
+    random::jitter,
 };
 
 const PAUSE: Duration = Duration::from_millis(40);
@@ -47,9 +48,9 @@ impl PersistentWorkload {
     /// Appends unique numbers to a shared config with compare-and-set until `quiet` is cancelled,
     /// and records the outcomes. Reads and writes go to random nodes, so the content that was read
     /// may be stale.
-    pub(crate) async fn append(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
+    pub(crate) async fn append(self: Arc<Self>, mut rng: Rng, quiet: CancellationToken) {
         while !quiet.is_cancelled() {
-            let [from, to] = [(); 2].map(|()| &self.nodes[rng.below(self.nodes.len())]);
+            let [from, to] = [(); 2].map(|()| &self.nodes[rng.usize(..self.nodes.len())]);
             let era = self.era();
             if let Ok(before) = self.content(from, &target(era)).await {
                 let before = before.unwrap_or_default();
@@ -79,7 +80,7 @@ impl PersistentWorkload {
                     .or_default()
                     .extend(is_made.map(|is_made| (number, is_made)));
             }
-            sleep(rng.around(PAUSE)).await;
+            sleep(jitter(&mut rng, PAUSE)).await;
         }
     }
 

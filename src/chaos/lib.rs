@@ -84,7 +84,7 @@ use self::{
     schedule::ScheduledFault,
     workload::ChaosWorkload,
 };
-use crate::random::SeededRng;
+use crate::random::seeded_rng;
 
 /// How long the cluster runs before the first fault. Nodes need this time to save what clients
 /// published.
@@ -339,7 +339,7 @@ async fn inject_all(
         journal: journal.clone(),
         servers: load.servers.clone(),
         load_balancer: load.load_balancer.clone(),
-        rng: SeededRng::new(args.seed, 2_000 + number as u64),
+        rng: seeded_rng(args.seed, 2_000 + number as u64),
     };
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
         let injector = injector(number);
@@ -406,10 +406,10 @@ async fn inject_random(
                 .flat_map(|kind| iter::repeat_n(*kind, kind.frequency()))
                 .collect();
         }
-        let kind = round.swap_remove(injector.rng.below(round.len()));
+        let kind = round.swap_remove(injector.rng.usize(..round.len()));
         let fault = injector.draw(kind).await?;
         injector.inject(fault).await?;
-        let pause = PAUSE.mul_f64(0.3 + injector.rng.below(140) as f64 / 100.0);
+        let pause = PAUSE.mul_f64(0.3 + 1.4 * injector.rng.f64());
         let next = Instant::now() + pause;
         sleep_until(if count < kinds.len() {
             next

@@ -19,6 +19,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use fastrand::Rng;
 use reqwest::Method;
 use roster_net::is_refused;
 use tokio::time::{sleep, timeout};
@@ -29,7 +30,7 @@ use crate::{
     client::ListedService,
     journal::Promise,
     linearizability::{Histories, RegisterOperation},
-    random::SeededRng,
+    random::{jitter, seeded_rng},
 };
 
 /// Number of instances in one service. With many instances, each has few calls with an unknown
@@ -89,17 +90,17 @@ impl PersistentWorkload {
     /// Runs one caller until `quiet` is cancelled: writes, deletes and reads random persistent
     /// instances and configs at random nodes, and records the calls for the check of
     /// linearizability.
-    pub(crate) async fn act(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
+    pub(crate) async fn act(self: Arc<Self>, mut rng: Rng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
-            let kind = if rng.below(3) == 0 {
+            let kind = if rng.usize(..3) == 0 {
                 RegisterKind::Config
             } else {
                 RegisterKind::Instance
             };
-            let key = (kind, self.era(), 1 + rng.below(INSTANCES) as u16);
-            let node = &self.nodes[rng.below(self.nodes.len())];
-            let outcome = match rng.below(10) {
+            let key = (kind, self.era(), 1 + rng.usize(..INSTANCES) as u16);
+            let node = &self.nodes[rng.usize(..self.nodes.len())];
+            let outcome = match rng.usize(..10) {
                 0..5 => {
                     self.write(
                         node,
@@ -124,7 +125,7 @@ impl PersistentWorkload {
             if matches!(outcome, CallOutcome::Unknown) {
                 caller = self.histories.caller();
             }
-            sleep(rng.around(PAUSE)).await;
+            sleep(jitter(&mut rng, PAUSE)).await;
         }
     }
 
@@ -137,14 +138,14 @@ impl PersistentWorkload {
 
     /// Closes each era once none of its calls can still be in flight, so that its names can be
     /// reused. Runs until `quiet` is cancelled.
-    pub(crate) async fn close_eras(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
+    pub(crate) async fn close_eras(self: Arc<Self>, mut rng: Rng, quiet: CancellationToken) {
         while quiet
             .run_until_cancelled(sleep(RETRY_PAUSE))
             .await
             .is_some()
         {
             let era = self.first_open.load(Acquire);
-            let node = &self.nodes[rng.below(self.nodes.len())];
+            let node = &self.nodes[rng.usize(..self.nodes.len())];
             if era + NAMES / 2 <= self.era() {
                 // If the node does not answer, another one is asked.
                 quiet
@@ -255,14 +256,14 @@ impl PersistentWorkload {
     /// random letters, which compress badly. A version always gives the same content, so readers
     /// can check what they get.
     fn content_of(&self, version: u64) -> String {
-        let mut rng = SeededRng::new(version, 0);
-        let length = if self.has_large_values && rng.below(LARGE_ONE_IN) == 0 {
-            rng.below(LARGEST_BYTES)
+        let mut rng = seeded_rng(version, 0);
+        let length = if self.has_large_values && rng.usize(..LARGE_ONE_IN) == 0 {
+            rng.usize(..LARGEST_BYTES)
         } else {
             0
         };
         let mut content = format!("{version}.");
-        content.extend((0..length).map(|_| char::from(b'a' + rng.below(26) as u8)));
+        content.extend((0..length).map(|_| rng.lowercase()));
         content
     }
 

@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
 use parking_lot::Mutex;
 use prost::Message as _;
 use roster_wire::proto::peer::{Handshake, Hello, handshake::Step};
@@ -25,8 +26,6 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-
-use crate::random::SeededRng;
 
 const CHUNK: usize = 16 * 1024;
 /// The most chunks of one connection that are on their way.
@@ -203,7 +202,7 @@ impl ProxyLinks {
         let line = &self.lines[from][to];
         let (queue, mut queued) = mpsc::channel(QUEUED_CHUNKS);
         let receive = async move {
-            let mut rng = SeededRng::new(from as u64, to as u64);
+            let mut rng = Rng::with_seed((from * self.lines.len() + to) as u64);
             let mut buffer = vec![0; CHUNK];
             while let Ok(length @ 1..) = read.read(&mut buffer).await {
                 // If sending fails, the other half has ended, and this one is dropped.
@@ -237,14 +236,14 @@ impl ProxyLink {
     /// Computes when a chunk of `length` bytes that is sent now arrives, books its share of the
     /// link's bandwidth, and counts it as held back. `None` if the link has no fault, so that the
     /// chunk goes at once.
-    fn arrival(&self, length: usize, rng: &mut SeededRng) -> Option<Instant> {
+    fn arrival(&self, length: usize, rng: &mut Rng) -> Option<Instant> {
         let condition =
             Some(*self.condition.borrow()).filter(|now| *now != LinkCondition::default())?;
         self.held.fetch_add(1, Relaxed);
         let sending = condition.rate.map_or(Duration::ZERO, |rate| {
             Duration::from_secs_f64(length as f64 / f64::from(rate))
         });
-        let lost = if condition.loss > rng.below(100) {
+        let lost = if condition.loss > rng.usize(..100) {
             SENT_AGAIN
         } else {
             Duration::ZERO

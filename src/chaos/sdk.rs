@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use fastrand::Rng;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +16,7 @@ use crate::{
         AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint,
         ignore_pushes,
     },
-    random::SeededRng,
+    random::{jitter, seeded_rng},
 };
 
 /// Pauses between attempts to connect. They double from the first to the longest.
@@ -48,7 +49,7 @@ pub(crate) struct SdkState {
 pub(crate) struct ReconnectingClient {
     servers: Arc<Vec<ServerEndpoint>>,
     next: usize,
-    pub rng: SeededRng,
+    pub rng: Rng,
     tally: Arc<CallCounters>,
     watch: Option<Arc<CheckedSubscriber>>,
     client: Option<(NacosClient, Option<ConnectionChecker>)>,
@@ -70,7 +71,7 @@ impl ReconnectingClient {
         Self {
             servers,
             next: number,
-            rng: SeededRng::new(seed, number as u64),
+            rng: seeded_rng(seed, number as u64),
             tally: Arc::default(),
             watch,
             client: None,
@@ -102,7 +103,7 @@ impl ReconnectingClient {
                 return true;
             }
             self.disconnect();
-            sleep(self.rng.around(pause)).await;
+            sleep(jitter(&mut self.rng, pause)).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
         true
@@ -125,7 +126,7 @@ impl ReconnectingClient {
             NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push)
                 .await?;
         if self.behavior == ReconnectBehavior::Java && self.connects > 0 {
-            sleep(JAVA_REDO.mul_f64(self.rng.below(100) as f64 / 100.0)).await;
+            sleep(JAVA_REDO.mul_f64(self.rng.f64())).await;
         }
         for (service, instances) in &self.holds.published {
             client.publish(service, instances).await?;

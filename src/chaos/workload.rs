@@ -22,7 +22,7 @@ use super::{
 use crate::{
     client::{ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata},
     load_balancer::LoadBalancer,
-    random::SeededRng,
+    random::{jitter, seeded_rng},
     sdk::{JAVA_TIMEOUT, ReconnectBehavior},
 };
 
@@ -184,18 +184,18 @@ impl ChaosWorkload {
                 .spawn(subscribing(sdk, self.quiet.clone()).boxed());
         }
         for number in 0..CALLERS {
-            let rng = SeededRng::new(seed, 1_000 + number as u64);
+            let rng = seeded_rng(seed, 1_000 + number as u64);
             self.calling
                 .spawn(self.callers.clone().act(rng, self.quiet.clone()).boxed());
         }
         self.calling.spawn(
             self.callers
                 .clone()
-                .close_eras(SeededRng::new(seed, 1_400), self.quiet.clone())
+                .close_eras(seeded_rng(seed, 1_400), self.quiet.clone())
                 .boxed(),
         );
         for number in 0..APPENDERS {
-            let rng = SeededRng::new(seed, 1_500 + number as u64);
+            let rng = seeded_rng(seed, 1_500 + number as u64);
             self.calling
                 .spawn(self.callers.clone().append(rng, self.quiet.clone()).boxed());
         }
@@ -317,7 +317,7 @@ async fn steady(
         if !pause(&mut sdk, &quiet).await {
             break;
         }
-        let name = &names[sdk.rng.below(names.len())];
+        let name = &names[sdk.rng.usize(..names.len())];
         let instance = ClientInstance::new(number + 1, 8_000, shared.journal.millis());
         if sdk.publish(name, vec![instance.clone()]).await {
             note(name, &instance);
@@ -335,11 +335,11 @@ async fn churning(
     quiet: CancellationToken,
 ) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
-        let service = churned_service(sdk.rng.below(SERVICES));
+        let service = churned_service(sdk.rng.usize(..SERVICES));
         let instance = |place: usize| {
             ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis())
         };
-        match sdk.rng.below(20) {
+        match sdk.rng.usize(..20) {
             0..9 => drop(sdk.publish(&service, vec![instance(0)]).await),
             9..12 => drop(sdk.publish(&service, (0..4).map(instance).collect()).await),
             12..18 => drop(sdk.deregister(&service).await),
@@ -364,7 +364,7 @@ async fn subscribing(mut sdk: ReconnectingClient, quiet: CancellationToken) -> R
 
 /// Sleeps for a random time before a client's next action. False if `quiet` is cancelled by then.
 async fn pause(sdk: &mut ReconnectingClient, quiet: &CancellationToken) -> bool {
-    sleep(sdk.rng.around(PAUSE)).await;
+    sleep(jitter(&mut sdk.rng, PAUSE)).await;
     !quiet.is_cancelled()
 }
 

@@ -316,14 +316,8 @@ mod tests {
 
     /// Pseudo-random bytes that each have so many random `bits`.
     fn noise(length: usize, bits: u32) -> Bytes {
-        let mut state = 1_u64;
-        let next = |_| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
-            (state >> (64 - bits)) as u8
-        };
-        (0..length).map(next).collect()
+        let mut rng = fastrand::Rng::with_seed(1);
+        (0..length).map(|_| rng.u8(..) >> (8 - bits)).collect()
     }
 
     /// Once, the end of a segment was lost if it came just after the compressor had finished a

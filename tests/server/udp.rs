@@ -157,14 +157,8 @@ async fn a_list_that_is_too_large_for_a_datagram_does_not_delay_others() {
     let node = Node::start().await;
     let session = Session::connect(&node).await;
     let noise = |seed: u64| -> String {
-        let mut state = seed;
-        let mut next = || {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
-            char::from(b'!' + u8::try_from((state >> 33) % 90).expect("a byte"))
-        };
-        (0..900).map(|_| next()).collect()
+        let mut rng = fastrand::Rng::with_seed(seed);
+        (0..900).map(|_| rng.char('!'..='z')).collect()
     };
     let instances: Vec<_> = (1..=200)
         .map(|port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"k": noise(port)}}))

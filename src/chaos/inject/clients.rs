@@ -166,7 +166,7 @@ impl Injector {
         let port: u16 = port.parse()?;
         let mut sent = 0;
         for above in [0, GRPC_OFFSET, PEER_OFFSET] {
-            let bytes: Vec<u8> = (0..NONSENSE).map(|_| self.rng.below(256) as u8).collect();
+            let bytes: Vec<u8> = (0..NONSENSE).map(|_| self.rng.u8(..)).collect();
             sent += usize::from(
                 send_raw(&format!("{host}:{}", port + above), &bytes)
                     .await
@@ -217,7 +217,7 @@ impl Injector {
             "PersistentInstanceRequest",
         ] {
             for length in [0, 7, 5_000] {
-                let bytes: Vec<u8> = (0..length).map(|_| self.rng.below(256) as u8).collect();
+                let bytes: Vec<u8> = (0..length).map(|_| self.rng.u8(..)).collect();
                 answered += usize::from(client.request(payload(kind, bytes)).await.is_ok());
             }
         }

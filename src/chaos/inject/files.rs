@@ -30,8 +30,8 @@ impl Injector {
         let process = &self.nodes.all[node];
         process.terminate().await?;
         let files = files_below(&process.data.join("raft/store"));
-        let file = &files[self.rng.below(files.len())];
-        let bit = flip_bit(file, self.rng.below(u32::MAX as usize) as u64)?;
+        let file = &files[self.rng.usize(..files.len())];
+        let bit = flip_bit(file, self.rng.u64(..))?;
         let damage = format!(
             "bit {bit} of {}",
             file.strip_prefix(&process.data)?.display()

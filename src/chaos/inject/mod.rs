@@ -12,6 +12,7 @@ mod releases;
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
+use fastrand::Rng;
 
 use super::{
     fault::{FaultKind, LARGEST_JUMP, TargetedFault},
@@ -21,7 +22,6 @@ use super::{
 };
 use crate::{
     client::ServerEndpoint, fault::FaultGroup, load_balancer::LoadBalancer, proxy::LinkCondition,
-    random::SeededRng,
 };
 
 /// Injects one fault after the other.
@@ -30,7 +30,7 @@ pub(crate) struct Injector {
     pub journal: Arc<RunJournal>,
     pub servers: Arc<Vec<ServerEndpoint>>,
     pub load_balancer: Arc<LoadBalancer>,
-    pub rng: SeededRng,
+    pub rng: Rng,
 }
 
 /// The target of a fault, and evidence that it happened. Without evidence it did not happen.
@@ -62,7 +62,7 @@ impl Injector {
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
             | FaultKind::FailingSync => self.any(),
-            FaultKind::KillNonVoters => self.rng.below(self.nodes.size.voters),
+            FaultKind::KillNonVoters => self.rng.usize(..self.nodes.size.voters),
             FaultKind::ClockJump => return self.draw_jump().await,
             FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => {
                 self.any_running()
@@ -87,17 +87,13 @@ impl Injector {
     /// Chooses the node, the size and the direction of a clock jump.
     async fn draw_jump(&mut self) -> Result<TargetedFault> {
         // Half of the jumps go to the leader, and the other half to a random node.
-        let node = if self.rng.below(2) == 0 {
+        let node = if self.rng.bool() {
             self.leader_or_follower(true).await?
         } else {
             self.any()
         };
-        let seconds = 1 + self.rng.below(LARGEST_JUMP) as i64;
-        let jump = if self.rng.below(2) == 0 {
-            seconds
-        } else {
-            -seconds
-        };
+        let seconds = 1 + self.rng.usize(..LARGEST_JUMP) as i64;
+        let jump = if self.rng.bool() { seconds } else { -seconds };
         Ok(TargetedFault {
             kind: FaultKind::ClockJump,
             node,
@@ -204,7 +200,7 @@ impl Injector {
 
     /// A random node.
     fn any(&mut self) -> usize {
-        self.rng.below(self.nodes.all.len())
+        self.rng.usize(..self.nodes.all.len())
     }
 
     /// A random node that runs, or any node if none runs. A stopped node sends nothing that could
@@ -215,14 +211,14 @@ impl Injector {
         if running.is_empty() {
             self.any()
         } else {
-            running[self.rng.below(running.len())]
+            running[self.rng.usize(..running.len())]
         }
     }
 
     /// Waits for a leader. Returns the leader if `leads` is true, and a random follower otherwise.
     async fn leader_or_follower(&mut self, leads: bool) -> Result<usize> {
         let leader = self.nodes.leader().await?;
-        let others = 1 + self.rng.below(self.nodes.all.len() - 1);
+        let others = 1 + self.rng.usize(..self.nodes.all.len() - 1);
         Ok(if leads {
             leader
         } else {
