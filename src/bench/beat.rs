@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
-use roster_chaos::client::{CallCounters, CallError, ClientInstance};
+use roster_harness::client::{CallCounters, CallError, ClientInstance};
 use tokio::{task::JoinSet, time};
 
 use super::{

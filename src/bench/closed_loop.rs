@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use indicatif::ProgressBar;
-use roster_chaos::client::{CallCounters, CallError};
+use roster_harness::client::{CallCounters, CallError};
 use tokio::{task::JoinSet, time};
 
 use super::{

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, stream};
-use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
+use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 use roster_process::{ProcessStats, ResourceMeter, ResourceUsage};
 use tokio::time;
 

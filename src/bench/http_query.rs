@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
-use roster_chaos::client::{CallError, ClientInstance, ListedService};
+use roster_harness::client::{CallError, ClientInstance, ListedService};
 use tokio::time;
 
 use super::{

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use roster_chaos::client::CallError;
+use roster_harness::client::CallError;
 
 use super::{
     closed_loop::{self, LoopWorker},

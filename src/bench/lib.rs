@@ -12,7 +12,7 @@
 //!   there.
 //! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are
 //!   answered, and `report.rs` prints the results.
-//! - The gRPC client is in `roster_chaos::client`, the HTTP client in `http/`. They share only the
+//! - The gRPC client is in `roster_harness::client`, the HTTP client in `http/`. They share only the
 //!   protobuf envelope with the server, so that they do not repeat its mistakes.
 //!
 //! Failed calls, wrong responses and lost pushes are counted, and make the command fail.

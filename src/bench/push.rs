@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
-use roster_chaos::client::{
+use roster_harness::client::{
     ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes,
 };
 use tokio::{

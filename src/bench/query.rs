@@ -4,7 +4,7 @@
 use std::{iter::repeat_n, sync::Arc};
 
 use anyhow::Result;
-use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
+use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
 use super::{
     closed_loop::{self, GrpcLoad, LoopWorker},

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
+use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 
 use super::{
     closed_loop::{self, GrpcLoad, LoopWorker},

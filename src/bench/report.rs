@@ -5,7 +5,7 @@ use std::{process::ExitCode, time::Duration};
 
 use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
-use roster_chaos::client::CallCounters;
+use roster_harness::client::CallCounters;
 use roster_process::{ResourceUsage, terminal::print};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};

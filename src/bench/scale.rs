@@ -7,7 +7,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
+use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
 use roster_process::{ClusterSize, ProcessStats, this_program, written_bytes};
 use tokio::time;
 

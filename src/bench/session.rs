@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
-use roster_chaos::client::{
+use roster_harness::client::{
     CallCounters, NacosClient, PushCallback, ServerEndpoint, ignore_pushes,
 };
 use roster_model::{ContextPath, GRPC_OFFSET};

@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::Result;
 use clap::ValueEnum;
+use roster_harness::client::{ListedInstance, ListedService};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -22,7 +23,6 @@ use super::{
     push_checker::CheckedSubscriber,
     workload::ExpectedLists,
 };
-use crate::client::{ListedInstance, ListedService};
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,10 +9,10 @@
 //! what the clients have registered. The report groups violations into incidents, and prints the
 //! schedule that repeats the faults before them.
 //!
-//! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. `client/` is their
-//!   Nacos client.
+//! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. Their Nacos client
+//!   and the proxy are in `roster_harness`.
 //! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between
-//!   the nodes (`proxy.rs`), and with a preloaded library (`shim/`). None of it needs privileges.
+//!   the nodes, and with a preloaded library (`shim/`). None of it needs privileges.
 //!   `platform.rs` tests what works on this machine.
 //! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and
 //!   `checker.rs` the final state.
@@ -28,7 +28,6 @@
 
 mod beats;
 mod checker;
-pub mod client;
 mod compare_and_set;
 mod data_files;
 mod explanation;
@@ -43,7 +42,6 @@ mod nodes;
 mod persistent;
 mod platform;
 mod progress;
-pub mod proxy;
 mod push_checker;
 mod random;
 mod report;

@@ -3,14 +3,13 @@
 
 use std::{io, sync::Arc};
 
+use roster_harness::client::ServerEndpoint;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinSet,
 };
-
-use crate::client::ServerEndpoint;
 
 /// Forwards connections until it is dropped.
 pub(crate) struct LoadBalancer {

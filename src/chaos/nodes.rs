@@ -13,6 +13,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use reqwest::Method;
+use roster_harness::proxy::ProxyLinks;
 use roster_model::PEER_OFFSET;
 use roster_process::{ChildProcess, ClusterSize, NodeLauncher, free_ports, this_program};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
@@ -22,7 +23,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
+use super::{http_client::HttpClient, platform::Platform, shim::Shim};
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub(crate) const READY: Duration = Duration::from_secs(60);

@@ -21,13 +21,13 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use fastrand::Rng;
 use reqwest::Method;
+use roster_harness::client::ListedService;
 use roster_net::is_refused;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{compare_and_set::Appends, http_client::HttpClient, journal::RunJournal};
 use crate::{
-    client::ListedService,
     journal::Promise,
     linearizability::{Histories, RegisterOperation},
     random::{jitter, seeded_rng},

@@ -12,12 +12,12 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
+use roster_harness::proxy::ProxyLinks;
 use roster_process::ProcessStats;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{
     fault::{FaultGroup, FaultKind, name},
-    proxy::ProxyLinks,
     shim::{self, Shim, ShimFault},
 };
 

@@ -11,12 +11,12 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_harness::client::{ListedInstance, ListedService, PushCallback};
 
 use super::{
     incident::Sighting,
     journal::{Promise, RunJournal},
 };
-use crate::client::{ListedInstance, ListedService, PushCallback};
 
 /// Service, IP address and port of an instance.
 pub(crate) type ServiceAndAddress = (CompactString, CompactString, u16);

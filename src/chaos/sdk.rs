@@ -7,17 +7,15 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fastrand::Rng;
+use roster_harness::client::{
+    AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint,
+    ignore_pushes,
+};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::push_checker::{CheckedSubscriber, ConnectionChecker};
-use crate::{
-    client::{
-        AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint,
-        ignore_pushes,
-    },
-    random::{jitter, seeded_rng},
-};
+use crate::random::{jitter, seeded_rng};
 
 /// Pauses between attempts to connect. They double from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);

@@ -8,6 +8,9 @@ use anyhow::{Context, Result};
 use compact_str::format_compact;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use roster_harness::client::{
+    ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata,
+};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +23,6 @@ use super::{
     sdk::ReconnectingClient,
 };
 use crate::{
-    client::{ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata},
     load_balancer::LoadBalancer,
     random::{jitter, seeded_rng},
     sdk::{JAVA_TIMEOUT, ReconnectBehavior},

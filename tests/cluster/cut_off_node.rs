@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nacos_sdk::api::naming::NamingService;
-use roster_chaos::proxy::LinkCondition;
+use roster_harness::proxy::LinkCondition;
 use tokio::time::timeout;
 
 use crate::support::{

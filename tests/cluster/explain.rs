@@ -1,7 +1,7 @@
 //! Incidents: a provider is killed, an instance sends no heartbeats, and a node is cut off. Each
 //! node that is alive names the cause.
 
-use roster_chaos::proxy::LinkCondition;
+use roster_harness::proxy::LinkCondition;
 use roster_model::GRPC_OFFSET;
 use serde_json::Value;
 use tokio::{

@@ -1,9 +1,7 @@
 //! Limits count bytes: large values get over slow links, and do not fill the disk.
 
-use roster_chaos::{
-    file_bytes,
-    proxy::{LinkCondition, ProxyLinks},
-};
+use roster_chaos::file_bytes;
+use roster_harness::proxy::{LinkCondition, ProxyLinks};
 use serde_json::json;
 
 use crate::support::*;

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use futures_util::{StreamExt, stream};
-use roster_chaos::client::{CallCounters, CallError, NacosClient, PushCallback};
+use roster_harness::client::{CallCounters, CallError, NacosClient, PushCallback};
 use roster_process::{terminal::print, this_program};
 use serde::{Deserialize, Serialize};
 use tokio::{

@@ -4,7 +4,7 @@
 //! shrink about 9 times (Spring Cloud, whose values differ between pods) and about 20 times (Dubbo,
 //! whose long values are the same).
 
-use roster_chaos::client::ClientInstance;
+use roster_harness::client::ClientInstance;
 
 /// The instance of the client `number`, which publishes the service `service`. It is the same in
 /// each run.

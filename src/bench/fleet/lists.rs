@@ -10,7 +10,7 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock};
-use roster_chaos::client::{CallCounters, ListedService};
+use roster_harness::client::{CallCounters, ListedService};
 
 /// The numbers of the running clients, by the service that they publish. An instance has the number
 /// of its client as its version.
@@ -103,7 +103,7 @@ impl HeldLists {
 
 #[cfg(test)]
 mod tests {
-    use roster_chaos::client::ClientInstance;
+    use roster_harness::client::ClientInstance;
 
     use super::*;
 

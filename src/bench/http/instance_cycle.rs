@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use roster_chaos::client::ClientInstance;
+use roster_harness::client::ClientInstance;
 
 use crate::http::message::HttpInstance;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use form_urlencoded::Serializer;
 use hyper::Method;
-use roster_chaos::client::{
+use roster_harness::client::{
     CallError, ClientInstance,
     message::{GROUP, InstanceMetadata, NAMESPACE},
 };

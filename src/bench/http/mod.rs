@@ -18,7 +18,7 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use message::{HttpInstance, HttpRequest};
-use roster_chaos::client::{CallCounters, CallError, chain};
+use roster_harness::client::{CallCounters, CallError, chain};
 use roster_model::ContextPath;
 use tokio::{net::TcpStream, task::JoinSet, time};
 

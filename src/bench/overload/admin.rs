@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use reqwest::Method;
-use roster_chaos::client::ServerEndpoint;
+use roster_harness::client::ServerEndpoint;
 use roster_model::{FIRST_ADMIN, GRPC_OFFSET, HostPort};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

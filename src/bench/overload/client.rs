@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use roster_chaos::client::{
+use roster_harness::client::{
     CallError, ClientInstance, JAVA_AGENT, NacosClient, PushCallback, ServerEndpoint,
 };
 use tokio::{

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 use futures_util::{StreamExt as _, stream};
 use reqwest::Method;
-use roster_chaos::client::{ServerEndpoint, flood, ignore_pushes};
+use roster_harness::client::{ServerEndpoint, flood, ignore_pushes};
 use roster_process::{
     ClusterSize, CpuLimit,
     terminal::{print, say},

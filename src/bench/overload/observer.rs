@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use reqwest::Method;
-use roster_chaos::client::PushCallback;
+use roster_harness::client::PushCallback;
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},

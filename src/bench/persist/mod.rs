@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use fdatasync::DiskSpeed;
 use load::{PersistLoad, WriteTarget};
 use raft_status::RaftStatus;
-use roster_chaos::client::CallError;
+use roster_harness::client::CallError;
 use roster_model::ContextPath;
 use roster_process::{ClusterSize, ProcessStats, this_program};
 pub use temporary_cluster::TemporaryCluster;

@@ -4,6 +4,7 @@ use std::{future::pending, io, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use reqwest::Method;
+use roster_harness::client::{ClientInstance, NacosClient, ServerEndpoint, flood, ignore_pushes};
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use roster_net::grpc::request_client::RequestClient;
 use roster_wire::envelope::payload;
@@ -17,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
-use crate::client::{ClientInstance, NacosClient, ServerEndpoint, flood, ignore_pushes};
 
 /// The time in which all clients register again, and nodes connect to each other again.
 const RECONNECTED: Duration = Duration::from_secs(5);

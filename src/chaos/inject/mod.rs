@@ -13,6 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
 use fastrand::Rng;
+use roster_harness::{client::ServerEndpoint, proxy::LinkCondition};
 
 use super::{
     fault::{FaultKind, LARGEST_JUMP, TargetedFault},
@@ -20,9 +21,7 @@ use super::{
     nodes::{ChaosCluster, Release},
     shim::ShimFault,
 };
-use crate::{
-    client::ServerEndpoint, fault::FaultGroup, load_balancer::LoadBalancer, proxy::LinkCondition,
-};
+use crate::{fault::FaultGroup, load_balancer::LoadBalancer};
 
 /// Injects one fault after the other.
 pub(crate) struct Injector {

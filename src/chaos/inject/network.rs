@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use roster_harness::proxy::LinkCondition;
 use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
-use crate::proxy::LinkCondition;
 
 /// How long a cut lasts: longer than an election, and shorter than a lease.
 const LENGTH: Duration = Duration::from_secs(8);

@@ -9,10 +9,8 @@ use std::{
     sync::Arc,
 };
 
-use roster_chaos::{
-    proxy::ProxyLinks,
-    shim::{Shim, ShimFault},
-};
+use roster_chaos::shim::{Shim, ShimFault};
+use roster_harness::proxy::ProxyLinks;
 use roster_model::PEER_OFFSET;
 use roster_process::{ChildProcess, NodeLauncher, free_ports};
 use rustix::process::Signal;

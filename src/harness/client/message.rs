@@ -203,7 +203,7 @@ pub struct ListedService {
 impl ListedService {
     /// A copy of the instances, sorted by address, so that lists can be compared whatever order the
     /// server chose.
-    pub(crate) fn sorted_hosts(&self) -> Vec<ListedInstance> {
+    pub fn sorted_hosts(&self) -> Vec<ListedInstance> {
         let mut hosts = self.hosts.clone();
         hosts.sort_unstable();
         hosts

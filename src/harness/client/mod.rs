@@ -36,7 +36,8 @@ pub use self::{
     tally::{CallCounters, CallError, TrafficCounts},
 };
 
-pub(crate) const AGENT: &str = concat!("Roster-Bench:v", env!("CARGO_PKG_VERSION"));
+/// The name of clients that imitate no SDK.
+pub const AGENT: &str = concat!("Roster-Bench:v", env!("CARGO_PKG_VERSION"));
 /// The name of clients that behave like this SDK.
 pub const JAVA_AGENT: &str = "Nacos-Java-Client:v2.5.1";
 const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -180,7 +181,8 @@ impl NacosClient {
             .map(drop)
     }
 
-    pub(crate) async fn deregister(
+    /// Removes an ephemeral instance of this client.
+    pub async fn deregister(
         &self,
         service: &str,
         instance: &ClientInstance,

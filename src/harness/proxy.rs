@@ -110,7 +110,7 @@ impl ProxyLinks {
 
     /// The number of chunks that arrived on these links while they had a fault. It is the evidence
     /// that a fault has hit traffic.
-    pub(crate) fn held(&self, ways: &[(usize, usize)]) -> u64 {
+    pub fn held(&self, ways: &[(usize, usize)]) -> u64 {
         ways.iter()
             .map(|(from, to)| self.lines[*from][*to].held.load(Relaxed))
             .sum()
