@@ -5,8 +5,8 @@ use std::{fs, io, path::Path};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
+use roster_test_support::decoder::{check, dns, http, peer, raft, samples, xds};
 use roster_wire::envelope::payload;
-use shared::{check, dns, http, peer, raft, samples, xds};
 
 /// Writes samples into the corpus of a target.
 fn write(target: &str, samples: impl IntoIterator<Item = impl AsRef<[u8]>>) -> io::Result<()> {

@@ -2,7 +2,7 @@
 //! stay in the body.
 #![no_main]
 
-use shared::check;
+use roster_test_support::decoder::check;
 
 const KINDS: [&str; 8] = [
     "InstanceRequest",

@@ -1,7 +1,7 @@
 //! Any bytes as a DNS query.
 #![no_main]
 
-use shared::dns;
+use roster_test_support::decoder::dns;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     dns::ask(bytes);

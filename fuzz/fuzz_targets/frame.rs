@@ -2,7 +2,7 @@
 //! has passed. The rest is the frame.
 #![no_main]
 
-use shared::peer;
+use roster_test_support::decoder::peer;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     peer::receive(bytes);

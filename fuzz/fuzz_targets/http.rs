@@ -2,7 +2,7 @@
 //! content type. The first line of the rest is the query, and the other lines are the body.
 #![no_main]
 
-use shared::http;
+use roster_test_support::decoder::http;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     http::ask(bytes);

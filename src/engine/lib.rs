@@ -20,10 +20,6 @@
 //!   all use.
 //! - `timeline/` merges the events that nodes recorded, for `roster explain`.
 
-// The simulator shares a file with the tests of this crate.
-#[cfg(test)]
-extern crate self as roster_engine;
-
 pub mod acl;
 pub mod configs;
 pub mod distro;
@@ -37,6 +33,8 @@ pub mod push;
 pub mod registry;
 pub mod state_machine;
 pub mod task;
+#[cfg(any(test, feature = "test-support"))]
+pub mod test_support;
 pub mod timeline;
 
 roster_model::catalog!("engine");

@@ -2,22 +2,19 @@
 //! requests are accepted. The input is damaged requests of real clients. The targets in `fuzz/` run
 //! the same checks.
 
-mod check;
-mod dns;
-mod http;
-mod peer;
-mod raft;
 mod raft_data;
 mod releases;
-mod samples;
-mod xds;
 
-use check::Outcome;
 use proptest::{prelude::*, sample::Index};
 use prost::Message;
 use roster_api::xds::ResourceType;
+use roster_test_support::decoder::{
+    check::{self, Outcome},
+    dns, http, peer, raft,
+    samples::SAMPLES,
+    xds,
+};
 use roster_wire::{envelope::payload, proto::xds::DiscoveryRequest};
-use samples::SAMPLES;
 use serde_json::{Value, json};
 
 /// A way to damage bytes.

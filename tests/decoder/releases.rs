@@ -9,6 +9,7 @@ use std::{fs, path::Path};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
 use roster_cluster::raft::{decode_entry, encode_entry};
+use roster_test_support::decoder::peer;
 use roster_wire::proto::{
     peer::Node,
     raft::{
@@ -17,7 +18,7 @@ use roster_wire::proto::{
     },
 };
 
-use crate::{peer, raft_data};
+use crate::raft_data;
 
 /// Compares the file `name` of each release with the samples of this version. Writes it for a
 /// version that has none yet.

@@ -1,6 +1,7 @@
 //! Databases: persistent instances, which the nodes probe. Each works for a while, and then does
 //! not. After the last fault they stay as they are.
 
+use roster_engine::test_support::Chance;
 use roster_engine::{
     health::ScheduledProbe,
     node::{Input, Output},
@@ -8,7 +9,6 @@ use roster_engine::{
 use roster_model::{CommittedChange, CommittedValue, Instance, ProbeResult, ServiceKey, limits};
 
 use crate::{
-    chance::Chance,
     event::{AtHost, MILLI, Micros, SECOND},
     plan::Plan,
     properties,

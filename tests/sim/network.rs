@@ -5,13 +5,11 @@
 //! are lost. A wild network also loses, repeats and reorders single messages. TCP never does this,
 //! but nodes must tolerate it.
 
+use roster_engine::test_support::Chance;
 use roster_model::{Incarnation, NodeId};
 use roster_wire::peer::Message;
 
-use crate::{
-    chance::Chance,
-    event::{MILLI, Micros, SECOND},
-};
+use crate::event::{MILLI, Micros, SECOND};
 
 /// The stream breaks if more messages than this are in transit.
 pub const IN_FLIGHT: u32 = 64;

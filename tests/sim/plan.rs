@@ -3,10 +3,10 @@
 
 use std::fmt;
 
+use roster_engine::test_support::Chance;
 use roster_model::Suffrage;
 
 use crate::{
-    chance::Chance,
     client::Kind,
     event::{Micros, SECOND},
     number,

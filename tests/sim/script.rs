@@ -1,9 +1,9 @@
 //! Creates the actions of a plan.
 
 use roster_engine::node::NodeSettings;
+use roster_engine::test_support::Chance;
 
 use crate::{
-    chance::Chance,
     event::{MILLI, Micros, SECOND},
     plan::{Act, Action, DAY_MILLIS, Deed, Fault, Plan, Theme},
 };

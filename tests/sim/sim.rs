@@ -7,7 +7,6 @@
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
-mod chance;
 mod client;
 mod databases;
 mod deliberate_bug;
@@ -31,7 +30,6 @@ mod script;
 mod serving;
 mod shrink;
 mod streams;
-mod watched;
 mod world;
 
 use std::{env, sync::Arc};

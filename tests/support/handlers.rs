@@ -21,6 +21,7 @@ use tempfile::TempDir;
 
 /// The handlers of a node, and what must live as long as they do.
 pub struct Handlers {
+    /// All routes of the main port.
     pub router: Router,
     _data: TempDir,
 }
@@ -77,6 +78,7 @@ pub struct InstantConsensus {
 }
 
 impl InstantConsensus {
+    /// Creates a group with an empty state, which passes its changes to `runtime`.
     pub fn new(runtime: Arc<Runtime>) -> Arc<Self> {
         Arc::new(Self {
             runtime,
@@ -85,7 +87,6 @@ impl InstantConsensus {
     }
 
     /// Removes unused settings every 5 s, as the leader of a real group does.
-    #[allow(dead_code, reason = "some tests do not need it")]
     pub async fn forget(self: Arc<Self>) {
         loop {
             tokio::time::sleep(Duration::from_secs(5)).await;

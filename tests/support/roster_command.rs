@@ -2,13 +2,16 @@
 
 use std::process::Command;
 
-/// The program, without settings from the environment. `ROSTER_TEST_BINARY` names another build of
-/// it.
+/// The program at `built`, without settings from the environment. `ROSTER_TEST_BINARY` names another
+/// build of it.
 ///
 /// Tests make up the addresses of instances, so its nodes check only those on this machine.
-pub fn roster() -> Command {
-    let built = env!("CARGO_BIN_EXE_roster").to_owned();
-    let mut command = Command::new(std::env::var("ROSTER_TEST_BINARY").unwrap_or(built));
+pub fn roster_command(built: &str) -> Command {
+    let mut command = Command::new(
+        std::env::var("ROSTER_TEST_BINARY")
+            .as_deref()
+            .unwrap_or(built),
+    );
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ROSTER_")) {
         command.env_remove(name);
     }

@@ -7,13 +7,15 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 /// How long the next event may take. The node sends something every 10 s.
-const PATIENCE: Duration = Duration::from_secs(30);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A watch over HTTP, and what its client knows: the ports of all instances by service.
 pub struct Watch {
     response: reqwest::Response,
     text: String,
+    /// The sorted ports of the instances, by service.
     pub known: BTreeMap<String, Vec<u64>>,
+    /// The last revision that the node sent.
     pub revision: String,
     /// The reasons to forget everything.
     pub resets: Vec<String>,
@@ -22,6 +24,7 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// Starts a watch that the node must accept.
     pub async fn open(port: u16, query: &str, token: &str) -> Self {
         Self::at(port, &format!("/roster/v1/watch?{query}"), token)
             .await
@@ -69,7 +72,7 @@ impl Watch {
                     serde_json::from_str(&data.expect("data")).expect("JSON"),
                 ));
             }
-            let chunk = timeout(PATIENCE, self.response.chunk())
+            let chunk = timeout(EVENT_TIMEOUT, self.response.chunk())
                 .await
                 .expect("in time")
                 .ok()??;

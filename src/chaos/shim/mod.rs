@@ -47,9 +47,13 @@ pub fn install(dir: &Path) -> Result<PathBuf> {
 }
 
 /// Compiles the Rust file `source` with rustc into a shared library in `dir`, and returns the path
-/// of the library. For tests that preload a library of their own into a node. The source may use
-/// `real.rs`.
+/// of the library. For tests that preload a library of their own into a node. The source may
+/// declare `mod real;` to get `real.rs`.
 pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
+    let crate_root = dir.join("shim.rs");
+    fs::copy(source, &crate_root)?;
+    fs::write(dir.join("real.rs"), include_str!("real.rs"))?;
+
     let library = dir.join("shim.so");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
     let built = Command::new(&rustc)
@@ -65,7 +69,7 @@ pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
             "-o",
         ])
         .arg(&library)
-        .arg(source)
+        .arg(crate_root)
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {rustc}"))?;

@@ -8,20 +8,18 @@ use proptest::prelude::*;
 use roster_model::{ClientId, CloseReason};
 
 use super::*;
-#[path = "../../../tests/sim/watched.rs"]
-mod watched;
 
 use roster_model::{
     Amended, Amendment, Attributes, ClusterFilter, ClusterMetadata, Instance, MetadataOperation,
     PersistentOperation, ProbeResult, Proposal, Published, ServiceKey, ServiceMetadata,
 };
 use roster_wire::EncodedList;
-use watched::Watched;
 
 use crate::{
     push::{Push, PushNo},
     registry::{NamePart, Selection, WatchScope},
     state_machine::StandaloneMachine,
+    test_support::Watched,
 };
 
 const SETTINGS: NodeSettings = NodeSettings {

@@ -7,16 +7,14 @@
 //! `POWER_CUTS` sets the number of cuts, and `POWER_CUT_SEED` the seed. The same seed repeats the
 //! operations and the cuts, but not the timing of threads.
 
-#[path = "../../sim/chance.rs"]
-mod chance;
 mod promises;
 mod trace;
 mod writer;
 
 use std::{env, fs, path::Path, process::Command};
 
-use chance::Chance;
 use roster_chaos::shim;
+use roster_engine::test_support::Chance;
 use tempfile::TempDir;
 use trace::Files;
 
@@ -78,7 +76,7 @@ fn written(dir: &Path, seed: u64) -> (String, Vec<u8>) {
 
 /// Cuts the power at random moments, and returns the errors after each cut.
 fn cut(dir: &Path, cuts: u64, data_syncs: bool, chance: &mut Chance) -> Vec<String> {
-    let (root, trace) = written(dir, chance.next());
+    let (root, trace) = written(dir, chance.next_u64());
     let steps = trace::parse(&trace);
     let mut points: Vec<usize> = (0..cuts).map(|_| chance.index(steps.len() + 1)).collect();
     points.sort_unstable();

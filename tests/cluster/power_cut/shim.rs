@@ -4,8 +4,8 @@
 //! The test builds it with `rustc`, because it replaces functions of the C library. Syncs are
 //! recorded but not done. `sync_file_range` does not count as a sync.
 
+// `roster_chaos::shim::compile` supplies this module.
 #[macro_use]
-#[path = "../../../src/chaos/shim/real.rs"]
 mod real;
 
 use std::{

@@ -21,13 +21,12 @@ use roster_cluster::raft::{
     types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
 };
 use roster_engine::state_machine::State;
+use roster_engine::test_support::Chance;
 use roster_model::{
     Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
 };
 use roster_wire::raft::{decode_command, encode_command};
 use tokio::task::JoinHandle;
-
-use super::chance::Chance;
 
 const LIVES: u64 = 3;
 const TURNS: u64 = 70;
@@ -345,7 +344,7 @@ pub async fn work(root: &Path, seed: u64) {
             (progress.applied, progress.state.hash()),
             "the store opens without a power cut"
         );
-        let (chance, notes) = (Chance::new(chance.next(), 0), notes.clone());
+        let (chance, notes) = (Chance::new(chance.next_u64(), 0), notes.clone());
         let mut writer = Writer {
             chance,
             notes,

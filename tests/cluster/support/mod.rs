@@ -7,12 +7,8 @@ mod nodes;
 mod persistent;
 mod poller;
 mod raw;
-#[path = "../../support/roster_command.rs"]
-mod roster_command;
 mod running_node;
 mod sdk;
-#[path = "../../support/service_watch.rs"]
-mod service_watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,13 +21,12 @@ pub use persistent::{
 };
 pub use poller::Poller;
 pub use raw::RawClient;
-pub use roster_command::roster;
+pub use roster_test_support::Watch;
 pub use running_node::{RunningNode, send_lines};
 pub use sdk::{
     Listener, client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all,
 };
 use serde_json::Value;
-pub use service_watch::Watch;
 use tokio::{
     sync::RwLock,
     time::{Instant, sleep},
@@ -103,4 +98,9 @@ pub async fn same_hosts(nodes: &[&Node], service: &str, within: Duration) {
         assert!(Instant::now() < end, "nodes differ in {service}: {all:#?}");
         sleep(POLL_PAUSE).await;
     }
+}
+
+/// The program that Cargo built for these tests.
+pub fn roster() -> std::process::Command {
+    roster_test_support::roster_command(env!("CARGO_BIN_EXE_roster"))
 }

@@ -8,12 +8,8 @@ use roster_runtime::{
     Runtime,
     probe::{ProbeTargets, Prober},
 };
+use roster_test_support::{Handlers, InstantConsensus};
 use tokio::{runtime::Builder, task::JoinSet};
-
-#[path = "../../support/handlers.rs"]
-mod handlers;
-
-use handlers::{Handlers, InstantConsensus};
 
 use super::{
     case::Case,

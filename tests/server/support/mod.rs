@@ -5,10 +5,6 @@ mod http;
 mod issuer;
 mod node;
 mod raw;
-#[path = "../../support/roster_command.rs"]
-mod roster_command;
-#[path = "../../support/service_watch.rs"]
-mod service_watch;
 mod stream;
 mod transport;
 mod udp;
@@ -20,10 +16,9 @@ pub use http::{HttpAnswer, HttpConnection, HttpRequest};
 pub use issuer::Issuer;
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
-pub use roster_command::roster;
+pub use roster_test_support::Watch;
 use roster_wire::proto::Payload;
 use serde_json::{Value, json};
-pub use service_watch::Watch;
 pub use stream::{BiStream, Message, acknowledge};
 pub use udp::{Datagram, JAVA, Subscriber, member_order};
 
@@ -135,4 +130,9 @@ impl Session {
         acked.await.expect("the set-up is acknowledged");
         self
     }
+}
+
+/// The program that Cargo built for these tests.
+pub fn roster() -> std::process::Command {
+    roster_test_support::roster_command(env!("CARGO_BIN_EXE_roster"))
 }

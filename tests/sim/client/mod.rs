@@ -8,12 +8,10 @@ mod session;
 use std::collections::BTreeMap;
 
 pub use held::{Held, entries};
+use roster_engine::test_support::Chance;
 use roster_model::Attributes;
 
-use crate::{
-    chance::Chance,
-    event::{MILLI, Micros, SECOND, Timer},
-};
+use crate::event::{MILLI, Micros, SECOND, Timer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

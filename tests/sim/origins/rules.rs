@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use roster_engine::test_support::Watched;
 use roster_engine::{
     import::{ImportRules, ImportedService, Importer},
     node::{Input, Membership, Node, NodeSettings, WriteOperation},
@@ -13,7 +14,6 @@ use roster_model::{
 };
 
 use super::{HOLD, RULES, SERVICES, checks::query, key, linked, policy, put};
-use crate::watched::Watched;
 
 const IP: &str = "127.0.3.1";
 

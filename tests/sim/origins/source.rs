@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
+use roster_engine::test_support::Chance;
 use roster_model::{Instance, Origin};
 
 use super::HOLD;
 use crate::{
-    chance::Chance,
     event::{MILLI, Micros, SECOND},
     plan::Plan,
     script::FAULTS_FROM,

@@ -2,8 +2,9 @@
 //! went on at another node.
 
 use roster_engine::registry::WatchScope;
+use roster_engine::test_support::Watched;
 
-use crate::{host::Host, watched::Watched, world::World};
+use crate::{host::Host, world::World};
 
 /// A watcher changes its node after this many checks, even if the node lives.
 const STAYS: u64 = 5;

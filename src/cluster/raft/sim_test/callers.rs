@@ -10,10 +10,10 @@ use std::{
 
 use parking_lot::Mutex;
 use roster_chaos::linearizability::{Histories, RegisterOperation};
+use roster_engine::test_support::Chance;
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    chance::Chance,
     machine::Machine,
     requests::{Answer, Call, OVERRIDES, Request},
     trace::Trace,

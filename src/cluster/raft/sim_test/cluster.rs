@@ -9,11 +9,11 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
+use roster_engine::test_support::Chance;
 use tokio::sync::oneshot;
 use turmoil::{Builder, Sim};
 
 use super::{
-    chance::Chance,
     invariants::{Invariants, NodeState},
     machine::{self, EPOCH, Machine, address},
     requests::{Answer, Call, Request},

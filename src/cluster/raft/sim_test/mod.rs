@@ -10,8 +10,6 @@
 //! roster-cluster raft::sim_test::one -- --exact --nocapture`.
 
 mod callers;
-#[path = "../../../../tests/sim/chance.rs"]
-mod chance;
 mod cluster;
 mod faults;
 mod invariants;

@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
+use roster_engine::test_support::Chance;
+
 use super::{
     callers::{CALLERS, Callers, registers},
-    chance::Chance,
     cluster::Cluster,
     faults::{FAULT_KINDS, is_whole},
     requests::{ANCHOR, Answer, Request},

@@ -1,4 +1,4 @@
-//! Requests of real clients, with their types. Tests, fuzz targets and benches use them.
+//! Requests of real clients, with their types. Tests and fuzz targets use them.
 
 /// Each request as type and body.
 pub const SAMPLES: &[(&str, &str)] = &[
@@ -52,12 +52,12 @@ pub const SAMPLES: &[(&str, &str)] = &[
     ),
 ];
 
-pub const REGISTER_JAVA: &str = r#"{"headers":{},"namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","type":"registerInstance","instance":{"ip":"10.1.2.3","port":8080,"weight":1.0,"healthy":true,"enabled":true,"ephemeral":true,"metadata":{"zone":"a","version":"1.4.2"},"instanceHeartBeatInterval":5000,"instanceHeartBeatTimeOut":15000,"ipDeleteTimeout":30000,"instanceIdGenerator":"simple"},"module":"naming"}"#;
+const REGISTER_JAVA: &str = r#"{"headers":{},"namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","type":"registerInstance","instance":{"ip":"10.1.2.3","port":8080,"weight":1.0,"healthy":true,"enabled":true,"ephemeral":true,"metadata":{"zone":"a","version":"1.4.2"},"instanceHeartBeatInterval":5000,"instanceHeartBeatTimeOut":15000,"ipDeleteTimeout":30000,"instanceIdGenerator":"simple"},"module":"naming"}"#;
 
-pub const REGISTER_GO: &str = r#"{"requestId":"","namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","module":"naming","type":"registerInstance","instance":{"instanceId":"","ip":"10.1.2.4","port":8080,"weight":1,"healthy":true,"enabled":true,"ephemeral":true,"clusterName":"","serviceName":"","metadata":{},"instanceHeartBeatInterval":0,"ipDeleteTimeout":0,"instanceHeartBeatTimeOut":0}}"#;
+const REGISTER_GO: &str = r#"{"requestId":"","namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","module":"naming","type":"registerInstance","instance":{"instanceId":"","ip":"10.1.2.4","port":8080,"weight":1,"healthy":true,"enabled":true,"ephemeral":true,"clusterName":"","serviceName":"","metadata":{},"instanceHeartBeatInterval":0,"ipDeleteTimeout":0,"instanceHeartBeatTimeOut":0}}"#;
 
-pub const SUBSCRIBE_PYTHON: &str = r#"{"headers":{"app":""},"requestId":"","module":"","namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","subscribe":true,"clusters":""}"#;
+const SUBSCRIBE_PYTHON: &str = r#"{"headers":{"app":""},"requestId":"","module":"","namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","subscribe":true,"clusters":""}"#;
 
-pub const QUERY_RUST: &str = r#"{"cluster":"","healthyOnly":false,"udpPort":0,"headers":{},"requestId":"5","namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP"}"#;
+const QUERY_RUST: &str = r#"{"cluster":"","healthyOnly":false,"udpPort":0,"headers":{},"requestId":"5","namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP"}"#;
 
-pub const ACK_JAVA: &str = r#"{"resultCode":200,"errorCode":0,"requestId":"12","success":true}"#;
+const ACK_JAVA: &str = r#"{"resultCode":200,"errorCode":0,"requestId":"12","success":true}"#;

@@ -4,8 +4,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use roster_engine::registry::{ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher};
 use roster_model::{Address, Instance, ServiceKey, ServiceMetadata};
+
+use crate::registry::{ServiceView, StateHash, Views, WatchEvent, WatchScope, Watcher, address};
 
 /// A service as a watcher knows it.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,14 +24,6 @@ pub struct Watched {
     pub state: Option<StateHash>,
     /// How often it had to begin anew although it had a state.
     pub resets: usize,
-}
-
-fn address(instance: &Instance) -> Address {
-    Address {
-        ip: instance.ip.clone(),
-        port: instance.port,
-        cluster: instance.cluster.clone(),
-    }
 }
 
 fn known(view: &ServiceView) -> Known {
@@ -57,7 +50,7 @@ impl Watched {
     }
 
     /// Loses its connection, and goes on at any node from the last state that it had exactly. As a
-    /// real client it keeps what it was told since, and does not know that this is newer.
+    /// real client it keeps what it received since, and does not know that this is newer.
     pub fn resume(&mut self, views: &Views) {
         let scope = self.watcher.scope().clone();
         self.watcher = match self.state {
@@ -88,7 +81,7 @@ impl Watched {
                 self.services.clear();
             }
             WatchEvent::Service(service, view) => {
-                drop(self.services.insert(service.key.clone(), known(&view)))
+                self.services.insert(service.key.clone(), known(&view));
             }
             WatchEvent::Changed {
                 service,
@@ -99,7 +92,7 @@ impl Watched {
                 let known = self
                     .services
                     .get_mut(&service.key)
-                    .expect("a service is told before its changes");
+                    .expect("a service is sent before its changes");
                 if settings {
                     known.metadata = view.detail().metadata;
                 }

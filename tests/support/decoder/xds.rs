@@ -5,7 +5,7 @@ use prost::Message;
 use roster_api::xds::{ResourceType, XdsSubscription, assignment, cluster, listener};
 use roster_wire::proto::xds::{Cluster, ClusterLoadAssignment, DiscoveryRequest, Listener};
 
-use crate::check::Outcome;
+use super::check::Outcome;
 
 /// A request for each kind of resource.
 pub fn samples() -> Vec<Vec<u8>> {

@@ -5,18 +5,16 @@
 //! panic. The response has a status that the OpenAPI description lists, and valid JSON. The state
 //! of the node stays consistent.
 
-#[path = "../support/handlers.rs"]
-mod handlers;
-
 use std::cell::RefCell;
 
 use axum::{
     body::{Body, to_bytes},
     http::{Method, Request, header::CONTENT_TYPE},
 };
-use handlers::{Handlers, InstantConsensus};
 use serde_json::Value;
 use tower::ServiceExt;
+
+use crate::{Handlers, InstantConsensus};
 
 /// Content types of requests.
 pub const KINDS: [&str; 4] = [
@@ -41,10 +39,12 @@ pub struct Operation {
 pub struct Server {
     executor: tokio::runtime::Runtime,
     handlers: Handlers,
+    /// All operations of its API.
     pub operations: Vec<Operation>,
 }
 
 impl Server {
+    /// Starts the node, and reads its OpenAPI description.
     pub fn start() -> Self {
         let executor = tokio::runtime::Builder::new_current_thread()
             .enable_time()

@@ -1,0 +1,13 @@
+//! What the test programs in `tests/` and the fuzz targets share.
+//!
+//! This crate depends on the whole server. Helpers that need only the engine are in
+//! `roster_engine::test_support`, so that its tests and its simulator stay small builds.
+
+pub mod decoder;
+mod handlers;
+mod roster_command;
+mod service_watch;
+
+pub use handlers::{Handlers, InstantConsensus};
+pub use roster_command::roster_command;
+pub use service_watch::Watch;
