@@ -82,14 +82,12 @@ impl BeatingInstance {
         let target = format!("{path}?{}", query(&self.place, self.version));
         while !end.is_cancelled() {
             let node = &self.nodes[self.next % self.nodes.len()];
-            match self
-                .http
-                .call(method.clone(), node, &target, Bytes::new())
-                .await
-            {
-                Ok((200, body)) => return body,
-                _ => self.next += 1,
+            let response = self.http.call(method.clone(), node, &target, Bytes::new());
+            if let Ok((200, body)) = response.await {
+                return body;
             }
+
+            self.next += 1;
             sleep(RETRY_PAUSE).await;
         }
         Bytes::new()

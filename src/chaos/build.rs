@@ -21,29 +21,20 @@ fn main() {
 /// output of rustc.
 fn compile_shim(library: &Path) -> Result<(), Box<dyn Error>> {
     let mut rustc = Command::new(env::var("RUSTC")?);
-    rustc.args([
-        "shim/source.rs",
-        "--crate-type",
-        "cdylib",
-        "--edition",
-        "2024",
-        "--cap-lints",
-        "allow",
-    ]);
-    rustc
-        .args([
-            "-Cpanic=abort",
-            "-Cstrip=symbols",
-            "--target",
-            &env::var("TARGET")?,
-            "-o",
-        ])
-        .arg(library);
-    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-    let output = rustc.output()?;
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(String::from_utf8_lossy(&output.stderr).into())
+    rustc.arg("shim/source.rs");
+    rustc.args(["--crate-type", "cdylib"]);
+    rustc.args(["--edition", "2024"]);
+    rustc.args(["--cap-lints", "allow"]);
+    rustc.args(["-Cpanic=abort", "-Cstrip=symbols"]);
+    rustc.args(["--target", &env::var("TARGET")?]);
+    rustc.arg("-o").arg(library);
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        rustc.arg(format!("-Clinker={linker}"));
     }
+
+    let output = rustc.output()?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into());
+    }
+    Ok(())
 }

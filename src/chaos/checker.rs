@@ -50,18 +50,19 @@ pub(crate) async fn converge(
 ) -> Option<Duration> {
     let began = Instant::now();
     loop {
-        let lists = lists(nodes, expected).await;
-        let pushes = pushes(watches, expected);
-        let state = one_state(nodes).await;
-        if lists.is_empty() && pushes.is_empty() && state.is_none() {
+        let mut node_errors = compare_lists(nodes, expected).await;
+        let subscriber_errors = compare_pushes(watches, expected);
+        node_errors.extend(compare_raft_states(nodes).await);
+        if node_errors.is_empty() && subscriber_errors.is_empty() {
             return Some(began.elapsed());
         }
+
         if began.elapsed() > CONVERGENCE_TIMEOUT {
-            for what in lists.into_iter().chain(state) {
-                journal.violated(Promise::OneView, what);
+            for error in node_errors {
+                journal.violated(Promise::OneView, error);
             }
-            for what in pushes {
-                journal.violated(Promise::FinalPush, what);
+            for error in subscriber_errors {
+                journal.violated(Promise::FinalPush, error);
             }
             return None;
         }
@@ -71,8 +72,8 @@ pub(crate) async fn converge(
 
 /// Queries each expected service at each node. Returns a description of each list that differs from
 /// `expected` or cannot be read.
-async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
-    let mut other = Vec::new();
+async fn compare_lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
+    let mut errors = Vec::new();
     for node in &nodes.all {
         for (service, hosts) in expected {
             let target = format!("/nacos/v1/ns/instance/list?serviceName={service}");
@@ -82,33 +83,43 @@ async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
                 Some(view) if view.sorted_hosts() == *hosts => {}
                 Some(view) => {
                     let who = format!("node {}", node.number + 1);
-                    other.push(differ(&who, service, &view.sorted_hosts(), hosts));
+                    errors.push(describe_difference(
+                        &who,
+                        service,
+                        &view.sorted_hosts(),
+                        hosts,
+                    ));
                 }
-                None => other.push(format!("node {} does not list {service}", node.number + 1)),
+                None => errors.push(format!("node {} does not list {service}", node.number + 1)),
             }
         }
     }
-    other
+    errors
 }
 
 /// Returns a description of each list that a subscriber holds and that differs from `expected`. The
 /// lists of a subscriber without a connection count as empty.
-fn pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<String> {
-    let each = watches.iter().flat_map(|watch| {
-        expected
-            .iter()
-            .map(move |(service, hosts)| (watch, service, hosts))
-    });
-    let other = each.filter_map(|(watch, service, hosts)| {
-        let shown = watch.hosts(service).unwrap_or_default();
-        (shown != *hosts).then(|| differ(&watch.describe(), service, &shown, hosts))
-    });
-    other.collect()
+fn compare_pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<String> {
+    let mut errors = Vec::new();
+    for watch in watches {
+        for (service, hosts) in expected {
+            let shown = watch.hosts(service).unwrap_or_default();
+            if shown != *hosts {
+                errors.push(describe_difference(
+                    &watch.describe(),
+                    service,
+                    &shown,
+                    hosts,
+                ));
+            }
+        }
+    }
+    errors
 }
 
 /// Describes a wrong list of the node or subscriber `who`: its unexpected instances, and its
 /// missing instances.
-fn differ(
+fn describe_difference(
     who: &str,
     service: &str,
     shown: &[ListedInstance],
@@ -129,7 +140,7 @@ fn differ(
 
 /// Compares the applied Raft index and the state hash of all nodes. `None` if they agree. Otherwise
 /// describes the difference, or names a node that reports no state.
-async fn one_state(nodes: &ChaosCluster) -> Option<String> {
+async fn compare_raft_states(nodes: &ChaosCluster) -> Option<String> {
     let mut seen = BTreeSet::new();
     for number in 0..nodes.all.len() {
         let cluster = nodes.cluster(number).await;
@@ -152,7 +163,7 @@ async fn one_state(nodes: &ChaosCluster) -> Option<String> {
 /// violation for each history that is not linearizable. Also checks at the first node that, in
 /// these eras, each acknowledged compare-and-set took effect exactly once, and no refused one did.
 /// Returns the approximate number of operations of both checks.
-pub(crate) async fn histories(
+pub(crate) async fn check_histories(
     callers: Arc<PersistentWorkload>,
     nodes: &ChaosCluster,
     journal: &RunJournal,
@@ -161,11 +172,13 @@ pub(crate) async fn histories(
     for node in &nodes.all {
         callers.read_eras(&node.main, first_open..).await?;
     }
+
     callers
         .check_appends(&nodes.all[0].main, first_open..)
         .await?;
     let appends = callers.appends.count();
-    let (asked, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
+
+    let (counts, broken) = tokio::task::spawn_blocking(move || callers.histories.check()).await?;
     for ((kind, era, number), _) in broken {
         let what = format!(
             "the history of {kind:?} {number} of {} in era {era} is not linearizable",
@@ -173,19 +186,19 @@ pub(crate) async fn histories(
         );
         journal.violated(Promise::Linearizable, what);
     }
-    Ok(asked.values().sum::<usize>() + appends)
+    Ok(counts.values().sum::<usize>() + appends)
 }
 
 /// Records a violation for each panic and each unexpected error in the logs of the nodes.
-pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
+pub(crate) fn check_logs(nodes: &ChaosCluster, journal: &RunJournal) {
     let injected = journal.read().injected;
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
-        let is_broken = |one: &InjectedFault| {
+        let is_broken = |injection: &InjectedFault| {
             matches!(
-                one.fault.kind,
+                injection.fault.kind,
                 FaultKind::FullDisk | FaultKind::FailingSync | FaultKind::DamagedFile
-            ) && one.target == name
+            ) && injection.target == name
         };
         let disk_broke = injected.iter().any(is_broken);
         let text = fs::read_to_string(&node.log).unwrap_or_default();
@@ -206,12 +219,12 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
 
 /// Records a violation for each requested kind of fault that has no injection with evidence. So a
 /// run cannot pass because its faults had no effect.
-pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
+pub(crate) fn check_coverage(asked: &[FaultKind], journal: &RunJournal) {
     let injected = journal.read().injected;
     for kind in asked {
         if !injected
             .iter()
-            .any(|one| one.fault.kind == *kind && one.evidence.is_some())
+            .any(|injection| injection.fault.kind == *kind && injection.evidence.is_some())
         {
             journal.violated(Promise::Covered, format!("{} did not happen", name(kind)));
         }
@@ -220,21 +233,19 @@ pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
 
 /// Returns the verdict on each promise for the report. A promise is kept if none of the `incidents`
 /// is about it.
-pub(crate) fn checks(incidents: &[Incident]) -> Vec<PromiseResult> {
-    let check = |promise| {
-        let of_it = incidents
+pub(crate) fn verdicts(incidents: &[Incident]) -> Vec<PromiseResult> {
+    let mut verdicts = Vec::new();
+    for &promise in Promise::value_variants() {
+        let says: Vec<String> = incidents
             .iter()
-            .filter(|incident| incident.promise == promise);
-        let says: Vec<String> = of_it.map(Incident::summary).collect();
-        PromiseResult {
+            .filter(|incident| incident.promise == promise)
+            .map(Incident::summary)
+            .collect();
+        verdicts.push(PromiseResult {
             promise,
             kept: says.is_empty(),
             says,
-        }
-    };
-    Promise::value_variants()
-        .iter()
-        .copied()
-        .map(check)
-        .collect()
+        });
+    }
+    verdicts
 }

@@ -30,6 +30,24 @@ const PAUSE: Duration = Duration::from_millis(40);
 pub(crate) struct Appends(Mutex<BTreeMap<usize, BTreeMap<u64, bool>>>);
 
 impl Appends {
+    /// Records whether the change `number` was acknowledged or refused.
+    fn record(&self, era: usize, number: u64, is_made: bool) {
+        self.0
+            .lock()
+            .entry(era)
+            .or_default()
+            .insert(number, is_made);
+    }
+
+    /// A copy of the changes of these eras.
+    fn copy_eras(&self, eras: impl RangeBounds<usize>) -> Vec<(usize, BTreeMap<u64, bool>)> {
+        let appends = self.0.lock();
+        appends
+            .range(eras)
+            .map(|(era, changes)| (*era, changes.clone()))
+            .collect()
+    }
+
     /// The number of changes with a known outcome.
     pub(crate) fn count(&self) -> usize {
         self.0.lock().values().map(BTreeMap::len).sum()
@@ -50,37 +68,37 @@ impl PersistentWorkload {
     /// may be stale.
     pub(crate) async fn append(self: Arc<Self>, mut rng: Rng, quiet: CancellationToken) {
         while !quiet.is_cancelled() {
-            let [from, to] = [(); 2].map(|()| &self.nodes[rng.usize(..self.nodes.len())]);
-            let era = self.era();
-            if let Ok(before) = self.content(from, &target(era)).await {
-                let before = before.unwrap_or_default();
-                let number = self.versions.fetch_add(1, Relaxed);
-                // The first change of an era replaces the numbers of the era that had this config
-                // before.
-                let head = format!("era{era}");
-                let kept = if before.split('.').next() == Some(&head) {
-                    &before
-                } else {
-                    &head
-                };
-                let form = format!("casMd5={}&content={kept}.{number}", md5_of(&before));
-                let is_made = match self
-                    .http
-                    .call(Method::POST, to, &target(era), form.into())
-                    .await
-                {
-                    Ok((200, _)) => Some(true),
-                    Ok((500 | 503, _)) => Some(false),
-                    _ => None,
-                };
-                self.appends
-                    .0
-                    .lock()
-                    .entry(era)
-                    .or_default()
-                    .extend(is_made.map(|is_made| (number, is_made)));
-            }
+            let read_node = &self.nodes[rng.usize(..self.nodes.len())];
+            let write_node = &self.nodes[rng.usize(..self.nodes.len())];
+            self.append_once(read_node, write_node).await;
             sleep(jitter(&mut rng, PAUSE)).await;
+        }
+    }
+
+    /// Reads the config of the current era, and writes it back with one more number.
+    async fn append_once(&self, read_node: &str, write_node: &str) {
+        let era = self.era();
+        let target = target(era);
+        let Ok(old_content) = self.content(read_node, &target).await else {
+            return;
+        };
+        let old_content = old_content.unwrap_or_default();
+
+        // The first change of an era replaces the numbers of the era that had this config before.
+        let head = format!("era{era}");
+        let is_same_era = old_content.split('.').next() == Some(&head);
+        let prefix = if is_same_era { &old_content } else { &head };
+        let number = self.versions.fetch_add(1, Relaxed);
+        let form = format!("casMd5={}&content={prefix}.{number}", md5_of(&old_content));
+
+        let response = self
+            .http
+            .call(Method::POST, write_node, &target, form.into());
+        match response.await {
+            Ok((200, _)) => self.appends.record(era, number, true),
+            Ok((500 | 503, _)) => self.appends.record(era, number, false),
+            // The outcome is unknown, so the number may be there or not.
+            _ => {}
         }
     }
 
@@ -91,18 +109,12 @@ impl PersistentWorkload {
         node: &str,
         eras: impl RangeBounds<usize>,
     ) -> Result<()> {
-        let all: Vec<_> = self
-            .appends
-            .0
-            .lock()
-            .range(eras)
-            .map(|(era, changes)| (*era, changes.clone()))
-            .collect();
-        for (era, changes) in &all {
+        for (era, changes) in &self.appends.copy_eras(eras) {
             let target = format!("{}&consistency=strong", target(*era));
             let content = retry_read(|| self.content(node, &target))
                 .await?
                 .unwrap_or_default();
+
             for (number, is_made) in changes {
                 let count = content
                     .split('.')

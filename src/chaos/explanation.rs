@@ -41,43 +41,47 @@ struct ExplainedEvent {
     nodes: Vec<String>,
 }
 
+impl ExplainedEvent {
+    /// Whether both events are updates that the same nodes have noted.
+    fn repeats(&self, other: &Self) -> bool {
+        self.event == "changed" && other.event == "changed" && self.nodes == other.nodes
+    }
+}
+
 impl IncidentExplanation {
     /// The lines for the report: the answer, and the events of the instance around `at` (seconds
     /// since the start). Of several updates in a row before `at`, only the last is shown.
     pub(crate) fn lines(&self, at: f64) -> Vec<String> {
+        let mut lines = self.answer.clone();
+        for event in self.events_around(at) {
+            let nodes = event.nodes.join(", ");
+            lines.push(format!("{:.1} s: {} [{nodes}]", event.at, event.text));
+        }
+        for node in &self.silent_nodes {
+            lines.push(format!("{node} did not answer."));
+        }
+        lines
+    }
+
+    /// The last events of the instance up to `at`, and the first ones after it.
+    fn events_around(&self, at: f64) -> Vec<&ExplainedEvent> {
         let mut events: Vec<&ExplainedEvent> = self
             .events
             .iter()
             .filter(|event| event.ip.is_some())
             .collect();
         events.sort_by(|a, b| a.at.total_cmp(&b.at));
-        let is_repeated = |a: &&ExplainedEvent, b: &&ExplainedEvent| {
-            a.event == "changed" && b.event == "changed" && a.nodes == b.nodes
-        };
         let (before, after) = events.split_at(events.partition_point(|event| event.at <= at));
-        let before: Vec<&&ExplainedEvent> = before
-            .chunk_by(is_repeated)
-            .filter_map(<[_]>::last)
-            .collect();
-        let shown = before[before.len().saturating_sub(BEFORE)..]
-            .iter()
-            .copied()
-            .chain(after.iter().take(AFTER));
-        let mut lines = self.answer.clone();
-        lines.extend(shown.map(|event| {
-            format!(
-                "{:.1} s: {} [{}]",
-                event.at,
-                event.text,
-                event.nodes.join(", ")
-            )
-        }));
-        lines.extend(
-            self.silent_nodes
-                .iter()
-                .map(|node| format!("{node} did not answer.")),
-        );
-        lines
+
+        // Keep the last of several updates in a row, so that they do not crowd out other events.
+        let mut shown = Vec::new();
+        for repeated in before.chunk_by(|a, b| a.repeats(b)) {
+            shown.push(repeated[repeated.len() - 1]);
+        }
+        shown.drain(..shown.len().saturating_sub(BEFORE));
+
+        shown.extend(after.iter().take(AFTER));
+        shown
     }
 }
 
@@ -114,17 +118,18 @@ async fn explain(
 ) {
     let (service, ip, port) = sighting.instance;
     let target = format!("/roster/v1/explain?service={service}&ip={ip}&port={port}&limit={ASKED}");
-    let mut silent = nodes.all.len();
+
+    // Begin at the node that has sent the wrong list.
+    let mut fewest_silent = nodes.all.len();
     for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;
-        let explanation = ask(&nodes, &journal, &node.main, &target).await;
-        if let Some(explanation) =
-            explanation.filter(|explanation| explanation.silent_nodes.len() < silent)
+        if let Some(explanation) = ask(&nodes, &journal, &node.main, &target).await
+            && explanation.silent_nodes.len() < fewest_silent
         {
-            silent = explanation.silent_nodes.len();
+            fewest_silent = explanation.silent_nodes.len();
             journal.explained(incident, explanation);
         }
-        if silent == 0 {
+        if fewest_silent == 0 {
             return;
         }
     }

@@ -57,70 +57,63 @@ pub(crate) struct Incident {
 
 /// Adds a violation to the latest incident of the same promise, if the last violation of that
 /// incident is less than `GAP` seconds old. Otherwise begins a new incident.
-pub(crate) fn record(
-    incidents: &mut Vec<Incident>,
-    Violation {
-        promise,
-        at,
-        what,
-        sighting,
-    }: Violation,
-) {
-    let node = sighting.as_ref().map(|sighting| sighting.node + 1);
-    if let Some(known) = incidents
-        .iter_mut()
-        .rfind(|known| known.promise == promise && at - known.until < GAP)
-    {
-        known.until = known.until.max(at);
-        known.count += 1;
-        known.nodes.extend(node);
-        if known.violations.len() < KEPT && !known.violations.contains(&what) {
-            known.violations.push(what);
-        }
-    } else {
-        let violations = vec![what];
-        let nodes = node.into_iter().collect();
-        incidents.push(Incident {
-            promise,
-            from: at,
-            until: at,
-            count: 1,
-            violations,
-            nodes,
-            sighting,
-            explanation: None,
-        });
+pub(crate) fn record(incidents: &mut Vec<Incident>, violation: Violation) {
+    let ongoing = incidents.iter_mut().rfind(|incident| {
+        incident.promise == violation.promise && violation.at - incident.until < GAP
+    });
+    match ongoing {
+        Some(incident) => incident.add(violation),
+        None => incidents.push(Incident::begin(violation)),
     }
 }
 
 impl Incident {
+    /// Creates an incident from its first violation.
+    fn begin(violation: Violation) -> Self {
+        let mut incident = Self {
+            promise: violation.promise,
+            from: violation.at,
+            until: violation.at,
+            count: 0,
+            violations: Vec::new(),
+            nodes: BTreeSet::new(),
+            sighting: violation.sighting.clone(),
+            explanation: None,
+        };
+        incident.add(violation);
+        incident
+    }
+
+    /// Counts a violation, and keeps its text if it is among the first different ones.
+    fn add(&mut self, violation: Violation) {
+        self.until = self.until.max(violation.at);
+        self.count += 1;
+        if let Some(sighting) = violation.sighting {
+            self.nodes.insert(sighting.node + 1);
+        }
+        if self.violations.len() < KEPT && !self.violations.contains(&violation.what) {
+            self.violations.push(violation.what);
+        }
+    }
+
     /// Describes the incident by its first violation and the number of further ones. Logged errors
     /// and missing faults get a line each: they are found together, but have different causes.
     pub(crate) fn summary(&self) -> String {
-        let shown = if matches!(self.promise, Promise::Healthy | Promise::Covered) {
-            self.violations.len()
-        } else {
-            1
+        let shown = match self.promise {
+            Promise::Healthy | Promise::Covered => &self.violations[..],
+            _ => &self.violations[..1],
         };
-        let first = format!(
-            "{:.1} s: {}",
-            self.from,
-            self.violations[..shown].join("\n")
-        );
-        if self.count == shown {
-            return first;
+        let mut summary = format!("{:.1} s: {}", self.from, shown.join("\n"));
+
+        let omitted = self.count - shown.len();
+        if omitted > 0 {
+            summary += &format!("; {omitted} more until {:.1} s", self.until);
+            if self.nodes.len() > 1 {
+                let nodes: Vec<String> = self.nodes.iter().map(usize::to_string).collect();
+                summary += &format!(", at nodes {}", nodes.join(", "));
+            }
         }
-        let nodes: Vec<String> = self.nodes.iter().map(usize::to_string).collect();
-        let nodes = if nodes.len() > 1 {
-            format!(", at nodes {}", nodes.join(", "))
-        } else {
-            String::new()
-        };
-        format!(
-            "{first}; {} more until {:.1} s{nodes}",
-            self.count - shown,
-            self.until
-        )
+        summary
     }
 
     /// The faults shortly before the incident, which may have caused it. Empty if the promise is
@@ -132,23 +125,29 @@ impl Incident {
         ) {
             return Vec::new();
         }
-        let earlier = || injected.iter().filter(|one| one.from <= self.from);
+        let earlier = || {
+            injected
+                .iter()
+                .filter(|injection| injection.from <= self.from)
+        };
         // A lease may end long after the last fault. Then the window ends with that fault.
         let end = earlier()
-            .map(|one| one.until)
+            .map(|injection| injection.until)
             .fold(0.0, f64::max)
             .min(self.from);
-        earlier().filter(|one| one.until >= end - WINDOW).collect()
+        earlier()
+            .filter(|injection| injection.until >= end - WINDOW)
+            .collect()
     }
 }
 
 /// The value of `--schedule` that repeats the faults in `window`, with times that count from the
 /// first fault. The faults must be sorted by their start.
 pub(crate) fn schedule(window: &[&InjectedFault]) -> String {
-    let each = window.iter().map(|one| {
+    let each = window.iter().map(|injection| {
         ScheduledFault {
-            fault: one.fault,
-            at: Duration::from_secs_f64(one.from - window[0].from),
+            fault: injection.fault,
+            at: Duration::from_secs_f64(injection.from - window[0].from),
         }
         .to_string()
     });

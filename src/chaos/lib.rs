@@ -75,14 +75,13 @@ use self::{
     inject::Injector,
     journal::{Promise, RunJournal},
     nodes::ChaosCluster,
-    platform::Platform,
+    platform::{FaultSelection, Platform},
     progress::ProgressDisplay,
     report::{ChaosReport, FAILED, PASSED, RunStatistics},
     sample::Sampler,
     schedule::ScheduledFault,
     workload::ChaosWorkload,
 };
-use crate::random::seeded_rng;
 
 /// How long the cluster runs before the first fault. Nodes need this time to save what clients
 /// published.
@@ -92,6 +91,8 @@ const WARM_UP: Duration = Duration::from_secs(7);
 const RECOVERY: Duration = Duration::from_secs(3);
 /// Mean pause between two faults of a group.
 const PAUSE: Duration = Duration::from_secs(3);
+/// Where the nodes keep their data and logs, within the directory of the run.
+const NODES_DIRECTORY: &str = "nodes";
 
 /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is
 /// lost
@@ -140,20 +141,49 @@ impl ChaosArgs {
     /// and then `--duration` or the time that `--schedule` needs. The run takes longer if faults
     /// start late.
     fn planned(&self) -> Duration {
-        WARM_UP
-            + self
-                .schedule
-                .iter()
-                .map(|one| one.at + RECOVERY)
-                .max()
-                .unwrap_or(self.duration)
+        let ends = self
+            .schedule
+            .iter()
+            .map(|scheduled| scheduled.at + RECOVERY);
+        WARM_UP + ends.max().unwrap_or(self.duration)
+    }
+
+    /// Fails if `--schedule` names a node that the cluster does not have.
+    fn check_schedule(&self) -> Result<()> {
+        for scheduled in &self.schedule {
+            ensure!(
+                scheduled.fault.node < self.size().nodes(),
+                "--schedule has {scheduled}, but --nodes is {} and --non-voters is {}",
+                self.nodes,
+                self.non_voters
+            );
+        }
+        Ok(())
+    }
+
+    /// Creates the directory of the run, with an empty directory for the nodes, and returns it.
+    fn create_directory(&self) -> Result<PathBuf> {
+        let dir = match &self.report {
+            Some(dir) => dir.clone(),
+            None => std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id())),
+        };
+        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+
+        let data = dir.join(NODES_DIRECTORY);
+        ensure!(
+            !data.exists(),
+            "{} exists already, from another run. Remove it, or give another directory",
+            data.display()
+        );
+        fs::create_dir(&data)?;
+        Ok(dir)
     }
 
     /// The kinds of faults that `--faults` or `--schedule` name, each once. Empty if neither is
     /// given.
     fn requested(&self) -> Vec<FaultKind> {
         let mut kinds = self.faults.clone();
-        kinds.extend(self.schedule.iter().map(|one| one.fault.kind));
+        kinds.extend(self.schedule.iter().map(|scheduled| scheduled.fault.kind));
         kinds.sort_unstable();
         kinds.dedup();
         kinds
@@ -169,38 +199,30 @@ pub fn run(args: ChaosArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
 /// Prepares the directory, selects the faults that work here, does the run, and prints the report.
 /// The data of the nodes is removed if the run passes.
 async fn execute(args: ChaosArgs) -> Result<ExitCode> {
-    let count = args.size().nodes();
-    for one in &args.schedule {
-        ensure!(
-            one.fault.node < count,
-            "--schedule has {one}, but --nodes is {} and --non-voters is {}",
-            args.nodes,
-            args.non_voters
-        );
-    }
-    let default = || std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id()));
-    let dir = args.report.clone().unwrap_or_else(default);
-    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let data = dir.join("nodes");
+    args.check_schedule()?;
+    let dir = args.create_directory()?;
+    let data = dir.join(NODES_DIRECTORY);
+    // A report that the user has asked for is kept.
     let temporary = if args.report.is_some() { &data } else { &dir };
-    ensure!(
-        !data.exists(),
-        "{} exists already, from another run. Remove it, or give another directory",
-        data.display()
-    );
-    fs::create_dir(&data)?;
+
     // The preloaded library recognizes the files of a node by their real path.
     let platform = Platform::test(
         &data.canonicalize()?,
         args.previous.clone(),
         args.non_voters > 0,
     );
-    let (kinds, skipped) = platform
-        .select(args.requested())
-        .inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
-    for what in &skipped {
-        say(format_args!("skipped: {what}"));
+    let FaultSelection { kinds, skipped } = match platform.select(args.requested()) {
+        Ok(selection) => selection,
+        Err(error) => {
+            let _ = fs::remove_dir_all(temporary);
+            return Err(error);
+        }
+    };
+    for reason in &skipped {
+        say(format_args!("skipped: {reason}"));
     }
+
+    let count = args.size().nodes();
     let seconds = args.planned().as_secs() + 10;
     say(format_args!(
         "starting {count} nodes and their clients; this takes about {seconds} s"
@@ -208,6 +230,7 @@ async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     let report = break_cluster(&args, &platform, &kinds, skipped).await?;
     report.print(args.json)?;
     report.write(&dir)?;
+
     // The data of the nodes is only useful after a failed run.
     if report.result == PASSED {
         fs::remove_dir_all(temporary)?;
@@ -230,6 +253,7 @@ async fn break_cluster(
 ) -> Result<ChaosReport> {
     let nodes = Arc::new(ChaosCluster::start(args.size(), platform).await?);
     let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
+
     // Earlier releases lose the instances of slow clients. They get those only with the faults that
     // show it.
     let has_slow_clients = args.previous.is_none() || kinds.iter().any(|kind| kind.tests_leases());
@@ -239,6 +263,8 @@ async fn break_cluster(
         sdk::ReconnectBehavior::Eager
     };
     let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed, behavior).await?;
+
+    // Two tasks observe the run from the side.
     let end = CancellationToken::new();
     let sampler = Sampler {
         nodes: nodes.clone(),
@@ -253,62 +279,109 @@ async fn break_cluster(
         journal.clone(),
         end.clone(),
     ));
+
+    // After the warm-up all nodes have the steady instances, so no list may lack them.
     sleep(WARM_UP).await;
     load.shared.steady.lock().is_known = true;
-    let outcome = async {
-        inject_all(args, kinds, &nodes, &journal, &load).await?;
-        nodes.all_ready().await?;
-        journal.progress.line(
-            journal.seconds(),
-            format_args!("all faults are repaired; checking"),
-        );
-        let (expected, held) = load.quiet().await?;
-        let converged = checker::converge(&nodes, &load.watches, &expected, &journal).await;
-        anyhow::Ok((
-            held,
-            converged,
-            checker::histories(load.callers.clone(), &nodes, &journal).await?,
-        ))
+
+    let final_checks = match inject_and_check(args, kinds, &nodes, &journal, &mut load).await {
+        Ok(final_checks) => final_checks,
+        Err(error) => {
+            let message = format!("the run ended early, without the final checks: {error:#}");
+            journal.violated(Promise::Recovers, message);
+            FinalChecks::default()
+        }
     };
-    let (held, converged, checked) = outcome.await.unwrap_or_else(|error| {
-        journal.violated(
-            Promise::Recovers,
-            format!("the run ended early, without the final checks: {error:#}"),
-        );
-        Default::default()
-    });
+
     end.cancel();
     sampling.await.context("the sampler task panicked")?;
     explaining
         .await
         .context("the task that explains incidents panicked")?;
     journal.progress.clear();
-    checker::logs(&nodes, &journal);
-    checker::coverage(kinds, &journal);
+
+    checker::check_logs(&nodes, &journal);
+    checker::check_coverage(kinds, &journal);
+    Ok(build_report(
+        args,
+        platform,
+        &journal,
+        &load,
+        &final_checks,
+        skipped,
+    ))
+}
+
+/// What the checks after the last fault have measured.
+#[derive(Default)]
+struct FinalChecks {
+    /// They stay connected until the run ends, so that their instances do not vanish.
+    clients: Vec<sdk::ReconnectingClient>,
+    /// How long it took until all lists were right. `None` if they never were.
+    convergence: Option<Duration>,
+    /// The number of persistent operations that were checked.
+    operations: usize,
+}
+
+/// Injects all faults, stops the load, and checks the final state of the cluster.
+async fn inject_and_check(
+    args: &ChaosArgs,
+    kinds: &[FaultKind],
+    nodes: &Arc<ChaosCluster>,
+    journal: &Arc<RunJournal>,
+    load: &mut ChaosWorkload,
+) -> Result<FinalChecks> {
+    inject_all(args, kinds, nodes, journal, load).await?;
+    nodes.all_ready().await?;
+    journal.progress.line(
+        journal.seconds(),
+        format_args!("all faults are repaired; checking"),
+    );
+
+    let (expected, clients) = load.quiet().await?;
+    let convergence = checker::converge(nodes, &load.watches, &expected, journal).await;
+    let operations = checker::check_histories(load.callers.clone(), nodes, journal).await?;
+    Ok(FinalChecks {
+        clients,
+        convergence,
+        operations,
+    })
+}
+
+/// Gives the verdict on each promise, and sums up the run.
+fn build_report(
+    args: &ChaosArgs,
+    platform: &Platform,
+    journal: &RunJournal,
+    load: &ChaosWorkload,
+    final_checks: &FinalChecks,
+    skipped: Vec<String>,
+) -> ChaosReport {
     let journal::RunRecords {
         injected,
         incidents,
         samples,
     } = journal.read();
-    let mut checks = checker::checks(&incidents);
-    checks.retain(|check| check.promise != Promise::Bounded || platform.measures_processes);
+
+    let mut checks = checker::verdicts(&incidents);
+    if !platform.measures_processes {
+        checks.retain(|check| check.promise != Promise::Bounded);
+    }
+    let has_passed = checks.iter().all(|check| check.kept);
+
     let operations = RunStatistics {
-        checked,
+        checked: final_checks.operations,
         answered: load.callers.answered.load(Relaxed),
         failed: load.callers.failed.load(Relaxed),
-        connects: held.iter().map(|sdk| sdk.connects).sum(),
-        converged: converged.map(|took| took.as_secs_f64()),
+        connects: final_checks.clients.iter().map(|sdk| sdk.connects).sum(),
+        converged: final_checks.convergence.map(|took| took.as_secs_f64()),
         ..RunStatistics::peaks(&samples)
     };
-    Ok(ChaosReport {
-        result: if checks.iter().all(|check| check.kept) {
-            PASSED
-        } else {
-            FAILED
-        },
+    ChaosReport {
+        result: if has_passed { PASSED } else { FAILED },
         seed: args.seed,
-        nodes: nodes.all.len(),
-        non_voters: nodes.size.non_voters,
+        nodes: args.size().nodes(),
+        non_voters: args.size().non_voters,
         seconds: journal.seconds(),
         faults: report::count_by_kind(&injected),
         skipped,
@@ -317,7 +390,7 @@ async fn break_cluster(
         incidents,
         injected,
         samples,
-    })
+    }
 }
 
 /// Injects the faults of `--schedule`. Without a schedule, injects random faults of these `kinds`
@@ -332,36 +405,26 @@ async fn inject_all(
 ) -> Result<()> {
     let start = Instant::now();
     let mut groups = JoinSet::new();
-    let injector = |number: usize| Injector {
-        nodes: nodes.clone(),
-        journal: journal.clone(),
-        servers: load.servers.clone(),
-        load_balancer: load.load_balancer.clone(),
-        rng: seeded_rng(args.seed, 2_000 + number as u64),
-    };
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
-        let injector = injector(number);
+        let injector = Injector::new(nodes, journal, load, args.seed, number);
         if args.schedule.is_empty() {
-            let kinds = kinds.iter().copied().filter(|kind| kind.group() == group);
-            groups.spawn(inject_random(
-                injector,
-                kinds.collect(),
-                start + args.duration,
-            ));
+            let mut kinds = kinds.to_vec();
+            kinds.retain(|kind| kind.group() == group);
+            groups.spawn(inject_random(injector, kinds, start + args.duration));
         } else {
-            let faults = args
-                .schedule
-                .iter()
-                .copied()
-                .filter(|one| one.fault.kind.group() == group);
-            groups.spawn(inject_scheduled(injector, faults.collect(), start));
+            let mut faults = args.schedule.clone();
+            faults.retain(|scheduled| scheduled.fault.kind.group() == group);
+            groups.spawn(inject_scheduled(injector, faults, start));
         }
     }
+
     while let Some(group) = groups.join_next().await {
         group.context("a task that injects faults panicked")??;
     }
+
     if args.previous.is_some() {
-        injector(0).finish_upgrade().await?;
+        let mut injector = Injector::new(nodes, journal, load, args.seed, 0);
+        injector.finish_upgrade().await?;
     }
     Ok(())
 }
@@ -374,7 +437,7 @@ async fn inject_scheduled(
     mut faults: Vec<ScheduledFault>,
     start: Instant,
 ) -> Result<()> {
-    faults.sort_by_key(|one| one.at);
+    faults.sort_by_key(|scheduled| scheduled.at);
     for ScheduledFault { fault, at } in faults {
         sleep_until(start + at).await;
         if fault.kind.group() == FaultGroup::Clients {
@@ -393,28 +456,30 @@ async fn inject_random(
     kinds: Vec<FaultKind>,
     until: Instant,
 ) -> Result<()> {
-    // Inject each fault once, then repeat them according to their frequency.
+    if kinds.is_empty() {
+        return Ok(());
+    }
+
+    // The first round has each kind once. Later rounds have each as often as its frequency says.
     let mut round = kinds.clone();
-    let mut count = 0;
-    while !kinds.is_empty() && (count < kinds.len() || Instant::now() < until) {
-        count += 1;
-        if round.is_empty() {
-            round = kinds
-                .iter()
-                .flat_map(|kind| iter::repeat_n(*kind, kind.frequency()))
-                .collect();
-        }
+    let mut is_first_round = true;
+    while is_first_round || Instant::now() < until {
         let kind = round.swap_remove(injector.rng.usize(..round.len()));
         let fault = injector.draw(kind).await?;
         injector.inject(fault).await?;
-        let pause = PAUSE.mul_f64(0.3 + 1.4 * injector.rng.f64());
-        let next = Instant::now() + pause;
-        sleep_until(if count < kinds.len() {
-            next
-        } else {
-            next.min(until)
-        })
-        .await;
+
+        if round.is_empty() {
+            is_first_round = false;
+            for kind in &kinds {
+                round.extend(iter::repeat_n(*kind, kind.frequency()));
+            }
+        }
+
+        let mut next_fault = Instant::now() + PAUSE.mul_f64(0.3 + 1.4 * injector.rng.f64());
+        if !is_first_round {
+            next_fault = next_fault.min(until);
+        }
+        sleep_until(next_fault).await;
     }
     Ok(())
 }

@@ -116,27 +116,23 @@ impl<K: Copy + Ord> Histories<K> {
     /// operations of each register, and the registers that fail the check, each with its history as
     /// text. This may block the thread for a long time.
     pub fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
-        let all = self.actions.lock().clone();
-        let counts = all
-            .iter()
-            .map(|(key, actions)| (*key, actions.len() / 2))
-            .collect();
-        let broken = all
-            .into_iter()
-            .filter(|(_, actions)| !is_linearizable(actions));
-        (
-            counts,
-            broken
-                .map(|(key, actions)| (key, format!("{actions:?}")))
-                .collect(),
-        )
+        let histories = self.actions.lock().clone();
+        let mut counts = BTreeMap::new();
+        let mut broken = Vec::new();
+        for (key, actions) in histories {
+            counts.insert(key, actions.len() / 2);
+            if !is_linearizable(&actions) {
+                broken.push((key, format!("{actions:?}")));
+            }
+        }
+        (counts, broken)
     }
 }
 
 /// Whether some order of the operations, consistent with their real-time order, explains all
 /// answers of one register.
 fn is_linearizable(actions: &RegisterHistory) -> bool {
-    let actions = completed(actions.clone());
+    let actions = close_open_calls(actions.clone());
     actions.is_empty()
         || WGLChecker::<RegisterModel>::is_linearizable(History::from_actions(actions))
 }
@@ -144,7 +140,8 @@ fn is_linearizable(actions: &RegisterHistory) -> bool {
 /// Prepares a history for the checker, which needs an answer to every call. A write without an
 /// answer is answered at the end, because it may take effect at any later time. A read without an
 /// answer is removed.
-fn completed(mut actions: RegisterHistory) -> RegisterHistory {
+fn close_open_calls(mut actions: RegisterHistory) -> RegisterHistory {
+    // For each caller that still waits, the index of its call.
     let mut unanswered: BTreeMap<usize, usize> = BTreeMap::new();
     for (index, (caller, action)) in actions.iter().enumerate() {
         match action {
@@ -152,17 +149,17 @@ fn completed(mut actions: RegisterHistory) -> RegisterHistory {
             Action::Response(_) => unanswered.remove(caller),
         };
     }
+    let mut indices: Vec<usize> = unanswered.into_values().collect();
+    indices.sort_unstable();
+
     // Backwards, because removing a call changes the indices of those after it.
-    let indices = BTreeSet::from_iter(unanswered.into_values());
     for index in indices.into_iter().rev() {
-        match actions[index] {
-            (
-                caller,
-                Action::Call(write @ (RegisterOperation::Put(_) | RegisterOperation::Delete)),
-            ) => {
-                actions.push((caller, Action::Response(write)));
-            }
-            _ => drop(actions.remove(index)),
+        if let (caller, Action::Call(operation)) = actions[index]
+            && !matches!(operation, RegisterOperation::Read(_))
+        {
+            actions.push((caller, Action::Response(operation)));
+        } else {
+            actions.remove(index);
         }
     }
     actions

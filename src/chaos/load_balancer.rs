@@ -26,20 +26,23 @@ impl LoadBalancer {
         let resets = watch::Sender::new(());
         let mut endpoints = Vec::new();
         let mut listeners = JoinSet::new();
+
         for node in nodes {
             let listener = TcpListener::bind("127.0.0.1:0").await?;
             let address = node.uri.trim_start_matches("http://").to_owned();
-            let resets = resets.clone();
             endpoints.push(ServerEndpoint {
                 uri: format!("http://{}", listener.local_addr()?),
                 ..node
             });
+
+            let resets = resets.clone();
             listeners.spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {
                     tokio::spawn(forward(client, address.clone(), resets.subscribe()));
                 }
             });
         }
+
         Ok(Self {
             endpoints: Arc::new(endpoints),
             resets,

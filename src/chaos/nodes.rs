@@ -1,4 +1,4 @@
-//! The nodes: processes on this machine, connected by the proxy of `proxy.rs`.
+//! The nodes: processes on this machine, connected by the proxy of `roster_harness`.
 //!
 //! They stop when this process ends.
 
@@ -82,47 +82,22 @@ impl ChaosCluster {
         let count = size.nodes();
         let ports = free_ports(count)?;
         let links = ProxyLinks::new(count);
-        let library = platform.library.as_ref().ok();
-        let has_proxy = platform.proxy.is_ok();
-        let host = |number: usize| {
-            if has_proxy {
-                ProxyLinks::host(number)
-            } else {
-                Ipv4Addr::LOCALHOST.into()
-            }
-        };
-        let known = |number: usize| format!("{}:{}", host(number), ports[number]);
-        let peers = (0..size.voters).map(known).collect::<Vec<_>>().join(",");
+
         let mut all = Vec::new();
-        for (number, port) in ports.iter().copied().enumerate() {
-            let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
-            if has_proxy {
+        for (number, port) in ports.into_iter().enumerate() {
+            if platform.proxy.is_ok() {
+                let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
                 links
                     .serve(number, real.port(), real)
                     .await
                     .context("cannot listen for connections between nodes")?;
             }
-            let data = platform.dir.join(format!("node{}", number + 1));
-            all.push(ChaosNode {
-                number,
-                main: format!("127.0.0.1:{port}"),
-                advertised: known(number),
-                log: data.with_extension("log"),
-                shim: library
-                    .map(|library| {
-                        Shim::new(library, data.with_extension("page"), data.join("raft"))
-                    })
-                    .transpose()?,
-                port,
-                data,
-                release: Mutex::new(if platform.previous.is_some() {
-                    Release::Previous
-                } else {
-                    Release::This
-                }),
-                child: Mutex::default(),
-            });
+            all.push(ChaosNode::new(number, port, platform)?);
         }
+
+        let voters = &all[..size.voters];
+        let addresses: Vec<&str> = voters.iter().map(|node| node.advertised.as_str()).collect();
+        let peers = addresses.join(",");
         let mut nodes = Self {
             all,
             size,
@@ -133,12 +108,15 @@ impl ChaosCluster {
             previous: platform.previous.clone(),
             first_version: 0,
         };
+
         for number in 0..count {
             nodes.launch(number)?;
         }
         nodes.all_ready().await?;
-        let seen = nodes.cluster(nodes.leader().await?).await;
-        let newest = seen.and_then(|seen| seen["node"]["newestVersion"].as_u64());
+
+        // Upgraded nodes are held back at this version, so that they can be rolled back.
+        let status = nodes.cluster(nodes.leader().await?).await;
+        let newest = status.and_then(|status| status["node"]["newestVersion"].as_u64());
         nodes.first_version = newest.context(
             "the nodes name no cluster version; the oldest release that can be upgraded is 0.1.0",
         )?;
@@ -150,15 +128,16 @@ impl ChaosCluster {
     pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
         let release = *node.release.lock();
-        let program = match (release, &self.previous) {
-            (Release::Previous, Some(previous)) => previous.clone(),
+        let program = match &self.previous {
+            Some(previous) if release == Release::Previous => previous.clone(),
             _ => this_program()?,
         };
-        let max_version = if release == Release::ThisHeldBack {
-            self.first_version
-        } else {
-            0
+        let max_version = match release {
+            Release::ThisHeldBack => self.first_version,
+            // 0 means no limit.
+            Release::This | Release::Previous => 0,
         };
+
         let launcher =
             NodeLauncher::new(Command::new(program), node.port, &node.data).log_to(&node.log)?;
         let mut launcher = if number < self.size.voters {
@@ -166,15 +145,13 @@ impl ChaosCluster {
         } else {
             launcher.non_voter_of(&self.peers, &node.advertised)
         };
-        launcher
-            .command
-            .args(["--context-path", "/nacos", "--log-format", "json"]);
-        launcher
-            .command
-            .args(["--max-cluster-version", &max_version.to_string()]);
+        let command = &mut launcher.command;
+        command.args(["--context-path", "/nacos", "--log-format", "json"]);
+        command.args(["--max-cluster-version", &max_version.to_string()]);
         if let Some(shim) = &node.shim {
-            shim.preload_into(&mut launcher.command);
+            shim.preload_into(command);
         }
+
         *node.child.lock() = Some(launcher.start()?);
         Ok(())
     }
@@ -258,6 +235,37 @@ impl ChaosCluster {
 }
 
 impl ChaosNode {
+    /// Chooses the addresses and the files of a node, without starting it.
+    fn new(number: usize, port: u16, platform: &Platform) -> Result<Self> {
+        let advertised_host = match platform.proxy {
+            Ok(()) => ProxyLinks::host(number),
+            Err(_) => Ipv4Addr::LOCALHOST.into(),
+        };
+        let release = match platform.previous {
+            Some(_) => Release::Previous,
+            None => Release::This,
+        };
+
+        let data = platform.dir.join(format!("node{}", number + 1));
+        let page = data.with_extension("page");
+        let shim = match &platform.library {
+            Ok(library) => Some(Shim::new(library, page, data.join("raft"))?),
+            Err(_) => None,
+        };
+
+        Ok(Self {
+            number,
+            main: format!("127.0.0.1:{port}"),
+            advertised: format!("{advertised_host}:{port}"),
+            log: data.with_extension("log"),
+            shim,
+            port,
+            data,
+            release: Mutex::new(release),
+            child: Mutex::default(),
+        })
+    }
+
     /// The process id of the node. `None` from `kill` or `terminate` until the node is launched
     /// again.
     pub(crate) fn pid(&self) -> Option<u32> {

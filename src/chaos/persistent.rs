@@ -100,15 +100,12 @@ impl PersistentWorkload {
             };
             let key = (kind, self.era(), 1 + rng.usize(..INSTANCES) as u16);
             let node = &self.nodes[rng.usize(..self.nodes.len())];
+
+            // Of ten calls, five write, two delete and three read.
             let outcome = match rng.usize(..10) {
                 0..5 => {
-                    self.write(
-                        node,
-                        key,
-                        caller,
-                        RegisterOperation::Put(self.versions.fetch_add(1, Relaxed)),
-                    )
-                    .await
+                    let put = RegisterOperation::Put(self.versions.fetch_add(1, Relaxed));
+                    self.write(node, key, caller, put).await
                 }
                 5..7 => {
                     self.write(node, key, caller, RegisterOperation::Delete)
@@ -116,12 +113,12 @@ impl PersistentWorkload {
                 }
                 _ => self.read(node, key, caller).await,
             };
-            let counted = if matches!(outcome, CallOutcome::Done) {
-                &self.answered
-            } else {
-                &self.failed
+
+            match outcome {
+                CallOutcome::Done => self.answered.fetch_add(1, Relaxed),
+                CallOutcome::NotDone | CallOutcome::Unknown => self.failed.fetch_add(1, Relaxed),
             };
-            counted.fetch_add(1, Relaxed);
+            // The call stays open in the history, and a caller can have only one open call.
             if matches!(outcome, CallOutcome::Unknown) {
                 caller = self.histories.caller();
             }
@@ -186,12 +183,14 @@ impl PersistentWorkload {
             Method::DELETE
         };
         let target = target(key, operation);
-        let body = match (key, operation) {
-            ((RegisterKind::Config, ..), RegisterOperation::Put(version)) => {
+        let (kind, ..) = key;
+        let body = match operation {
+            RegisterOperation::Put(version) if kind == RegisterKind::Config => {
                 format!("content={}", self.content_of(version)).into()
             }
             _ => Bytes::new(),
         };
+
         self.histories.called(key, caller, operation);
         let outcome = match self.http.call(method, node, &target, body).await {
             Ok((200, _)) => CallOutcome::Done,
@@ -200,6 +199,7 @@ impl PersistentWorkload {
             Err(error) if is_refused(error.as_ref()) => CallOutcome::NotDone,
             Err(_) => CallOutcome::Unknown,
         };
+
         match outcome {
             CallOutcome::Done => self.histories.answered(key, caller, operation),
             // The history goes on without the call. If it had an effect after all, no order of
@@ -313,28 +313,36 @@ impl PersistentWorkload {
     ) -> Result<Vec<(RegisterKey, u64)>> {
         let caller = self.histories.caller();
         let mut versions = Vec::new();
-        let mut last: Option<(usize, ListedService)> = None;
-        for key @ (kind, number, port) in self
-            .histories
-            .keys()
-            .into_iter()
-            .filter(|key| eras.contains(&key.1))
-        {
+        // The keys are sorted, and one list answers the reads of all instances of its era.
+        let mut listed_era = None;
+        let mut list = ListedService::default();
+        let no_answer = format!("{node} does not answer strong reads");
+
+        for key in self.histories.keys() {
+            let (kind, era, number) = key;
+            if !eras.contains(&era) {
+                continue;
+            }
+
             self.histories
                 .called(key, caller, RegisterOperation::Read(None));
-            let seen = if kind == RegisterKind::Config {
-                retry_read(|| self.config(node, key)).await
+            let value = if kind == RegisterKind::Config {
+                let response = retry_read(|| self.config(node, key)).await;
+                response.with_context(|| no_answer.clone())?
             } else {
-                let view = match last.take() {
-                    Some((known, view)) if known == number => Ok(view),
-                    _ => retry_read(|| self.list(node, number)).await,
-                };
-                view.map(|view| version(&last.insert((number, view)).1, port))
+                if listed_era != Some(era) {
+                    let response = retry_read(|| self.list(node, era)).await;
+                    list = response.with_context(|| no_answer.clone())?;
+                    listed_era = Some(era);
+                }
+                version(&list, number)
             };
-            let seen = seen.with_context(|| format!("{node} does not answer strong reads"))?;
             self.histories
-                .answered(key, caller, RegisterOperation::Read(seen));
-            versions.extend(seen.map(|version| (key, version)));
+                .answered(key, caller, RegisterOperation::Read(value));
+
+            if let Some(version) = value {
+                versions.push((key, version));
+            }
         }
         Ok(versions)
     }
@@ -372,32 +380,28 @@ fn version(view: &ListedService, port: u16) -> Option<u64> {
 /// The path and query of the Nacos v2 request that does `operation` on a persistent instance or a
 /// config. Reads are strong reads. The content of a config is not included, because it goes into
 /// the body.
-fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> String {
+fn target((kind, era, number): RegisterKey, operation: RegisterOperation) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     let path = match kind {
         RegisterKind::Instance => {
-            query
-                .append_pair("serviceName", &service(group))
-                .append_pair("ip", IP);
-            query
-                .append_pair("port", &number.to_string())
-                .append_pair("ephemeral", "false");
+            query.append_pair("serviceName", &service(era));
+            query.append_pair("ip", IP);
+            query.append_pair("port", &number.to_string());
+            query.append_pair("ephemeral", "false");
+            if let RegisterOperation::Put(version) = operation {
+                query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
+            }
             "/nacos/v2/ns/instance"
         }
         RegisterKind::Config => {
-            query
-                .append_pair("group", &service(group))
-                .append_pair("dataId", &number.to_string());
+            query.append_pair("group", &service(era));
+            query.append_pair("dataId", &number.to_string());
             "/nacos/v2/cs/config"
         }
     };
-    match (kind, operation) {
-        (RegisterKind::Instance, RegisterOperation::Put(version)) => {
-            query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
-        }
 
-        (_, RegisterOperation::Read(_)) => drop(query.append_pair("consistency", "strong")),
-        (RegisterKind::Config, RegisterOperation::Put(_)) | (_, RegisterOperation::Delete) => {}
+    if let RegisterOperation::Read(_) = operation {
+        query.append_pair("consistency", "strong");
     }
     format!("{path}?{}", query.finish())
 }

@@ -10,17 +10,19 @@ use std::{
     process::{self, Command, Stdio},
 };
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use roster_harness::proxy::ProxyLinks;
 use roster_process::ProcessStats;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::{
     fault::{FaultGroup, FaultKind, name},
     shim::{self, Shim, ShimFault},
 };
 
+/// Why some faults are left out with `--previous`.
+const TOO_OLD: &str = "the release of --previous may not withstand these faults";
 /// Enough open files for a connection storm. macOS allows 256 by default.
 const OPEN_FILES: u64 = 4_096;
 
@@ -39,21 +41,30 @@ pub(crate) struct Platform {
     pub has_non_voters: bool,
 }
 
+/// The faults of a run.
+pub(crate) struct FaultSelection {
+    pub kinds: Vec<FaultKind>,
+    /// The faults and checks that are left out, each with the reason.
+    pub skipped: Vec<String>,
+}
+
+/// Why some faults cannot be injected.
+struct Obstacle {
+    reason: String,
+    prevents: fn(FaultKind) -> bool,
+}
+
 impl Platform {
     /// Tries the preloaded library, the proxy and `/proc`, to learn which faults and checks work
     /// here. Also raises the limit of open files.
     pub(crate) fn test(dir: &Path, previous: Option<PathBuf>, has_non_voters: bool) -> Self {
-        let limit = getrlimit(Resource::Nofile);
+        let mut limit = getrlimit(Resource::Nofile);
         if limit.current.is_some_and(|current| current < OPEN_FILES) {
+            limit.current = Some(OPEN_FILES);
             // If this fails, storms are smaller.
-            let _ = setrlimit(
-                Resource::Nofile,
-                Rlimit {
-                    current: Some(OPEN_FILES),
-                    ..limit
-                },
-            );
+            let _ = setrlimit(Resource::Nofile, limit);
         }
+
         let measures_processes = ProcessStats::take(process::id()).is_ok();
         Self {
             dir: dir.to_owned(),
@@ -67,67 +78,102 @@ impl Platform {
 
     /// Returns the faults to inject, and what is skipped with the reason. Without a request these
     /// are all faults that work here. A requested fault that does not work is an error.
-    pub(crate) fn select(
-        &self,
-        requested: Vec<FaultKind>,
-    ) -> Result<(Vec<FaultKind>, Vec<String>)> {
-        let is_default = requested.is_empty();
-        let mut kinds = if is_default {
-            FaultKind::value_variants().to_vec()
+    pub(crate) fn select(&self, requested: Vec<FaultKind>) -> Result<FaultSelection> {
+        let mut selection = if requested.is_empty() {
+            self.select_all()
         } else {
-            requested
+            self.check_requested(&requested)?;
+            FaultSelection {
+                kinds: requested,
+                skipped: Vec::new(),
+            }
         };
+
+        if !self.measures_processes {
+            let check = "the check of memory and open files: it needs /proc";
+            selection.skipped.push(check.to_owned());
+        }
+        Ok(selection)
+    }
+
+    /// Selects all faults that apply to this cluster and work here.
+    fn select_all(&self) -> FaultSelection {
+        let mut kinds = FaultKind::value_variants().to_vec();
         if self.previous.is_none() {
-            let removed = kinds.extract_if(.., |kind| kind.needs_previous()).count();
-            ensure!(
-                is_default || removed == 0,
-                "upgrade and rollback need --previous"
-            );
+            kinds.retain(|kind| !kind.needs_previous());
         }
         if !self.has_non_voters {
-            let removed = kinds
-                .extract_if(.., |kind| *kind == FaultKind::KillNonVoters)
-                .count();
-            ensure!(
-                is_default || removed == 0,
-                "kill-non-voters needs --non-voters"
-            );
+            kinds.retain(|kind| *kind != FaultKind::KillNonVoters);
         }
+
+        // An earlier release gets these faults only on request.
+        let mut obstacles = self.obstacles();
+        if self.previous.is_some() {
+            obstacles.push(Obstacle {
+                reason: TOO_OLD.to_owned(),
+                prevents: |kind| kind.tests_leases() || kind.overloads(),
+            });
+        }
+
         let mut skipped = Vec::new();
-        let mut require = |error: Option<&anyhow::Error>, needs_it: fn(FaultKind) -> bool| {
-            let Some(error) = error else { return Ok(()) };
-            let names: Vec<String> = kinds
-                .extract_if(.., |kind| needs_it(*kind))
-                .map(|kind| name(&kind))
-                .collect();
-            if is_default {
-                skipped.push(format!("{}: {error:#}", names.join(", ")));
-            } else if !names.is_empty() {
-                bail!("cannot inject {} here: {error:#}", names.join(", "));
-            }
-            Ok(())
-        };
-        require(self.library.as_ref().err(), FaultKind::needs_shim)?;
-        require(self.proxy.as_ref().err(), |kind| {
-            kind.group() == FaultGroup::Network
-        })?;
-        let no_proc = (!self.measures_processes).then(|| anyhow!("it needs /proc"));
-        require(no_proc.as_ref(), |kind| kind == FaultKind::CpuLimit)?;
-        let too_old = self
-            .previous
-            .as_ref()
-            .map(|_| anyhow!("the release of --previous may not withstand these faults"));
-        require(too_old.as_ref(), FaultKind::changes_files)?;
-        if is_default {
-            require(too_old.as_ref(), |kind| {
-                kind.tests_leases() || kind.overloads()
-            })?;
+        for Obstacle { reason, prevents } in obstacles {
+            skipped.push(format!("{}: {reason}", join_names(&kinds, prevents)));
+            kinds.retain(|kind| !prevents(*kind));
+        }
+        FaultSelection { kinds, skipped }
+    }
+
+    /// Fails if one of these faults cannot be injected.
+    fn check_requested(&self, kinds: &[FaultKind]) -> Result<()> {
+        if self.previous.is_none() && kinds.iter().any(|kind| kind.needs_previous()) {
+            bail!("upgrade and rollback need --previous");
+        }
+        if !self.has_non_voters && kinds.contains(&FaultKind::KillNonVoters) {
+            bail!("kill-non-voters needs --non-voters");
+        }
+
+        for Obstacle { reason, prevents } in self.obstacles() {
+            let names = join_names(kinds, prevents);
+            ensure!(names.is_empty(), "cannot inject {names} here: {reason}");
+        }
+        Ok(())
+    }
+
+    /// All that prevents faults in this run.
+    fn obstacles(&self) -> Vec<Obstacle> {
+        let mut obstacles = Vec::new();
+        if let Err(error) = &self.library {
+            obstacles.push(Obstacle {
+                reason: format!("{error:#}"),
+                prevents: FaultKind::needs_shim,
+            });
+        }
+        if let Err(error) = &self.proxy {
+            obstacles.push(Obstacle {
+                reason: format!("{error:#}"),
+                prevents: |kind| kind.group() == FaultGroup::Network,
+            });
         }
         if !self.measures_processes {
-            skipped.push("the check of memory and open files: it needs /proc".to_owned());
+            obstacles.push(Obstacle {
+                reason: "it needs /proc".to_owned(),
+                prevents: |kind| kind == FaultKind::CpuLimit,
+            });
         }
-        Ok((kinds, skipped))
+        if self.previous.is_some() {
+            obstacles.push(Obstacle {
+                reason: TOO_OLD.to_owned(),
+                prevents: FaultKind::changes_files,
+            });
+        }
+        obstacles
     }
+}
+
+/// The names of those `kinds` that match, separated by commas.
+fn join_names(kinds: &[FaultKind], matches: fn(FaultKind) -> bool) -> String {
+    let matching = kinds.iter().filter(|kind| matches(**kind));
+    matching.map(name).collect::<Vec<_>>().join(", ")
 }
 
 /// Installs the fault-injection library in `dir`, and returns its path. Fails unless preloading it
@@ -162,6 +208,7 @@ fn test_proxy() -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use anyhow::anyhow;
 
     use super::*;
 
@@ -176,7 +223,7 @@ mod tests {
             previous: Some(PathBuf::new()),
             has_non_voters: true,
         };
-        let (kinds, skipped) = platform.select(Vec::new()).unwrap();
+        let FaultSelection { kinds, skipped } = platform.select(Vec::new()).unwrap();
         assert!(kinds.contains(&FaultKind::KillLeader));
         assert_eq!(
             skipped[0],

@@ -121,7 +121,7 @@ impl ConnectionChecker {
         let shown = self.shown.clone();
         let watch = self.watch.clone();
         Arc::new(move |push| match push.view() {
-            Ok(view) => shown.take(&watch, &view, true),
+            Ok(view) => shown.check_and_record(&watch, &view, ListSource::Push),
             Err(error) => watch
                 .shared
                 .journal
@@ -132,58 +132,82 @@ impl ConnectionChecker {
     /// Checks and stores the list in the response to a subscription, as for a push, but without
     /// measuring a latency.
     pub(crate) fn seen(&self, view: &ListedService) {
-        self.shown.take(&self.watch, view, false);
+        self.shown
+            .check_and_record(&self.watch, view, ListSource::Response);
     }
+}
+
+/// How a list has reached a subscriber.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ListSource {
+    Push,
+    Response,
 }
 
 impl ConnectionViews {
     /// Checks and stores a received list, unless SDKs would ignore it as outdated. Records a
     /// violation if an instance that its client keeps registered is missing, or goes back to an
-    /// older version. If the list was `pushed`, also measures the latency.
-    fn take(&self, watch: &CheckedSubscriber, view: &ListedService, pushed: bool) {
+    /// older version. For a push, also measures the latency.
+    fn check_and_record(
+        &self,
+        watch: &CheckedSubscriber,
+        view: &ListedService,
+        source: ListSource,
+    ) {
         let now = watch.shared.journal.millis();
         let mut views = self.views.lock();
-        let known = views.entry(view.name.clone()).or_default();
+        let previous = views.entry(view.name.clone()).or_default();
         // The SDKs ignore lists that are not newer.
-        if view.last_ref_time <= known.last_ref_time {
+        if view.last_ref_time <= previous.last_ref_time {
             return;
         }
-        let both = view
-            .hosts
-            .iter()
-            .filter_map(|host| Some((host, find(known, host)?)));
-        for (host, old) in both.filter(|(host, _)| watch.shared.is_kept(view, host)) {
-            let new = version(host);
-            let old = version(old);
-            if new < old {
-                let what = format!(
-                    "{} got {}:{} of {} with version {new} after {old}",
-                    watch.name_at(self.node),
-                    host.ip,
-                    host.port,
-                    view.name
-                );
-                let instance = (view.name.clone(), host.ip.clone(), host.port);
-                watch.shared.journal.sighted(
-                    Promise::NeverBack,
-                    what,
-                    Sighting {
-                        node: self.node,
-                        instance,
-                    },
-                );
+
+        for host in &view.hosts {
+            let Some(old_version) = find(previous, host).map(version) else {
+                continue;
+            };
+            if !watch.shared.is_kept(view, host) {
+                continue;
             }
-            if pushed && new > old {
+
+            let new_version = version(host);
+            if new_version < old_version {
+                watch.report_older_version(self.node, view, host, old_version);
+            } else if new_version > old_version && source == ListSource::Push {
+                // A version is the time of its publication.
                 let mut slowest = watch.shared.slowest.lock();
-                *slowest = (*slowest).max(now.saturating_sub(new));
+                *slowest = (*slowest).max(now.saturating_sub(new_version));
             }
         }
+
         watch.check_complete(self.node, view);
-        *known = view.clone();
+        *previous = view.clone();
     }
 }
 
 impl CheckedSubscriber {
+    /// Records the violation that `node` has sent `host` with a version before `old_version`.
+    fn report_older_version(
+        &self,
+        node: usize,
+        view: &ListedService,
+        host: &ListedInstance,
+        old_version: u64,
+    ) {
+        let message = format!(
+            "{} got {}:{} of {} with version {} after {old_version}",
+            self.name_at(node),
+            host.ip,
+            host.port,
+            view.name,
+            version(host)
+        );
+        let instance = (view.name.clone(), host.ip.clone(), host.port);
+
+        let journal = &self.shared.journal;
+        journal.sighted(Promise::NeverBack, message, Sighting { node, instance });
+    }
+
     /// Records a violation for each instance that `view` lacks, although its client keeps it
     /// registered. Does nothing during the warm-up.
     fn check_complete(&self, node: usize, view: &ListedService) {
@@ -191,30 +215,32 @@ impl CheckedSubscriber {
         if !steady.is_known {
             return;
         }
-        let first = (view.name.clone(), CompactString::default(), 0);
-        let all = steady
-            .acknowledged
-            .range(first..)
-            .take_while(|((service, ..), _)| *service == view.name);
-        for (instance @ (service, ip, port), _) in all {
-            if !view
+
+        for instance in steady.acknowledged.keys() {
+            let (service, ip, port) = instance;
+            if *service != view.name {
+                continue;
+            }
+            if view
                 .hosts
                 .iter()
                 .any(|host| host.ip == *ip && host.port == *port)
             {
-                let shown = view.hosts.len();
-                let what = format!(
-                    "{} got {service} without {ip}:{port} (with {shown} others)",
-                    self.name_at(node)
-                );
-                let sighting = Sighting {
-                    node,
-                    instance: instance.clone(),
-                };
-                self.shared
-                    .journal
-                    .sighted(Promise::NothingVanishes, what, sighting);
+                continue;
             }
+
+            let message = format!(
+                "{} got {service} without {ip}:{port} (with {} others)",
+                self.name_at(node),
+                view.hosts.len()
+            );
+            let sighting = Sighting {
+                node,
+                instance: instance.clone(),
+            };
+            self.shared
+                .journal
+                .sighted(Promise::NothingVanishes, message, sighting);
         }
     }
 

@@ -82,8 +82,11 @@ impl RunStatistics {
 /// are left out.
 pub(crate) fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
-    for one in injected.iter().filter(|one| one.evidence.is_some()) {
-        *counts.entry(name(&one.fault.kind)).or_default() += 1;
+    for injection in injected
+        .iter()
+        .filter(|injection| injection.evidence.is_some())
+    {
+        *counts.entry(name(&injection.fault.kind)).or_default() += 1;
     }
     counts
 }
@@ -97,14 +100,14 @@ impl ChaosReport {
         fs::write(dir.join("report.json"), serde_json::to_vec_pretty(&whole)?)
             .with_context(failed)?;
         let mut faults = table(&["FAULT", "FROM", "UNTIL", "TARGET", "EVIDENCE"]);
-        for one in &self.injected {
-            let evidence = one.evidence.clone().unwrap_or_else(|| "none".into());
+        for injection in &self.injected {
+            let evidence = injection.evidence.clone().unwrap_or_else(|| "none".into());
             let seconds = |at: f64| format!("{at:.1} s");
             faults.add_row([
-                name(&one.fault.kind),
-                seconds(one.from),
-                seconds(one.until),
-                one.target.clone(),
+                name(&injection.fault.kind),
+                seconds(injection.from),
+                seconds(injection.until),
+                injection.target.clone(),
                 evidence,
             ]);
         }
@@ -119,22 +122,8 @@ impl ChaosReport {
             print(format_args!("{}", serde_json::to_string(self)?))?;
             return Ok(());
         }
-        let mut checks = table(&["PROMISE", "KEPT", ""]);
-        for check in &self.checks {
-            let kept = if check.kept { "yes" } else { "NO" };
-            let help = check
-                .promise
-                .to_possible_value()
-                .and_then(|value| value.get_help().map(ToString::to_string));
-            let text = if check.kept {
-                help.unwrap_or_default()
-            } else {
-                check.says.join("\n")
-            };
-            checks.add_row([name(&check.promise), kept.into(), text]);
-        }
-        let did = &self.operations;
-        print(format_args!("\n{}\n", checks.trim_fmt()))?;
+
+        print(format_args!("\n{}\n", self.promise_table().trim_fmt()))?;
         for incident in &self.incidents {
             let details = self.details(incident).join("\n  ");
             if !details.is_empty() {
@@ -145,9 +134,31 @@ impl ChaosReport {
                 ))?;
             }
         }
+
         for what in &self.skipped {
             print(format_args!("skipped: {what}"))?;
         }
+        self.print_statistics()
+    }
+
+    /// A row for each promise: what it means if it was kept, and its incidents otherwise.
+    fn promise_table(&self) -> Table {
+        let mut promises = table(&["PROMISE", "KEPT", ""]);
+        for check in &self.checks {
+            if check.kept {
+                let value = check.promise.to_possible_value().unwrap_or_default();
+                let meaning = value.get_help().cloned().unwrap_or_default();
+                promises.add_row([name(&check.promise), "yes".into(), meaning.to_string()]);
+            } else {
+                promises.add_row([name(&check.promise), "NO".into(), check.says.join("\n")]);
+            }
+        }
+        promises
+    }
+
+    /// Prints the figures of the run, and its result as the last line.
+    fn print_statistics(&self) -> Result<()> {
+        let stats = &self.operations;
         print(format_args!(
             "{} faults of {} kinds happened",
             self.faults.values().sum::<usize>(),
@@ -156,23 +167,28 @@ impl ChaosReport {
         print(format_args!(
             "{} persistent operations checked ({} answered, {} failed during faults), {} client \
              connections",
-            did.checked, did.answered, did.failed, did.connects
+            stats.checked, stats.answered, stats.failed, stats.connects
         ))?;
+
+        let convergence = match stats.converged {
+            Some(seconds) => format!("{seconds:.1} s"),
+            None => "never".to_owned(),
+        };
         print(format_args!(
             "slowest push {} ms, largest lag {} ms, all lists converged after {}",
-            did.slowest_push,
-            did.largest_lag,
-            did.converged
-                .map_or_else(|| "never".into(), |took| format!("{took:.1} s")),
+            stats.slowest_push, stats.largest_lag, convergence,
         ))?;
-        if did.resident > 0 {
+
+        // Without `/proc` the memory is unknown.
+        if stats.resident > 0 {
             print(format_args!(
                 "a node used at most {} MiB of memory, {} MiB of disk and {} open files",
-                did.resident >> 20,
-                did.disk >> 20,
-                did.descriptors
+                stats.resident >> 20,
+                stats.disk >> 20,
+                stats.descriptors
             ))?;
         }
+
         print(format_args!(
             "{}: seed {}, {:.0} s",
             self.result, self.seed, self.seconds
@@ -190,47 +206,40 @@ impl ChaosReport {
             ));
             match &incident.explanation {
                 Some(explanation) => {
-                    lines.extend(
-                        explanation
-                            .lines(incident.from)
-                            .iter()
-                            .map(|line| format!("  {line}")),
-                    );
+                    for line in explanation.lines(incident.from) {
+                        lines.push(format!("  {line}"));
+                    }
                 }
                 None => lines.push("  No node answered.".into()),
             }
         }
+
         let window = incident.window(&self.injected);
         if !window.is_empty() {
             lines.push("Faults of the last seconds:".into());
-            for InjectedFault {
-                fault,
-                from,
-                until,
-                target,
-                ..
-            } in &window
-            {
+            for injected in &window {
                 lines.push(format!(
-                    "  {from:.1} s to {until:.1} s: {}, {target}",
-                    name(&fault.kind)
+                    "  {:.1} s to {:.1} s: {}, {}",
+                    injected.from,
+                    injected.until,
+                    name(&injected.fault.kind),
+                    injected.target
                 ));
             }
-            let schedule = incident::schedule(&window);
             lines.push("Repeat them with:".into());
-            let size = match self.non_voters {
-                0 => format!("--nodes {}", self.nodes),
-                non_voters => format!(
-                    "--nodes {} --non-voters {non_voters}",
-                    self.nodes - non_voters
-                ),
-            };
-            lines.push(format!(
-                "  roster chaos {size} --seed {} --schedule {schedule}",
-                self.seed
-            ));
+            lines.push(format!("  {}", self.repeat_command(&window)));
         }
         lines
+    }
+
+    /// The command that injects these faults into a cluster of the same size.
+    fn repeat_command(&self, faults: &[&InjectedFault]) -> String {
+        let mut command = format!("roster chaos --nodes {}", self.nodes - self.non_voters);
+        if self.non_voters > 0 {
+            command += &format!(" --non-voters {}", self.non_voters);
+        }
+        let schedule = incident::schedule(faults);
+        format!("{command} --seed {} --schedule {schedule}", self.seed)
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {

@@ -6,7 +6,7 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
 use super::fault::{FaultKind, LARGEST_JUMP, TargetedFault, name};
@@ -29,37 +29,36 @@ impl FromStr for ScheduledFault {
             .trim()
             .split_once('@')
             .context("a fault needs a time, as in cut-off:3@2.5s")?;
-        let at = humantime::parse_duration(at)
-            .ok()
-            .filter(|at| *at <= LATEST);
-        let at = at.context("the time must be like 2.5s, and at most a day")?;
+        let at = match humantime::parse_duration(at) {
+            Ok(at) if at <= LATEST => at,
+            _ => bail!("the time must be like 2.5s, and at most a day"),
+        };
+
         let mut parts = fault.split(':');
-        let named = parts.next().unwrap_or_default();
-        let kind = FaultKind::from_str(named, false)
-            .map_err(|_| anyhow!("there is no fault `{named}`; --help lists all faults"))?;
+        let name = parts.next().unwrap_or_default();
+        let Ok(kind) = FaultKind::from_str(name, false) else {
+            bail!("there is no fault `{name}`; --help lists all faults");
+        };
+
+        // The kind decides which parts follow.
         let mut fault = TargetedFault {
             kind,
             node: 0,
             jump: 0,
         };
         if kind.has_node() {
-            let node = parts
-                .next()
-                .and_then(|node| node.parse::<usize>().ok()?.checked_sub(1));
-            fault.node = node.with_context(|| {
-                format!("{named} needs a node, as in {named}:1. The first node is 1")
-            })?;
+            let Some(node) = parts.next().and_then(parse_node) else {
+                bail!("{name} needs a node, as in {name}:1. The first node is 1");
+            };
+            fault.node = node;
         }
         if kind == FaultKind::ClockJump {
-            let jump = parts
-                .next()
-                .and_then(|jump| jump.strip_suffix('s')?.parse::<i64>().ok());
-            fault.jump = jump
-                .filter(|jump| (1..=LARGEST_JUMP as u64).contains(&jump.unsigned_abs()))
-                .with_context(|| {
-                    format!("{named} needs a jump of up to {LARGEST_JUMP}s, as in {named}:1:-30s")
-                })?;
+            let Some(jump) = parts.next().and_then(parse_jump) else {
+                bail!("{name} needs a jump of up to {LARGEST_JUMP}s, as in {name}:1:-30s");
+            };
+            fault.jump = jump;
         }
+
         let scheduled = Self { fault, at };
         ensure!(
             parts.next().is_none(),
@@ -67,6 +66,20 @@ impl FromStr for ScheduledFault {
         );
         Ok(scheduled)
     }
+}
+
+/// Parses the number of a node, which counts from 1, and returns its index.
+fn parse_node(text: &str) -> Option<usize> {
+    text.parse::<usize>().ok()?.checked_sub(1)
+}
+
+/// Parses a clock jump such as `-30s`. `None` if it is zero or too large.
+fn parse_jump(text: &str) -> Option<i64> {
+    let seconds: i64 = text.strip_suffix('s')?.parse().ok()?;
+    if seconds == 0 || seconds.unsigned_abs() > LARGEST_JUMP as u64 {
+        return None;
+    }
+    Some(seconds)
 }
 
 impl fmt::Display for ScheduledFault {

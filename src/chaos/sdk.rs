@@ -112,10 +112,12 @@ impl ReconnectingClient {
     async fn connect(&mut self) -> Result<(), CallError> {
         self.next += 1;
         let node = self.next % self.servers.len();
-        let connection = self.watch.as_ref().map(|watch| watch.open(node));
-        let on_push = connection
-            .as_ref()
-            .map_or_else(ignore_pushes, ConnectionChecker::on_push);
+
+        let checker = self.watch.as_ref().map(|watch| watch.open(node));
+        let on_push = match &checker {
+            Some(checker) => checker.on_push(),
+            None => ignore_pushes(),
+        };
         let agent = match self.behavior {
             ReconnectBehavior::Eager => AGENT,
             ReconnectBehavior::Java => JAVA_AGENT,
@@ -123,6 +125,8 @@ impl ReconnectingClient {
         let client =
             NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push)
                 .await?;
+
+        // The Java SDK registers again only at the next tick of its redo timer.
         if self.behavior == ReconnectBehavior::Java && self.connects > 0 {
             sleep(JAVA_REDO.mul_f64(self.rng.f64())).await;
         }
@@ -131,11 +135,12 @@ impl ReconnectingClient {
         }
         for service in &self.holds.watched {
             let view = client.subscribe(service).await?;
-            if let Some(connection) = &connection {
-                connection.seen(&view);
+            if let Some(checker) = &checker {
+                checker.seen(&view);
             }
         }
-        self.client = Some((client, connection));
+
+        self.client = Some((client, checker));
         Ok(())
     }
 

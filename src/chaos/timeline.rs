@@ -49,54 +49,74 @@ const CURVES: [Curve; 4] = [
     },
 ];
 
+/// The horizontal axis, from the start of the run to `end` seconds.
+#[derive(Clone, Copy)]
+struct TimeAxis {
+    end: f64,
+}
+
+impl TimeAxis {
+    /// Converts seconds to pixels.
+    fn x(self, at: f64) -> f64 {
+        LEFT + (RIGHT - LEFT) * at / self.end
+    }
+}
+
 /// Draws the timeline of a run, and returns it as an SVG document: a row of bars for each kind of
 /// fault, and below them a curve for each measurement.
 pub(crate) fn draw(report: &ChaosReport) -> String {
-    let end = report.samples.last().map_or(1.0, |last| last.at.max(1.0));
-    let x = |at: f64| LEFT + (RIGHT - LEFT) * at / end;
-    let mut kinds: Vec<FaultKind> = report.injected.iter().map(|one| one.fault.kind).collect();
+    let axis = TimeAxis {
+        end: report.samples.last().map_or(1.0, |last| last.at.max(1.0)),
+    };
+    let mut kinds: Vec<FaultKind> = report
+        .injected
+        .iter()
+        .map(|injection| injection.fault.kind)
+        .collect();
     kinds.sort_unstable();
     kinds.dedup();
-    let top = TOP + kinds.len() as f64 * BAR + GAP;
-    let bottom = top + CURVES.len() as f64 * (CURVE + GAP) - GAP;
+
+    let curves_top = TOP + kinds.len() as f64 * BAR + GAP;
+    let bottom = curves_top + CURVES.len() as f64 * (CURVE + GAP) - GAP;
     let height = bottom + 28.0;
+
     let mut body = String::new();
-    for at in (0..=end as u32)
-        .step_by(10 * (end / 150.0).ceil() as usize)
-        .map(f64::from)
-    {
+    draw_grid(&mut body, bottom, axis);
+    for (row, kind) in kinds.iter().enumerate() {
+        let y = TOP + row as f64 * BAR;
+        draw_bars(&mut body, y, *kind, &report.injected, axis);
+    }
+    for (row, curve) in CURVES.iter().enumerate() {
+        let y = curves_top + row as f64 * (CURVE + GAP);
+        draw_curve(&mut body, y, curve, &report.samples, axis);
+    }
+    draw_title(&mut body, report);
+
+    let style = r#"font-family="sans-serif" font-size="12" fill="black""#;
+    format!(
+        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" {style}>
+<rect width="100%" height="100%" rx="8" fill="white"/>
+{body}</svg>
+"#
+    )
+}
+
+/// Draws up to 16 vertical lines at multiples of ten seconds, with their times below `bottom`.
+fn draw_grid(out: &mut String, bottom: f64, axis: TimeAxis) {
+    let step = 10 * (axis.end / 150.0).ceil() as usize;
+    for seconds in (0..=axis.end as u32).step_by(step) {
+        let x = axis.x(seconds.into());
         // Writing to a string cannot fail.
         let _ = writeln!(
-            body,
-            r##"<path d="M{:.1} {TOP}V{bottom}" stroke="#e8e8e8"/>"##,
-            x(at)
+            out,
+            r##"<path d="M{x:.1} {TOP}V{bottom}" stroke="#e8e8e8"/>"##
         );
-        text(
-            &mut body,
-            x(at),
-            bottom + 17.0,
-            "middle",
-            &format!("{at} s"),
-        );
+        draw_text(out, x, bottom + 17.0, "middle", &format!("{seconds} s"));
     }
-    for (row, kind) in kinds.iter().enumerate() {
-        bars(
-            &mut body,
-            TOP + row as f64 * BAR,
-            *kind,
-            &report.injected,
-            x,
-        );
-    }
-    for (row, one) in CURVES.iter().enumerate() {
-        curve(
-            &mut body,
-            top + row as f64 * (CURVE + GAP),
-            one,
-            &report.samples,
-            x,
-        );
-    }
+}
+
+/// Draws the headline with the result of the run.
+fn draw_title(out: &mut String, report: &ChaosReport) {
     let kept = report.checks.iter().filter(|check| check.kept).count();
     let faults = report.faults.values().sum::<usize>();
     let all = report.checks.len();
@@ -105,32 +125,30 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
         report.result, report.nodes, report.seed
     );
     let _ = writeln!(
-        body,
+        out,
         r#"<text x="{LEFT}" y="26" font-size="14" font-weight="bold">{title}</text>"#
     );
-    format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12" fill="black">
-<rect width="100%" height="100%" rx="8" fill="white"/>
-{body}</svg>
-"#
-    )
 }
 
 /// Draws the row of one kind of fault at height `y`: a bar for each injection, gray if it had no
-/// effect. `x` converts seconds to pixels.
-fn bars(
+/// effect.
+fn draw_bars(
     out: &mut String,
     y: f64,
     kind: FaultKind,
     injected: &[InjectedFault],
-    x: impl Fn(f64) -> f64,
+    axis: TimeAxis,
 ) {
-    text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
-    for one in injected.iter().filter(|one| one.fault.kind == kind) {
-        let from = x(one.from);
-        let until = x(one.until);
+    draw_text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
+
+    for injection in injected
+        .iter()
+        .filter(|injection| injection.fault.kind == kind)
+    {
+        let from = axis.x(injection.from);
+        let until = axis.x(injection.until);
         let colour = match kind.group() {
-            _ if one.evidence.is_none() => "#bbb",
+            _ if injection.evidence.is_none() => "#bbb",
             FaultGroup::Processes => "#c44",
             FaultGroup::Network => "#e92",
             FaultGroup::Clients => "#86b",
@@ -145,25 +163,24 @@ fn bars(
     }
 }
 
-/// Draws one measurement as a line scaled to its maximum, with its top at `y`. `x` converts seconds
-/// to pixels.
-fn curve(out: &mut String, y: f64, curve: &Curve, samples: &[RunSample], x: impl Fn(f64) -> f64) {
+/// Draws one measurement as a line scaled to its maximum, with its top at `y`.
+fn draw_curve(out: &mut String, y: f64, curve: &Curve, samples: &[RunSample], axis: TimeAxis) {
     let max = samples.iter().map(curve.value).fold(1.0, f64::max);
-    text(out, LEFT - 8.0, y + 22.0, "end", curve.title);
-    text(out, LEFT - 8.0, y + 37.0, "end", &format!("0 to {max:.0}"));
-    let points = samples.iter().map(|sample| {
-        format!(
-            "{:.1},{:.1}",
-            x(sample.at),
-            y + CURVE - CURVE * (curve.value)(sample) / max
-        )
-    });
-    let points = points.collect::<Vec<_>>().join(" ");
+    draw_text(out, LEFT - 8.0, y + 22.0, "end", curve.title);
+    draw_text(out, LEFT - 8.0, y + 37.0, "end", &format!("0 to {max:.0}"));
+
+    let baseline = y + CURVE;
     let _ = writeln!(
         out,
-        r##"<line x1="{LEFT}" y1="{0:.1}" x2="{RIGHT}" y2="{0:.1}" stroke="#ddd"/>"##,
-        y + CURVE
+        r##"<line x1="{LEFT}" y1="{baseline:.1}" x2="{RIGHT}" y2="{baseline:.1}" stroke="#ddd"/>"##
     );
+
+    let mut points = Vec::new();
+    for sample in samples {
+        let height = CURVE * (curve.value)(sample) / max;
+        points.push(format!("{:.1},{:.1}", axis.x(sample.at), baseline - height));
+    }
+    let points = points.join(" ");
     let _ = writeln!(
         out,
         r#"<polyline points="{points}" fill="none" stroke="{}" stroke-width="1.5"/>"#,
@@ -172,7 +189,7 @@ fn curve(out: &mut String, y: f64, curve: &Curve, samples: &[RunSample], x: impl
 }
 
 /// Appends an SVG text element with the escaped content `says`.
-fn text(out: &mut String, x: f64, y: f64, anchor: &str, says: &str) {
+fn draw_text(out: &mut String, x: f64, y: f64, anchor: &str, says: &str) {
     let says = says.replace('&', "&amp;").replace('<', "&lt;");
     let _ = writeln!(
         out,

@@ -79,18 +79,7 @@ impl ChaosWorkload {
             steady: Mutex::default(),
             slowest: Mutex::default(),
         });
-        let address = |main: &String| -> Result<ServerEndpoint> {
-            let (host, port) = main.rsplit_once(':').context("host:port")?;
-            let grpc = port.parse::<u16>()? + roster_model::GRPC_OFFSET;
-            Ok(ServerEndpoint {
-                uri: format!("http://{host}:{grpc}"),
-                timeout: CALL_TIMEOUT,
-                token: None,
-                accepts_gzip: true,
-            })
-        };
         let mains: Vec<String> = nodes.all.iter().map(|node| node.main.clone()).collect();
-        let servers = Arc::new(mains.iter().map(address).collect::<Result<Vec<_>>>()?);
         let callers = Arc::new(PersistentWorkload {
             nodes: mains.clone(),
             http: nodes.http.clone(),
@@ -103,11 +92,15 @@ impl ChaosWorkload {
             answered: 0.into(),
             failed: 0.into(),
         });
-        let patient = servers.iter().map(|node| ServerEndpoint {
+
+        // Clients that behave like the Java SDK have its timeout, and go through a load balancer.
+        let servers = Arc::new(grpc_endpoints(&mains)?);
+        let upstreams = servers.iter().map(|node| ServerEndpoint {
             timeout: JAVA_TIMEOUT,
             ..node.clone()
         });
-        let load_balancer = Arc::new(LoadBalancer::start(patient).await?);
+        let load_balancer = Arc::new(LoadBalancer::start(upstreams).await?);
+
         let mut load = Self {
             shared,
             watches: Vec::new(),
@@ -121,51 +114,53 @@ impl ChaosWorkload {
             quiet: CancellationToken::new(),
             end: CancellationToken::new(),
         };
-        load.spawn(nodes, mains, seed, behavior);
-        let all = STEADY * 2 + BEATING;
-        let there = async {
-            while load.shared.steady.lock().acknowledged.len() < all {
-                sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::time::timeout(BEGINNING, there)
+        load.spawn_publishers(seed, behavior);
+        load.spawn_beating(nodes, &Arc::new(mains));
+        load.spawn_subscribers(seed);
+        load.spawn_callers(seed);
+
+        tokio::time::timeout(BEGINNING, load.wait_for_registrations())
             .await
             .context("clients cannot register, although no fault was injected yet")?;
         Ok(load)
     }
 
-    /// Starts a task for each client, subscriber and persistent caller. `mains` are the HTTP
-    /// addresses of the nodes.
-    fn spawn(
-        &mut self,
-        nodes: &ChaosCluster,
-        mains: Vec<String>,
-        seed: u64,
-        behavior: ReconnectBehavior,
-    ) {
-        let mains = Arc::new(mains);
+    /// Waits until all instances that must never vanish are acknowledged.
+    async fn wait_for_registrations(&self) {
+        // Each steady client has an instance in two services.
+        while self.shared.steady.lock().acknowledged.len() < STEADY * 2 + BEATING {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Starts the gRPC clients that register instances. Every second steady client gets `behavior`.
+    fn spawn_publishers(&mut self, seed: u64, behavior: ReconnectBehavior) {
         for number in 0..STEADY {
             let behavior = if number % 2 == 1 {
                 behavior
             } else {
                 ReconnectBehavior::Eager
             };
-            let servers = if behavior == ReconnectBehavior::Java {
-                &self.load_balancer.endpoints
-            } else {
-                &self.servers
+            let servers = match behavior {
+                ReconnectBehavior::Java => &self.load_balancer.endpoints,
+                ReconnectBehavior::Eager => &self.servers,
             };
             let mut sdk = ReconnectingClient::new(servers.clone(), number, seed, None);
             sdk.behavior = behavior;
-            self.clients
-                .spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()).boxed());
+            let task = run_steady_client(sdk, number, self.shared.clone(), self.quiet.clone());
+            self.clients.spawn(task.boxed());
         }
+
         for number in 0..CHURNING {
             let sdk = ReconnectingClient::new(self.servers.clone(), STEADY + number, seed, None);
-            self.clients.spawn(
-                churning(sdk, number, self.shared.journal.clone(), self.quiet.clone()).boxed(),
-            );
+            let task =
+                run_churning_client(sdk, number, self.shared.journal.clone(), self.quiet.clone());
+            self.clients.spawn(task.boxed());
         }
+    }
+
+    /// Starts the clients that send heartbeats. `mains` are the HTTP addresses of the nodes.
+    fn spawn_beating(&mut self, nodes: &ChaosCluster, mains: &Arc<Vec<String>>) {
         for number in 0..BEATING {
             let beating = BeatingInstance::new(
                 number,
@@ -177,14 +172,22 @@ impl ChaosWorkload {
             self.beating
                 .spawn(beating.beat(self.shared.clone(), self.end.clone()).boxed());
         }
+    }
+
+    /// Starts the subscribers, each with a checker of its pushes.
+    fn spawn_subscribers(&mut self, seed: u64) {
         for number in 0..SUBSCRIBERS_A_NODE * self.servers.len() {
             let watch = CheckedSubscriber::new(format!("subscriber {number}"), self.shared.clone());
             self.watches.push(watch.clone());
             let mut sdk = ReconnectingClient::new(self.servers.clone(), number, seed, Some(watch));
             sdk.holds.watched = services();
             self.clients
-                .spawn(subscribing(sdk, self.quiet.clone()).boxed());
+                .spawn(run_subscriber(sdk, self.quiet.clone()).boxed());
         }
+    }
+
+    /// Starts the callers that write and read persistent data, and the task that closes their eras.
+    fn spawn_callers(&mut self, seed: u64) {
         for number in 0..CALLERS {
             let rng = seeded_rng(seed, 1_000 + number as u64);
             self.calling
@@ -211,18 +214,28 @@ impl ChaosWorkload {
         while let Some(ended) = self.calling.join_next().await {
             ended.context("a caller task panicked")?;
         }
-        let mut expected: ExpectedLists = services()
-            .into_iter()
-            .map(|service| (service, Vec::new()))
-            .collect();
-        let mut held = Vec::new();
-        let never = CancellationToken::new();
+        let mut clients = Vec::new();
         while let Some(ended) = self.clients.join_next().await {
-            held.push(ended.context("a client task panicked")?);
+            clients.push(ended.context("a client task panicked")?);
         }
-        for sdk in &mut held {
+
+        let never = CancellationToken::new();
+        for sdk in &mut clients {
             let connected = tokio::time::timeout(BEGINNING, sdk.connected(&never)).await;
             connected.context("a client cannot connect, although all faults are repaired")?;
+        }
+        Ok((self.expected_lists(&clients), clients))
+    }
+
+    /// The instances that these gRPC clients and the heartbeat clients have registered.
+    fn expected_lists(&self, clients: &[ReconnectingClient]) -> ExpectedLists {
+        // A service without instances is checked, too.
+        let mut expected = ExpectedLists::new();
+        for service in services() {
+            expected.insert(service, Vec::new());
+        }
+
+        for sdk in clients {
             for (service, instances) in &sdk.holds.published {
                 expected
                     .entry(service.clone())
@@ -230,24 +243,26 @@ impl ChaosWorkload {
                     .extend(instances.iter().map(ClientInstance::host));
             }
         }
+
         let steady = self.shared.steady.lock();
-        for place @ (service, ip, port) in &self.beats {
-            let version = format_compact!(
-                "{}",
-                steady.acknowledged.get(place).copied().unwrap_or_default()
-            );
+        for place in &self.beats {
+            let (service, ip, port) = place;
+            let version = steady.acknowledged.get(place).copied().unwrap_or_default();
             let host = ListedInstance {
                 ip: ip.clone(),
                 port: *port,
-                metadata: ListedMetadata { version },
+                metadata: ListedMetadata {
+                    version: format_compact!("{version}"),
+                },
             };
             expected.entry(service.to_string()).or_default().push(host);
         }
         drop(steady);
+
         for hosts in expected.values_mut() {
             hosts.sort_unstable();
         }
-        Ok((expected, held))
+        expected
     }
 }
 
@@ -256,6 +271,22 @@ impl Drop for ChaosWorkload {
         self.end.cancel();
         self.quiet.cancel();
     }
+}
+
+/// The gRPC endpoints of the nodes with these main addresses.
+fn grpc_endpoints(mains: &[String]) -> Result<Vec<ServerEndpoint>> {
+    let mut endpoints = Vec::new();
+    for main in mains {
+        let (host, port) = main.rsplit_once(':').context("host:port")?;
+        let grpc_port = port.parse::<u16>()? + roster_model::GRPC_OFFSET;
+        endpoints.push(ServerEndpoint {
+            uri: format!("http://{host}:{grpc_port}"),
+            timeout: CALL_TIMEOUT,
+            token: None,
+            accepts_gzip: true,
+        });
+    }
+    Ok(endpoints)
 }
 
 /// The names of all services of the ephemeral clients. Each subscriber subscribes to all of them.
@@ -289,7 +320,7 @@ fn beat_service(number: usize) -> String {
 /// Runs a client that keeps an instance in two services and updates their versions, until `quiet`
 /// is cancelled. Notes each acknowledged version for the push checker. Returns the client, so that
 /// its instances stay registered.
-async fn steady(
+async fn run_steady_client(
     mut sdk: ReconnectingClient,
     number: usize,
     shared: Arc<SharedChecks>,
@@ -297,40 +328,38 @@ async fn steady(
 ) -> ReconnectingClient {
     let names = [steady_service(number), steady_service(number + 1)];
     for name in &names {
-        sdk.holds.published.insert(
-            name.clone(),
-            vec![ClientInstance::new(
-                number + 1,
-                8_000,
-                shared.journal.millis(),
-            )],
-        );
+        let instance = ClientInstance::new(number + 1, 8_000, shared.journal.millis());
+        sdk.holds.published.insert(name.clone(), vec![instance]);
     }
-    let note = |name: &str, instance: &ClientInstance| {
-        let place = (name.into(), instance.ip.clone(), instance.port);
-        let version = instance.metadata.version.parse().unwrap_or(0);
-        shared.steady.lock().acknowledged.insert(place, version);
-    };
+
     while sdk.connected(&quiet).await {
         // connected() has already published the instances.
         for (name, instances) in &sdk.holds.published {
-            note(name, &instances[0]);
+            record_ack(&shared, name, &instances[0]);
         }
         if !pause(&mut sdk, &quiet).await {
             break;
         }
+
         let name = &names[sdk.rng.usize(..names.len())];
         let instance = ClientInstance::new(number + 1, 8_000, shared.journal.millis());
         if sdk.publish(name, vec![instance.clone()]).await {
-            note(name, &instance);
+            record_ack(&shared, name, &instance);
         }
     }
     sdk
 }
 
+/// Tells the push checker that a node has acknowledged this version of a steady instance.
+fn record_ack(shared: &SharedChecks, service: &str, instance: &ClientInstance) {
+    let place = (service.into(), instance.ip.clone(), instance.port);
+    let version = instance.metadata.version.parse().unwrap_or(0);
+    shared.steady.lock().acknowledged.insert(place, version);
+}
+
 /// Runs a client that registers, deregisters, disconnects and reconnects at random, until `quiet`
 /// is cancelled. Returns the client for the final checks.
-async fn churning(
+async fn run_churning_client(
     mut sdk: ReconnectingClient,
     number: usize,
     journal: Arc<RunJournal>,
@@ -338,14 +367,24 @@ async fn churning(
 ) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
         let service = churned_service(sdk.rng.usize(..SERVICES));
-        let instance = |place: usize| {
-            ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis())
-        };
+        let mut instances: Vec<_> = (9_000..9_004)
+            .map(|port| ClientInstance::new(1_000 + number, port, journal.millis()))
+            .collect();
+
         match sdk.rng.usize(..20) {
-            0..9 => drop(sdk.publish(&service, vec![instance(0)]).await),
-            9..12 => drop(sdk.publish(&service, (0..4).map(instance).collect()).await),
-            12..18 => drop(sdk.deregister(&service).await),
+            0..9 => {
+                instances.truncate(1);
+                sdk.publish(&service, instances).await;
+            }
+            9..12 => {
+                sdk.publish(&service, instances).await;
+            }
+            12..18 => {
+                sdk.deregister(&service).await;
+            }
+            // The connection breaks, and the client restores its instances.
             18 => sdk.disconnect(),
+            // The application dies, and its successor starts without instances.
             _ => {
                 sdk.disconnect();
                 sdk.holds.published.clear();
@@ -357,7 +396,10 @@ async fn churning(
 
 /// Runs a subscriber until `quiet` is cancelled, and returns it for the final checks. It queries
 /// now and then to notice a node that no longer answers, and then reconnects.
-async fn subscribing(mut sdk: ReconnectingClient, quiet: CancellationToken) -> ReconnectingClient {
+async fn run_subscriber(
+    mut sdk: ReconnectingClient,
+    quiet: CancellationToken,
+) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
         sdk.check_connection().await;
     }

@@ -67,7 +67,7 @@ struct ProxyLink {
 
 /// The links between all nodes, by sender and receiver.
 pub struct ProxyLinks {
-    lines: Vec<Vec<ProxyLink>>,
+    links: Vec<Vec<ProxyLink>>,
     stop: CancellationToken,
 }
 
@@ -75,14 +75,14 @@ impl ProxyLinks {
     /// Creates the links between `nodes` nodes, all without a fault. No traffic passes until
     /// `serve` is called for each node.
     pub fn new(nodes: usize) -> Arc<Self> {
-        let line = || ProxyLink {
+        let link = || ProxyLink {
             condition: watch::Sender::new(LinkCondition::default()),
             held: AtomicU64::new(0),
             busy_until: Mutex::new(Instant::now()),
         };
         Arc::new(Self {
-            lines: (0..nodes)
-                .map(|_| (0..nodes).map(|_| line()).collect())
+            links: (0..nodes)
+                .map(|_| (0..nodes).map(|_| link()).collect())
                 .collect(),
             stop: CancellationToken::new(),
         })
@@ -104,7 +104,7 @@ impl ProxyLinks {
     /// It also affects open connections. The default condition repairs the links.
     pub fn set(&self, ways: &[(usize, usize)], condition: LinkCondition) {
         for (from, to) in ways {
-            self.lines[*from][*to].condition.send_replace(condition);
+            self.links[*from][*to].condition.send_replace(condition);
         }
     }
 
@@ -112,14 +112,14 @@ impl ProxyLinks {
     /// that a fault has hit traffic.
     pub fn held(&self, ways: &[(usize, usize)]) -> u64 {
         ways.iter()
-            .map(|(from, to)| self.lines[*from][*to].held.load(Relaxed))
+            .map(|(from, to)| self.links[*from][*to].held.load(Relaxed))
             .sum()
     }
 
     /// All links between two different nodes, as pairs of a sending and a receiving node. Each
     /// direction is a link of its own.
     pub fn all(&self) -> Vec<(usize, usize)> {
-        let nodes = 0..self.lines.len();
+        let nodes = 0..self.links.len();
         nodes
             .clone()
             .flat_map(|from| nodes.clone().map(move |to| (from, to)))
@@ -160,7 +160,7 @@ impl ProxyLinks {
             return None;
         };
         let address: SocketAddr = Hello::decode(hello).ok()?.address.parse().ok()?;
-        let node = (0..self.lines.len()).find(|node| Self::host(*node) == address.ip())?;
+        let node = (0..self.links.len()).find(|node| Self::host(*node) == address.ip())?;
         Some((node, [&length.to_be_bytes(), &*step].concat()))
     }
 
@@ -168,25 +168,27 @@ impl ProxyLinks {
     /// calling node, and so the links whose faults apply.
     async fn pass(self: Arc<Self>, to: usize, mut socket: TcpStream, real: SocketAddr) {
         // Connections of others than nodes are closed.
-        let Some(Some((from, hello))) = self
-            .stop
-            .run_until_cancelled(self.caller(&mut socket))
-            .await
-        else {
+        let caller = self.stop.run_until_cancelled(self.caller(&mut socket));
+        let Some((from, hello)) = caller.await.flatten() else {
             return;
         };
-        let Ok(other) = TcpStream::connect(real).await else {
+        let Ok(upstream) = TcpStream::connect(real).await else {
             return;
         };
+
         // Without nodelay, small messages would wait for each other. If it cannot be set, they are
         // only slower.
-        let _ = (socket.set_nodelay(true), other.set_nodelay(true));
-        let (near_in, near_out) = socket.into_split();
-        let (far_in, far_out) = other.into_split();
+        let _ = socket.set_nodelay(true);
+        let _ = upstream.set_nodelay(true);
+
+        // The hello was already read, and must reach the node before the rest.
+        let (from_caller, to_caller) = socket.into_split();
+        let from_caller = hello.as_slice().chain(from_caller);
+        let (from_node, to_node) = upstream.into_split();
         tokio::select! {
             () = self.stop.cancelled() => {}
-            () = self.pump(from, to, hello.as_slice().chain(near_in), far_out) => {}
-            () = self.pump(to, from, far_in, near_out) => {}
+            () = self.pump(from, to, from_caller, to_node) => {}
+            () = self.pump(to, from, from_node, to_caller) => {}
         }
     }
 
@@ -199,22 +201,26 @@ impl ProxyLinks {
         mut read: impl AsyncRead + Unpin,
         mut write: tcp::OwnedWriteHalf,
     ) {
-        let line = &self.lines[from][to];
+        let link = &self.links[from][to];
         let (queue, mut queued) = mpsc::channel(QUEUED_CHUNKS);
+
+        // One half stamps each chunk with its time of arrival.
         let receive = async move {
-            let mut rng = Rng::with_seed((from * self.lines.len() + to) as u64);
+            let mut rng = Rng::with_seed((from * self.links.len() + to) as u64);
             let mut buffer = vec![0; CHUNK];
             while let Ok(length @ 1..) = read.read(&mut buffer).await {
+                let arrival = link.arrival(length, &mut rng);
                 // If sending fails, the other half has ended, and this one is dropped.
-                let _ = queue
-                    .send((line.arrival(length, &mut rng), buffer[..length].to_vec()))
-                    .await;
+                let _ = queue.send((arrival, buffer[..length].to_vec())).await;
             }
+            // The connection stays open until the other half has emptied the queue.
             drop(queue);
             std::future::pending::<()>().await;
         };
+
+        // The other half waits for that time, and for the end of a cut.
         let deliver = async {
-            let mut condition = line.condition.subscribe();
+            let mut condition = link.condition.subscribe();
             while let Some((arrival, chunk)) = queued.recv().await {
                 if let Some(arrival) = arrival {
                     sleep_until(arrival).await;
@@ -225,6 +231,7 @@ impl ProxyLinks {
                 }
             }
         };
+
         tokio::select! {
             () = receive => {}
             () = deliver => {}
@@ -237,17 +244,22 @@ impl ProxyLink {
     /// link's bandwidth, and counts it as held back. `None` if the link has no fault, so that the
     /// chunk goes at once.
     fn arrival(&self, length: usize, rng: &mut Rng) -> Option<Instant> {
-        let condition =
-            Some(*self.condition.borrow()).filter(|now| *now != LinkCondition::default())?;
+        let condition = *self.condition.borrow();
+        if condition == LinkCondition::default() {
+            return None;
+        }
         self.held.fetch_add(1, Relaxed);
-        let sending = condition.rate.map_or(Duration::ZERO, |rate| {
-            Duration::from_secs_f64(length as f64 / f64::from(rate))
-        });
+
+        let sending = match condition.rate {
+            Some(rate) => Duration::from_secs_f64(length as f64 / f64::from(rate)),
+            None => Duration::ZERO,
+        };
         let lost = if condition.loss > rng.usize(..100) {
             SENT_AGAIN
         } else {
             Duration::ZERO
         };
+
         let mut busy_until = self.busy_until.lock();
         *busy_until = Instant::now().max(*busy_until) + sending;
         Some(*busy_until + condition.delay + lost)

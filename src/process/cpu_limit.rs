@@ -31,37 +31,11 @@ impl CpuLimit {
     /// until it is lifted or dropped. Fails if the process cannot be read in `/proc`.
     pub fn start(pid: u32, cores: f64) -> Result<Self> {
         let process = Pid::from_raw(pid.try_into()?).context("0 is no process id")?;
-        let mut before = ProcessStats::take(pid)?;
+        let stats = ProcessStats::take(pid)?;
         let quota = PERIOD.mul_f64(cores);
+
         let (stop, stopped) = mpsc::sync_channel(1);
-        #[expect(clippy::disallowed_methods, reason = "the process runs in real time")]
-        let start = std::time::Instant::now();
-        let thread = thread::spawn(move || {
-            let mut used = Duration::ZERO;
-            let mut period_end = PERIOD;
-            let mut pause = STEP;
-            let mut throttled = 0;
-            // Signals fail only if the process has ended.
-            while stopped.recv_timeout(pause) == Err(Timeout)
-                && let Ok(now) = ProcessStats::take(pid)
-            {
-                used += now.cpu_since(&before);
-                before = now;
-                while start.elapsed() >= period_end {
-                    used = used.saturating_sub(quota);
-                    period_end += PERIOD;
-                }
-                pause = period_end.saturating_sub(start.elapsed());
-                if used < quota {
-                    let _ = kill_process(process, Signal::CONT);
-                    pause = pause.min(STEP.max(quota - used));
-                } else {
-                    throttled += u64::from(kill_process(process, Signal::STOP).is_ok());
-                }
-            }
-            let _ = kill_process(process, Signal::CONT);
-            throttled
-        });
+        let thread = thread::spawn(move || throttle(process, stats, quota, &stopped));
         Ok(Self {
             stop,
             thread: Some(thread),
@@ -77,6 +51,49 @@ impl CpuLimit {
             .and_then(|thread| thread.join().ok())
             .unwrap_or_default()
     }
+}
+
+/// Lets a process use `quota` in each period, counted from the reading `before`, until it ends or
+/// `stopped` gets a message. Returns how often it was stopped. Errors of signals are ignored: they
+/// only say that the process has ended.
+fn throttle(
+    process: Pid,
+    mut before: ProcessStats,
+    quota: Duration,
+    stopped: &mpsc::Receiver<()>,
+) -> u64 {
+    #[expect(clippy::disallowed_methods, reason = "the process runs in real time")]
+    let start = std::time::Instant::now();
+    let pid = process.as_raw_pid().cast_unsigned();
+    let mut used = Duration::ZERO;
+    let mut period_end = PERIOD;
+    let mut pause = STEP;
+    let mut throttled = 0;
+
+    while stopped.recv_timeout(pause) == Err(Timeout)
+        && let Ok(now) = ProcessStats::take(pid)
+    {
+        used += now.cpu_since(&before);
+        before = now;
+
+        // Each period that has ended pays off one quota.
+        while start.elapsed() >= period_end {
+            used = used.saturating_sub(quota);
+            period_end += PERIOD;
+        }
+
+        // Measure again when the period ends, or earlier if the quota may be used up by then.
+        pause = period_end.saturating_sub(start.elapsed());
+        if used < quota {
+            let _ = kill_process(process, Signal::CONT);
+            pause = pause.min(STEP.max(quota - used));
+        } else if kill_process(process, Signal::STOP).is_ok() {
+            throttled += 1;
+        }
+    }
+
+    let _ = kill_process(process, Signal::CONT);
+    throttled
 }
 
 impl Drop for CpuLimit {

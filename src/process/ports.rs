@@ -1,7 +1,7 @@
 //! Finds free ports for nodes that this process starts. Another program may take a port before the
 //! node does; then the node fails to start.
 
-use std::{iter, net::Ipv4Addr, ops::Range};
+use std::{net::Ipv4Addr, ops::Range};
 
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
@@ -18,22 +18,24 @@ const PORTS: Range<u16> = 10_000..28_000;
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     static NEXT: Mutex<u16> = Mutex::new(0);
     let mut next = NEXT.lock();
+    // Processes begin at different ports, so that they rarely compete for one.
     let first = (std::process::id() % 997) as u16 * 20;
-    // Leave gaps, so that the gRPC port of one node is not the main port of another.
-    let some = iter::repeat_with(|| {
+
+    let mut ports = Vec::new();
+    for _ in 0..PORTS.len() {
+        if ports.len() == count {
+            break;
+        }
+
+        // Leave gaps, so that the gRPC port of one node is not the main port of another.
         *next = next.wrapping_add(3);
-        *next
-    })
-    .map(|step| PORTS.start + first.wrapping_add(step) % PORTS.len() as u16);
-    let free = some
-        .take(PORTS.len())
-        .filter(|port| {
-            [0, GRPC_OFFSET, PEER_OFFSET]
-                .iter()
-                .all(|above| is_free_port(port + above))
-        })
-        .take(count);
-    let ports: Vec<u16> = free.collect();
+        let port = PORTS.start + first.wrapping_add(*next) % PORTS.len() as u16;
+        let node_ports = [port, port + GRPC_OFFSET, port + PEER_OFFSET];
+        if node_ports.into_iter().all(is_free_port) {
+            ports.push(port);
+        }
+    }
+
     ensure!(ports.len() == count, "no free ports for {count} nodes");
     Ok(ports)
 }

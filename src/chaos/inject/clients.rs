@@ -3,6 +3,7 @@
 use std::{future::pending, io, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use bytes::Bytes;
 use reqwest::Method;
 use roster_harness::client::{ClientInstance, NacosClient, ServerEndpoint, flood, ignore_pushes};
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
@@ -62,25 +63,22 @@ impl Injector {
     /// Has every node ask all its clients to reconnect, and waits until they can have registered
     /// again.
     pub(super) async fn move_clients(&self) -> Injection {
+        let http = &self.nodes.http;
+        let target = "/nacos/v2/core/loader/reloadCurrent?count=0";
         let mut asked = 0;
         for node in &self.nodes.all {
-            let answer = self
-                .nodes
-                .http
-                .call(
-                    Method::GET,
-                    &node.main,
-                    "/nacos/v2/core/loader/reloadCurrent?count=0",
-                    Default::default(),
-                )
-                .await;
-            asked += usize::from(answer.is_ok_and(|(status, _)| status == 200));
+            let response = http.call(Method::GET, &node.main, target, Bytes::new());
+            if let Ok((200, _)) = response.await {
+                asked += 1;
+            }
         }
         sleep(RECONNECTED).await;
-        Injection {
-            target: "all".into(),
-            evidence: (asked > 0).then(|| format!("{asked} nodes asked their clients to move")),
+
+        if asked == 0 {
+            return Injection::without_effect("all".into());
         }
+        let evidence = format!("{asked} nodes asked their clients to move");
+        Injection::proven("all".into(), evidence)
     }
 
     /// Overloads a node with concurrent registrations for a while.
@@ -95,105 +93,89 @@ impl Injector {
 
     /// Connects many clients to a node at once. Each registers an instance, and soon all disconnect
     /// together.
-    pub(super) async fn storm(&mut self, node: usize) -> Result<Injection> {
-        let mut coming = JoinSet::new();
+    pub(super) async fn raise_storm(&mut self, node: usize) -> Result<Injection> {
+        let mut connecting = JoinSet::new();
         for number in 0..STORM {
-            let address = self.servers[node].clone();
-            coming.spawn(async move {
-                let client = NacosClient::connect(&address, Arc::default(), ignore_pushes())
-                    .await
-                    .ok()?;
-                let instance = ClientInstance::new(50_000 + number, 80, 1);
-                client
-                    .register("chaos-storm", &instance)
-                    .await
-                    .ok()
-                    .map(|()| client)
-            });
+            connecting.spawn(connect_storm_client(self.servers[node].clone(), number));
         }
-        let clients: Vec<NacosClient> = coming.join_all().await.into_iter().flatten().collect();
-        let came = clients.len();
+        let clients = connecting.join_all().await;
         sleep(STAY).await;
-        let evidence = (came > 0)
-            .then(|| format!("{came} of {STORM} clients registered and disconnected at once"));
-        Ok(Injection {
-            target: name(node),
-            evidence,
-        })
+
+        let count = clients.iter().filter(|client| client.is_ok()).count();
+        if count == 0 {
+            return Ok(Injection::without_effect(name(node)));
+        }
+        let evidence = format!("{count} of {STORM} clients registered and disconnected at once");
+        Ok(Injection::proven(name(node), evidence))
     }
 
     /// Connects a client to `node` that subscribes to services which change all the time, and then
     /// reads nothing for `SLOW`. So the pushes pile up at the node. The result has no evidence if
     /// the client could not subscribe.
-    pub(super) async fn slow_subscriber(&mut self, node: usize) -> Result<Injection> {
+    pub(super) async fn stall_subscriber(&mut self, node: usize) -> Result<Injection> {
         let frozen = CancellationToken::new();
-        let Ok(relay) = relay(&self.servers[node], frozen.clone()).await else {
-            return Ok(Injection {
-                target: name(node),
-                evidence: None,
-            });
+        let Ok(relay) = start_relay(&self.servers[node], frozen.clone()).await else {
+            return Ok(Injection::without_effect(name(node)));
         };
         let Ok(client) = NacosClient::connect(&relay, Arc::default(), ignore_pushes()).await else {
-            return Ok(Injection {
-                target: name(node),
-                evidence: None,
-            });
+            return Ok(Injection::without_effect(name(node)));
         };
-        let mut watched = 0;
+
+        let mut subscribed = 0;
         for number in 0..6 {
-            watched += usize::from(
-                client
-                    .subscribe(&format!("chaos-steady-{number}"))
-                    .await
-                    .is_ok(),
-            );
+            let service = format!("chaos-steady-{number}");
+            if client.subscribe(&service).await.is_ok() {
+                subscribed += 1;
+            }
         }
+
+        // From now on the relay reads nothing from the node.
         frozen.cancel();
         sleep(SLOW).await;
-        let evidence = (watched > 0)
-            .then(|| format!("subscribed to {watched} services and read nothing for {SLOW:?}"));
-        Ok(Injection {
-            target: name(node),
-            evidence,
-        })
+
+        if subscribed == 0 {
+            return Ok(Injection::without_effect(name(node)));
+        }
+        let evidence = format!("subscribed to {subscribed} services and read nothing for {SLOW:?}");
+        Ok(Injection::proven(name(node), evidence))
     }
 
     /// Sends random bytes to all three ports of a node, then oversized HTTP requests, and then
     /// invalid gRPC messages.
-    pub(super) async fn hostile(&mut self, node: usize) -> Result<Injection> {
+    pub(super) async fn send_garbage(&mut self, node: usize) -> Result<Injection> {
         let main = &self.nodes.all[node].main;
         let (host, port) = main.rsplit_once(':').context("host:port")?;
         let port: u16 = port.parse()?;
+
         let mut sent = 0;
-        for above in [0, GRPC_OFFSET, PEER_OFFSET] {
-            let bytes: Vec<u8> = (0..NONSENSE).map(|_| self.rng.u8(..)).collect();
-            sent += usize::from(
-                send_raw(&format!("{host}:{}", port + above), &bytes)
-                    .await
-                    .is_ok(),
-            );
+        for offset in [0, GRPC_OFFSET, PEER_OFFSET] {
+            let address = format!("{host}:{}", port + offset);
+            let mut noise = vec![0; NONSENSE];
+            self.rng.fill(&mut noise);
+            if send_raw(&address, &noise).await.is_ok() {
+                sent += 1;
+            }
         }
-        let head = format!(
+
+        let long_head = format!(
             "GET /nacos/v1/ns/instance/list?serviceName={} HTTP/1.1\r\nhost: x\r\n\r\n",
             "x".repeat(9_000)
         );
-        sent += usize::from(send_raw(main, head.as_bytes()).await.is_ok());
-        sent += usize::from(
-            send_raw(
-                main,
-                b"POST /nacos/v1/ns/instance HTTP/1.1\r\ncontent-length: 99999999\r\n\r\n",
-            )
-            .await
-            .is_ok(),
-        );
+        let long_body = "POST /nacos/v1/ns/instance HTTP/1.1\r\ncontent-length: 99999999\r\n\r\n";
+        for request in [long_head.as_str(), long_body] {
+            if send_raw(main, request.as_bytes()).await.is_ok() {
+                sent += 1;
+            }
+        }
+
         let refused = self.send_invalid_messages(node).await;
+        if sent + refused == 0 {
+            return Ok(Injection::without_effect(name(node)));
+        }
         let evidence = format!(
             "{sent} connections sent invalid bytes, {refused} invalid messages were refused"
         );
-        Ok(Injection {
-            target: name(node),
-            evidence: (sent + refused > 0).then_some(evidence),
-        })
+        Ok(Injection::proven(name(node), evidence))
     }
 
     /// Sends Nacos gRPC requests with random bodies to a node. Returns how many got a response,
@@ -202,12 +184,9 @@ impl Injector {
         let Ok(endpoint) = Endpoint::from_shared(self.servers[node].uri.clone()) else {
             return 0;
         };
-        let mut client = RequestClient::new(
-            endpoint
-                .connect_timeout(CALL_TIMEOUT)
-                .timeout(CALL_TIMEOUT)
-                .connect_lazy(),
-        );
+        let endpoint = endpoint.connect_timeout(CALL_TIMEOUT).timeout(CALL_TIMEOUT);
+        let mut client = RequestClient::new(endpoint.connect_lazy());
+
         let mut answered = 0;
         for kind in [
             "InstanceRequest",
@@ -217,12 +196,23 @@ impl Injector {
             "PersistentInstanceRequest",
         ] {
             for length in [0, 7, 5_000] {
-                let bytes: Vec<u8> = (0..length).map(|_| self.rng.u8(..)).collect();
-                answered += usize::from(client.request(payload(kind, bytes)).await.is_ok());
+                let mut noise = vec![0; length];
+                self.rng.fill(&mut noise);
+                if client.request(payload(kind, noise)).await.is_ok() {
+                    answered += 1;
+                }
             }
         }
         answered
     }
+}
+
+/// Connects the client `number` of a connection storm, and registers its instance.
+async fn connect_storm_client(node: ServerEndpoint, number: usize) -> Result<NacosClient> {
+    let client = NacosClient::connect(&node, Arc::default(), ignore_pushes()).await?;
+    let instance = ClientInstance::new(50_000 + number, 80, 1);
+    client.register("chaos-storm", &instance).await?;
+    Ok(client)
 }
 
 /// Sends bytes over a new TCP connection, and waits briefly for an answer, which is discarded.
@@ -238,35 +228,40 @@ async fn send_raw(address: &str, bytes: &[u8]) -> io::Result<()> {
 
 /// Starts a TCP relay for one connection to a node, and returns the endpoint for the client. Once
 /// `frozen` is cancelled, the relay stops reading from the node, which then sees a stalled client.
-async fn relay(node: &ServerEndpoint, frozen: CancellationToken) -> io::Result<ServerEndpoint> {
-    let (mut from_node, mut to_node) = TcpStream::connect(node.uri.trim_start_matches("http://"))
-        .await?
-        .into_split();
+async fn start_relay(
+    node: &ServerEndpoint,
+    frozen: CancellationToken,
+) -> io::Result<ServerEndpoint> {
+    let upstream = TcpStream::connect(node.uri.trim_start_matches("http://")).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let uri = format!("http://{}", listener.local_addr()?);
-    tokio::spawn(async move {
-        let Ok((client, _)) = listener.accept().await else {
-            return;
-        };
-        let (mut from_client, mut to_client) = client.into_split();
-        let responses = async {
-            if frozen
-                .run_until_cancelled(copy(&mut from_node, &mut to_client))
-                .await
-                .is_none()
-            {
-                pending::<()>().await;
-            }
-        };
-        tokio::select! {
-            _ = copy(&mut from_client, &mut to_node) => {}
-            () = responses => {}
-        }
-    });
+    tokio::spawn(relay_connection(listener, upstream, frozen));
+
     Ok(ServerEndpoint {
         uri,
         timeout: CALL_TIMEOUT,
         token: None,
         accepts_gzip: true,
     })
+}
+
+/// Accepts one client, and copies data between it and `node` until one of them closes.
+async fn relay_connection(listener: TcpListener, node: TcpStream, frozen: CancellationToken) {
+    let Ok((client, _)) = listener.accept().await else {
+        return;
+    };
+    let (mut from_node, mut to_node) = node.into_split();
+    let (mut from_client, mut to_client) = client.into_split();
+
+    let responses = async {
+        let copying = copy(&mut from_node, &mut to_client);
+        if frozen.run_until_cancelled(copying).await.is_none() {
+            // A frozen relay keeps the connection open.
+            pending::<()>().await;
+        }
+    };
+    tokio::select! {
+        _ = copy(&mut from_client, &mut to_node) => {}
+        () = responses => {}
+    }
 }

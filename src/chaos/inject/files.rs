@@ -23,10 +23,11 @@ impl Injector {
     /// the damage, its data is removed so that it rejoins, as its error message advises.
     pub(super) async fn damage_file(&mut self, wanted: usize) -> Result<Injection> {
         let node = self.healthy_follower(wanted).await?;
-        let before = self
-            .member(node)
+        let old_id = self
+            .member_id(node)
             .await
             .context("the node is not a member")?;
+
         let process = &self.nodes.all[node];
         process.terminate().await?;
         let files = files_below(&process.data.join("raft/store"));
@@ -36,25 +37,25 @@ impl Injector {
             "bit {bit} of {}",
             file.strip_prefix(&process.data)?.display()
         );
+
+        // With a damaged store the node becomes a read replica, and the callers check its answers.
         self.nodes.launch(node)?;
-        // With a damaged store it becomes a read replica, and the callers check what it answers.
         self.nodes.ready(node).await?;
         if self.raft(node).await["part"] == "member" {
-            return Ok(Injection {
-                target: name(node),
-                evidence: Some(format!("{damage} was not in use")),
-            });
+            let evidence = format!("{damage} was not in use");
+            return Ok(Injection::proven(name(node), evidence));
         }
         sleep(LOST_WORK).await;
+
+        // Repair the node as an operator would.
         process.terminate().await?;
         process.empty()?;
         self.nodes.launch(node)?;
-        let rejoined = self.rejoined(node, before).await?;
+        let rejoined = self.wait_for_rejoin(node, old_id).await?;
         self.nodes.ready(node).await?;
-        Ok(Injection {
-            target: name(node),
-            evidence: Some(format!("it noticed {damage}, and {rejoined}")),
-        })
+
+        let evidence = format!("it noticed {damage}, and {rejoined}");
+        Ok(Injection::proven(name(node), evidence))
     }
 
     /// Restarts a follower with an older copy of its data directory, so that it lacks entries that
@@ -64,40 +65,47 @@ impl Injector {
     pub(super) async fn roll_back_disk(&mut self, wanted: usize) -> Result<Injection> {
         for _ in 0..ATTEMPTS {
             let node = self.healthy_follower(wanted).await?;
-            let before = self
-                .member(node)
-                .await
-                .context("the node is not a member")?;
-            let process = &self.nodes.all[node];
-            let copy = process.data.with_extension("copy");
-            let quarantine = process.data.join("raft.quarantine");
-            process.terminate().await?;
-            copy_directory(&process.data, &copy)?;
-            self.nodes.launch(node)?;
-            self.nodes.ready(node).await?;
-            sleep(LOST_WORK).await;
-            self.healthy_follower(node).await?;
-            let term = self.raft(node).await["term"].take();
-            process.terminate().await?;
-            process.empty()?;
-            fs::rename(&copy, &process.data)?;
-            self.nodes.launch(node)?;
-            self.nodes.ready(node).await?;
-            if quarantine.exists() || self.raft(node).await["term"] == term {
-                let evidence = self.rejoined(node, before).await?;
-                self.nodes.ready(node).await?;
-                fs::remove_dir_all(&quarantine)
-                    .context("the node has not kept its rolled-back data")?;
-                return Ok(Injection {
-                    target: name(node),
-                    evidence: Some(evidence),
-                });
+            if let Some(evidence) = self.try_rollback(node).await? {
+                return Ok(Injection::proven(name(node), evidence));
             }
         }
-        Ok(Injection {
-            target: name(wanted),
-            evidence: None,
-        })
+        Ok(Injection::without_effect(name(wanted)))
+    }
+
+    /// Rolls the data of `node` back once, and returns the evidence that it has rejoined. `None` if
+    /// an election has hidden the rollback.
+    async fn try_rollback(&self, node: usize) -> Result<Option<String>> {
+        let old_id = self
+            .member_id(node)
+            .await
+            .context("the node is not a member")?;
+        let process = &self.nodes.all[node];
+        let copy = process.data.with_extension("copy");
+        let quarantine = process.data.join("raft.quarantine");
+
+        // Take a copy, and let the node acknowledge entries that the copy lacks.
+        process.terminate().await?;
+        copy_directory(&process.data, &copy)?;
+        self.nodes.launch(node)?;
+        self.nodes.ready(node).await?;
+        sleep(LOST_WORK).await;
+        self.healthy_follower(node).await?;
+        let term = self.raft(node).await["term"].take();
+
+        // Restart the node from the copy.
+        process.terminate().await?;
+        process.empty()?;
+        fs::rename(&copy, &process.data)?;
+        self.nodes.launch(node)?;
+        self.nodes.ready(node).await?;
+        if !quarantine.exists() && self.raft(node).await["term"] != term {
+            return Ok(None);
+        }
+
+        let evidence = self.wait_for_rejoin(node, old_id).await?;
+        self.nodes.ready(node).await?;
+        fs::remove_dir_all(&quarantine).context("the node has not kept its rolled-back data")?;
+        Ok(Some(evidence))
     }
 
     /// Chooses a follower whose files can be damaged safely: `wanted`, or the next node if `wanted`
@@ -105,10 +113,12 @@ impl Injector {
     /// committed so far. Fails if that takes longer than `READY`.
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
-        let committed = self.raft(self.nodes.leader().await?).await["committed"].as_u64();
+        let leader = self.nodes.leader().await?;
+        let committed = self.raft(leader).await["committed"].as_u64();
+
         let all_current = async {
             for node in 0..count {
-                while self.member(node).await.is_none()
+                while self.member_id(node).await.is_none()
                     || self.raft(node).await["applied"].as_u64() < committed
                 {
                     sleep(POLL_INTERVAL).await;
@@ -118,11 +128,11 @@ impl Injector {
         timeout(READY, all_current)
             .await
             .context("not all nodes catch up, although the network is healthy")?;
-        Ok(if self.nodes.leader().await? == wanted {
-            (wanted + 1) % count
-        } else {
-            wanted
-        })
+
+        if self.nodes.leader().await? == wanted {
+            return Ok((wanted + 1) % count);
+        }
+        Ok(wanted)
     }
 
     /// The Raft status of a node. Null if it does not answer.

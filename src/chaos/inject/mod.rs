@@ -21,7 +21,9 @@ use super::{
     nodes::{ChaosCluster, Release},
     shim::ShimFault,
 };
-use crate::{fault::FaultGroup, load_balancer::LoadBalancer};
+use crate::{
+    fault::FaultGroup, load_balancer::LoadBalancer, random::seeded_rng, workload::ChaosWorkload,
+};
 
 /// Injects one fault after the other.
 pub(crate) struct Injector {
@@ -38,7 +40,43 @@ struct Injection {
     evidence: Option<String>,
 }
 
+impl Injection {
+    /// A fault that has really happened.
+    fn proven(target: String, evidence: String) -> Self {
+        Self {
+            target,
+            evidence: Some(evidence),
+        }
+    }
+
+    /// A fault that was tried, but has hit nothing.
+    fn without_effect(target: String) -> Self {
+        Self {
+            target,
+            evidence: None,
+        }
+    }
+}
+
 impl Injector {
+    /// Creates the injector for the group of faults with the index `group`. Each group has random
+    /// numbers of its own.
+    pub(crate) fn new(
+        nodes: &Arc<ChaosCluster>,
+        journal: &Arc<RunJournal>,
+        load: &ChaosWorkload,
+        seed: u64,
+        group: usize,
+    ) -> Self {
+        Self {
+            nodes: nodes.clone(),
+            journal: journal.clone(),
+            servers: load.servers.clone(),
+            load_balancer: load.load_balancer.clone(),
+            rng: seeded_rng(seed, 2_000 + group as u64),
+        }
+    }
+
     /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the
     /// faults of all seeds.
     pub(crate) async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
@@ -46,10 +84,8 @@ impl Injector {
             FaultKind::KillFollower
             | FaultKind::DamagedFile
             | FaultKind::RolledBackDisk
-            | FaultKind::SlowRestart => self.leader_or_follower(false).await?,
-            FaultKind::KillLeader | FaultKind::CutOffLeader => {
-                self.leader_or_follower(true).await?
-            }
+            | FaultKind::SlowRestart => self.any_follower().await?,
+            FaultKind::KillLeader | FaultKind::CutOffLeader => self.nodes.leader().await?,
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
@@ -66,6 +102,7 @@ impl Injector {
             FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => {
                 self.any_running()
             }
+            // These faults have no node.
             FaultKind::Delay
             | FaultKind::BandwidthLimit
             | FaultKind::ProxyReset
@@ -76,6 +113,7 @@ impl Injector {
             | FaultKind::Flood
             | FaultKind::HostileClient => self.any_ready().await,
         };
+
         Ok(TargetedFault {
             kind,
             node,
@@ -87,7 +125,7 @@ impl Injector {
     async fn draw_jump(&mut self) -> Result<TargetedFault> {
         // Half of the jumps go to the leader, and the other half to a random node.
         let node = if self.rng.bool() {
-            self.leader_or_follower(true).await?
+            self.nodes.leader().await?
         } else {
             self.any()
         };
@@ -103,10 +141,12 @@ impl Injector {
     /// Injects and repairs one fault, and records its times and evidence in the journal, also if it
     /// fails. First waits for faults that must not overlap with this one.
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
+        // Faults of the network take turns with the faults that need a healthy network:
+        // - No quorum survives a disk that lies while other voters are away.
+        // - A node that is cut off cannot tell the reset of its only proxied connection from a
+        //   dead client.
+        // - The last two voters need each other to commit a write.
         let nodes = self.nodes.clone();
-        // No quorum survives a disk that lies while other voters are away, so these faults take
-        // turns. And a node that is cut off cannot tell the reset of its only proxied connection
-        // from a dead client. The last two voters need each other to commit a write.
         let takes_turn = fault.kind.group() == FaultGroup::Network
             || fault.kind.changes_files()
             || matches!(fault.kind, FaultKind::ProxyReset | FaultKind::KillNonVoters);
@@ -115,37 +155,32 @@ impl Injector {
         } else {
             None
         };
+
         let from = self.journal.seconds();
-        let done = self.dispatch(fault).await;
-        let until = self.journal.seconds();
-        let (injection, result) = match done {
-            Ok(injection) => (injection, Ok(())),
-            Err(error) => (
-                Injection {
-                    target: "?".into(),
-                    evidence: None,
-                },
-                Err(error),
-            ),
-        };
-        self.journal.injected(InjectedFault {
+        let result = self.dispatch(fault).await;
+
+        let mut record = InjectedFault {
             fault,
             from,
-            until,
-            target: injection.target,
-            evidence: injection.evidence,
-        });
-        result
+            until: self.journal.seconds(),
+            target: "?".into(),
+            evidence: None,
+        };
+        if let Ok(injection) = &result {
+            record.target.clone_from(&injection.target);
+            record.evidence.clone_from(&injection.evidence);
+        }
+        self.journal.injected(record);
+        result.map(drop)
     }
 
     /// Dispatches a fault to the method that injects and repairs it.
-    async fn dispatch(
-        &mut self,
-        TargetedFault { kind, node, jump }: TargetedFault,
-    ) -> Result<Injection> {
+    async fn dispatch(&mut self, fault: TargetedFault) -> Result<Injection> {
+        let TargetedFault { kind, node, jump } = fault;
         let size = self.nodes.size;
-        let around = |from, to| from == node || to == node;
+
         match kind {
+            // Processes
             FaultKind::KillFollower | FaultKind::KillLeader => {
                 self.kill(&[node], Duration::from_secs(1)).await
             }
@@ -165,35 +200,33 @@ impl Injector {
             FaultKind::Pause => self.pause(node, processes::PAUSED).await,
             FaultKind::Freeze => self.pause(node, processes::FROZEN).await,
             FaultKind::CpuLimit => self.limit_cpu(node).await,
-            FaultKind::Flood => self.flood(node).await,
-            FaultKind::ProxyReset => Ok(self.reset_proxy().await),
-            FaultKind::MoveClients => Ok(self.move_clients().await),
+
+            // Clocks and disks
             FaultKind::EmptiedDisk => self.empty(node).await,
             FaultKind::ClockJump => self.jump(node, jump).await,
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
             FaultKind::FailingSync => self.break_disk(node, ShimFault::Sync).await,
-            FaultKind::CutOff | FaultKind::CutOffLeader => {
-                Ok(self.degrade(name(node), &around, network::CUT).await)
-            }
             FaultKind::DamagedFile => self.damage_file(node).await,
             FaultKind::RolledBackDisk => self.roll_back_disk(node).await,
-            FaultKind::BandwidthLimit => Ok(self
-                .degrade("all".into(), &|_, _| true, LinkCondition::NARROW)
-                .await),
-            FaultKind::Halves => Ok(self.halves(node).await),
-            FaultKind::OneWay => Ok(self
-                .degrade(name(node), &|from, _| from == node, network::CUT)
-                .await),
-            FaultKind::Delay => Ok(self
-                .degrade("all".into(), &|_, _| true, network::DELAY)
-                .await),
-            FaultKind::Loss => Ok(self
-                .degrade("all".into(), &|_, _| true, network::LOSS)
-                .await),
-            FaultKind::SlowLink => Ok(self.degrade(name(node), &around, network::SLOW).await),
-            FaultKind::ConnectionStorm => self.storm(node).await,
-            FaultKind::SlowSubscriber => self.slow_subscriber(node).await,
-            FaultKind::HostileClient => self.hostile(node).await,
+
+            // The network
+            FaultKind::CutOff | FaultKind::CutOffLeader => {
+                Ok(self.degrade_around(node, network::CUT).await)
+            }
+            FaultKind::SlowLink => Ok(self.degrade_around(node, network::SLOW).await),
+            FaultKind::Halves => Ok(self.split_in_halves(node).await),
+            FaultKind::OneWay => Ok(self.cut_outgoing(node).await),
+            FaultKind::BandwidthLimit => Ok(self.degrade_all(LinkCondition::NARROW).await),
+            FaultKind::Delay => Ok(self.degrade_all(network::DELAY).await),
+            FaultKind::Loss => Ok(self.degrade_all(network::LOSS).await),
+
+            // Clients
+            FaultKind::Flood => self.flood(node).await,
+            FaultKind::ProxyReset => Ok(self.reset_proxy().await),
+            FaultKind::MoveClients => Ok(self.move_clients().await),
+            FaultKind::ConnectionStorm => self.raise_storm(node).await,
+            FaultKind::SlowSubscriber => self.stall_subscriber(node).await,
+            FaultKind::HostileClient => self.send_garbage(node).await,
         }
     }
 
@@ -214,15 +247,11 @@ impl Injector {
         }
     }
 
-    /// Waits for a leader. Returns the leader if `leads` is true, and a random follower otherwise.
-    async fn leader_or_follower(&mut self, leads: bool) -> Result<usize> {
+    /// Waits for a leader, and returns a random other node.
+    async fn any_follower(&mut self) -> Result<usize> {
         let leader = self.nodes.leader().await?;
-        let others = 1 + self.rng.usize(..self.nodes.all.len() - 1);
-        Ok(if leads {
-            leader
-        } else {
-            (leader + others) % self.nodes.all.len()
-        })
+        let count = self.nodes.all.len();
+        Ok((leader + self.rng.usize(1..count)) % count)
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) const SLOW: LinkCondition = LinkCondition {
 impl Injector {
     /// For a while, cuts all links between the largest minority, which begins at node `first`, and
     /// the other nodes.
-    pub(super) async fn halves(&self, first: usize) -> Injection {
+    pub(super) async fn split_in_halves(&self, first: usize) -> Injection {
         let count = self.nodes.all.len();
         let is_small = |node: usize| (node + count - first) % count < count / 2;
         let small: Vec<String> = (0..count)
@@ -52,30 +52,48 @@ impl Injector {
         .await
     }
 
+    /// For a while, gives `condition` to all links.
+    pub(super) async fn degrade_all(&self, condition: LinkCondition) -> Injection {
+        self.degrade("all".into(), &|_, _| true, condition).await
+    }
+
+    /// For a while, gives `condition` to the links from and to `node`.
+    pub(super) async fn degrade_around(&self, node: usize, condition: LinkCondition) -> Injection {
+        self.degrade(
+            name(node),
+            &|from, to| from == node || to == node,
+            condition,
+        )
+        .await
+    }
+
+    /// For a while, cuts the links from `node`. The node still receives.
+    pub(super) async fn cut_outgoing(&self, node: usize) -> Injection {
+        self.degrade(name(node), &|from, _| from == node, CUT).await
+    }
+
     /// Gives `condition` to the links that `is_hit` selects by sender and receiver, and repairs
     /// them after [`LENGTH`]. `target` names them in the report. The result has no evidence if no
     /// data was affected.
-    pub(super) async fn degrade(
+    async fn degrade(
         &self,
         target: String,
         is_hit: &(dyn Fn(usize, usize) -> bool + Sync),
         condition: LinkCondition,
     ) -> Injection {
         let links = &self.nodes.links;
-        let ways: &[_] = &Vec::from_iter(
-            links
-                .all()
-                .into_iter()
-                .filter(|(from, to)| is_hit(*from, *to)),
-        );
-        let before = links.held(ways);
-        links.set(ways, condition);
+        let mut hit_links = links.all();
+        hit_links.retain(|(from, to)| is_hit(*from, *to));
+
+        let held_before = links.held(&hit_links);
+        links.set(&hit_links, condition);
         sleep(LENGTH).await;
-        let held = links.held(ways) - before;
-        links.set(ways, HEALTHY);
-        Injection {
-            target,
-            evidence: (held > 0).then(|| format!("{held} chunks were held back")),
+        let held = links.held(&hit_links) - held_before;
+        links.set(&hit_links, HEALTHY);
+
+        if held == 0 {
+            return Injection::without_effect(target);
         }
+        Injection::proven(target, format!("{held} chunks were held back"))
     }
 }

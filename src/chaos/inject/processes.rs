@@ -56,35 +56,36 @@ impl Injector {
             .filter(|node| *node == voter || *node >= size.voters)
             .collect();
         let survivor = &self.nodes.all[(voter + 1) % size.voters].main;
-        let target = format!(
-            "/nacos/v1/cs/configs?dataId=quorum&group=chaos&content={}",
-            self.journal.seconds()
-        );
-        let write = async {
-            while !matches!(
-                self.nodes
-                    .http
-                    .call(Method::POST, survivor, &target, Bytes::new())
-                    .await,
-                Ok((200, _))
-            ) {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
+
         let mut is_written = false;
         let meanwhile = async {
             sleep(CONFIRMED).await;
-            is_written = timeout(WRITTEN, write).await.is_ok();
+            is_written = timeout(WRITTEN, self.write_config(survivor)).await.is_ok();
         };
-        let Injection { target, evidence } = self.kill_during(&nodes, meanwhile).await?;
+        let mut injection = self.kill_during(&nodes, meanwhile).await?;
+
         ensure!(
             is_written,
-            "no persistent write succeeded within {WRITTEN:?} while {target} were dead"
+            "no persistent write succeeded within {WRITTEN:?} while {} were dead",
+            injection.target
         );
-        Ok(Injection {
-            target,
-            evidence: evidence.map(|killed| format!("{killed}; a write succeeded meanwhile")),
-        })
+        if let Some(evidence) = &mut injection.evidence {
+            evidence.push_str("; a write succeeded meanwhile");
+        }
+        Ok(injection)
+    }
+
+    /// Publishes a config with a new content at the node `main`, and retries until that succeeds.
+    async fn write_config(&self, main: &str) {
+        let http = &self.nodes.http;
+        let content = self.journal.seconds();
+        let target = format!("/nacos/v1/cs/configs?dataId=quorum&group=chaos&content={content}");
+        loop {
+            match http.call(Method::POST, main, &target, Bytes::new()).await {
+                Ok((200, _)) => return,
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// Kills these nodes with SIGKILL, restarts them when `meanwhile` has ended, and waits until
@@ -99,18 +100,22 @@ impl Injector {
             let status = self.nodes.all[*node].kill()?;
             were_killed &= status.signal() == Some(Signal::KILL.as_raw());
         }
+
         meanwhile.await;
+
+        // Start all nodes before waiting for any, because they may need each other.
         for node in nodes {
             self.nodes.launch(*node)?;
         }
         for node in nodes {
             self.nodes.ready(*node).await?;
         }
+
+        if !were_killed {
+            return Ok(Injection::without_effect(names(nodes)));
+        }
         let evidence = "killed with SIGKILL, and ready again".to_owned();
-        Ok(Injection {
-            target: names(nodes),
-            evidence: were_killed.then_some(evidence),
-        })
+        Ok(Injection::proven(names(nodes), evidence))
     }
 
     /// Stops a node with SIGTERM, restarts it, and waits until it is ready. Fails if it did not
@@ -129,10 +134,7 @@ impl Injector {
     /// Throttles a node to 15 % of a core during a flood of registrations.
     pub(super) async fn limit_cpu(&self, node: usize) -> Result<Injection> {
         let Some(pid) = self.nodes.all[node].pid() else {
-            return Ok(Injection {
-                target: name(node),
-                evidence: None,
-            });
+            return Ok(Injection::without_effect(name(node)));
         };
         let mut limit = CpuLimit::start(pid, 0.15)?;
         // The usual clients need less than the limit.
@@ -162,7 +164,7 @@ impl Injector {
     /// member.
     pub(super) async fn empty(&mut self, node: usize) -> Result<Injection> {
         let before = self
-            .member(node)
+            .member_id(node)
             .await
             .context("the node is not a member yet")?;
         self.nodes.all[node].kill()?;
@@ -171,16 +173,16 @@ impl Injector {
         self.nodes.ready(node).await?;
         Ok(Injection {
             target: name(node),
-            evidence: Some(self.rejoined(node, before).await?),
+            evidence: Some(self.wait_for_rejoin(node, before).await?),
         })
     }
 
     /// Waits until `node` is a Raft member with another id than its old id `before`. Returns a
     /// sentence with both ids, as evidence for the report. Fails after `READY`.
-    pub(super) async fn rejoined(&self, node: usize, before: u64) -> Result<String> {
+    pub(super) async fn wait_for_rejoin(&self, node: usize, before: u64) -> Result<String> {
         let until = Instant::now() + READY;
         loop {
-            if let Some(now) = self.member(node).await.filter(|now| *now != before) {
+            if let Some(now) = self.member_id(node).await.filter(|now| *now != before) {
                 return Ok(format!("member {before} came back as the new member {now}"));
             }
             ensure!(
@@ -213,25 +215,25 @@ impl Injector {
     /// evidence if the node reported nothing within `NOTICED`.
     pub(super) async fn break_disk(&mut self, node: usize, wrong: ShimFault) -> Result<Injection> {
         self.shim(node)?.set(wrong)?;
+
         let until = Instant::now() + NOTICED;
-        let mut noticed = None;
-        while noticed.is_none() && Instant::now() < until {
+        let mut evidence = None;
+        while evidence.is_none() && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
-            let raft = self
-                .nodes
-                .cluster(node)
-                .await
-                .map(|cluster| cluster["raft"].clone());
-            noticed = raft
-                .filter(|raft| raft["part"] == "broken")
-                .map(|raft| raft["why"].to_string());
+            if let Some(cluster) = self.nodes.cluster(node).await
+                && cluster["raft"]["part"] == "broken"
+            {
+                evidence = Some(format!("it reported: {}", cluster["raft"]["why"]));
+            }
         }
         sleep(BROKEN).await;
+
+        // A node uses a failed disk again only after a restart.
         self.shim(node)?.set(ShimFault::Nothing)?;
         self.terminate(node).await?;
         Ok(Injection {
             target: name(node),
-            evidence: noticed.map(|why| format!("it reported: {why}")),
+            evidence,
         })
     }
 
@@ -246,7 +248,7 @@ impl Injector {
 
     /// Asks a node for its Raft id. `None` if the node does not answer, or is not the voter or
     /// non-voter that it should be.
-    pub(super) async fn member(&self, node: usize) -> Option<u64> {
+    pub(super) async fn member_id(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];
         let own = raft["voters"]
@@ -258,7 +260,10 @@ impl Injector {
         } else {
             "nonVoter"
         };
-        raft["id"].as_u64().filter(|_| own[expected] == true)
+        if own[expected] != true {
+            return None;
+        }
+        raft["id"].as_u64()
     }
 }
 

@@ -58,20 +58,13 @@ impl Injector {
     /// leader once. Then waits until all nodes have the newest cluster version.
     pub(crate) async fn finish_upgrade(&mut self) -> Result<()> {
         for node in 0..self.nodes.all.len() {
-            ensure!(
-                self.restart_as(node, Release::This, READY).await?,
-                "{} cannot become the leader",
-                name(node)
-            );
+            let has_led = self.restart_as(node, Release::This, READY).await?;
+            ensure!(has_led, "{} cannot become the leader", name(node));
         }
+
         let until = Instant::now() + READY;
         for node in 0..self.nodes.all.len() {
-            while self
-                .nodes
-                .cluster(node)
-                .await
-                .is_none_or(|seen| seen["raft"]["version"] != ClusterVersion::NEWEST.0)
-            {
+            while !self.has_newest_version(node).await {
                 ensure!(
                     Instant::now() < until,
                     "{} does not have the new cluster version",
@@ -81,5 +74,11 @@ impl Injector {
             }
         }
         Ok(())
+    }
+
+    /// Whether a node reports the newest cluster version. False if it does not answer.
+    async fn has_newest_version(&self, node: usize) -> bool {
+        let cluster = self.nodes.cluster(node).await;
+        cluster.is_some_and(|cluster| cluster["raft"]["version"] == ClusterVersion::NEWEST.0)
     }
 }

@@ -50,6 +50,7 @@ pub fn install(dir: &Path) -> Result<PathBuf> {
 /// of the library. For tests that preload a library of their own into a node. The source may
 /// declare `mod real;` to get `real.rs`.
 pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
+    // rustc looks for a module next to the file that declares it.
     let crate_root = dir.join("shim.rs");
     fs::copy(source, &crate_root)?;
     fs::write(dir.join("real.rs"), include_str!("real.rs"))?;
@@ -57,22 +58,17 @@ pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
     let library = dir.join("shim.so");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
     let built = Command::new(&rustc)
-        .args([
-            "--edition",
-            "2024",
-            "--cap-lints",
-            "allow",
-            "--crate-type",
-            "cdylib",
-            "-C",
-            "panic=abort",
-            "-o",
-        ])
+        .args(["--edition", "2024"])
+        .args(["--cap-lints", "allow"])
+        .args(["--crate-type", "cdylib"])
+        .args(["-C", "panic=abort"])
+        .arg("-o")
         .arg(&library)
         .arg(crate_root)
         .stdin(Stdio::null())
         .output()
         .with_context(|| format!("cannot run {rustc}"))?;
+
     ensure!(
         built.status.success(),
         "{rustc}: {}",

@@ -6,6 +6,7 @@ mod real;
 
 use std::{
     ffi::{c_int, c_long, c_void},
+    os::fd::AsRawFd,
     sync::{
         OnceLock,
         atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
@@ -18,6 +19,9 @@ const CLOCK: i64 = 3;
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 const WALL: c_int = 0;
+const PROT_READ_WRITE: c_int = 3;
+const MAP_SHARED: c_int = 1;
+const MAP_FAILED: usize = usize::MAX;
 
 #[repr(C)]
 struct FaultPage {
@@ -47,27 +51,33 @@ unsafe extern "C" {
 /// The page that is shared with the chaos runner, mapped at the first call. None if it cannot be
 /// mapped.
 fn page() -> Option<&'static FaultPage> {
-    use std::os::fd::AsRawFd;
-    static PAGE: OnceLock<usize> = OnceLock::new();
-    let at = *PAGE.get_or_init(|| {
-        let path = std::env::var_os("CHAOS_PAGE").unwrap_or_default();
-        let Ok(file) = std::fs::File::options().read(true).write(true).open(path) else {
-            return 0;
-        };
-        // The page is mapped for reading and writing, and shared.
-        let at = unsafe {
-            mmap(
-                std::ptr::null_mut(),
-                size_of::<FaultPage>(),
-                3,
-                1,
-                file.as_raw_fd(),
-                0,
-            )
-        } as usize;
-        if at == usize::MAX { 0 } else { at }
-    });
-    unsafe { (at as *const FaultPage).as_ref() }
+    static PAGE: OnceLock<Option<&FaultPage>> = OnceLock::new();
+    *PAGE.get_or_init(map_page)
+}
+
+/// Maps the file that `CHAOS_PAGE` names. The mapping lasts as long as the process.
+fn map_page() -> Option<&'static FaultPage> {
+    let path = std::env::var_os("CHAOS_PAGE")?;
+    let file = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open(path)
+        .ok()?;
+
+    let address = unsafe {
+        mmap(
+            std::ptr::null_mut(),
+            size_of::<FaultPage>(),
+            PROT_READ_WRITE,
+            MAP_SHARED,
+            file.as_raw_fd(),
+            0,
+        )
+    };
+    if address.addr() == MAP_FAILED {
+        return None;
+    }
+    unsafe { address.cast::<FaultPage>().as_ref() }
 }
 
 /// Whether the fault `what` is active and the descriptor `file` is below `CHAOS_ROOT`. If so, sets

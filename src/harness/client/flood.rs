@@ -42,27 +42,28 @@ async fn register_all(node: &ServerEndpoint, duration: Duration) -> u64 {
             timeout: duration,
             ..node.clone()
         };
-        let counters = counters.clone();
-        clients.spawn(timeout_at(end, async move {
-            loop {
-                if let Ok(client) =
-                    &NacosClient::connect(&node, counters.clone(), ignore_pushes()).await
-                {
-                    let service = &format!("flood-{number}");
-                    let register = |version| async move {
-                        // Refusals are expected.
-                        let _ = client
-                            .register(service, &ClientInstance::new(60_000 + number, 80, version))
-                            .await;
-                    };
-                    stream::iter((0..).take_while(|_| client.is_connected()))
-                        .for_each_concurrent(IN_FLIGHT, register)
-                        .await;
-                }
-                sleep(Duration::from_secs(1)).await;
-            }
-        }));
+        let client = keep_registering(node, number, counters.clone());
+        clients.spawn(timeout_at(end, client));
     }
+
     let _: Vec<Result<(), _>> = clients.join_all().await;
     counters.counts().replies
+}
+
+/// Runs the connection `number` of the flood. Never completes.
+async fn keep_registering(node: ServerEndpoint, number: usize, counters: Arc<CallCounters>) {
+    let service = &format!("flood-{number}");
+    loop {
+        if let Ok(client) = &NacosClient::connect(&node, counters.clone(), ignore_pushes()).await {
+            let versions = (0..).take_while(|_| client.is_connected());
+            stream::iter(versions)
+                .for_each_concurrent(IN_FLIGHT, |version| async move {
+                    let instance = ClientInstance::new(60_000 + number, 80, version);
+                    // Refusals are expected.
+                    let _ = client.register(service, &instance).await;
+                })
+                .await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
 }

@@ -160,6 +160,7 @@ impl ClientAction<'_> {
                 clusters,
             },
         };
+
         serde_json::to_vec(&ClientRequestBody {
             headers: EmptyHeaders {},
             namespace: NAMESPACE,

@@ -98,23 +98,7 @@ impl NacosClient {
         tally: Arc<CallCounters>,
         on_push: PushCallback,
     ) -> Result<Self, CallError> {
-        let endpoint = Endpoint::from_shared(address.uri.clone())
-            .map_err(|error| CallError::Failed(format!("{}: {error}", address.uri)))?;
-        let counters = Arc::clone(&tally);
-        let connector = service_fn(move |uri| connect_counted(uri, Arc::clone(&counters)));
-        let channel = endpoint
-            .connect_timeout(address.timeout)
-            .connect_with_connector(connector)
-            .await;
-        let channel = channel.map_err(|error| {
-            CallError::Failed(format!("connect to {}: {}", address.uri, chain(error)))
-        })?;
-        let channel = NacosChannel {
-            channel,
-            timeout: address.timeout,
-            max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES,
-            accepts_gzip: address.accepts_gzip,
-        };
+        let channel = open_channel(address, Arc::clone(&tally)).await?;
         let calls = Arc::new(UnaryCalls {
             channel: channel.clone(),
             token: address.token.clone(),
@@ -122,33 +106,23 @@ impl NacosClient {
             born: Instant::now(),
             last_call: AtomicU64::new(0),
         });
+
         let options = HandshakeOptions {
             client_version: agent.to_owned(),
             token: address.token.clone(),
             poll_interval: REGISTRATION_POLL,
         };
         let is_reset = Arc::new(AtomicBool::new(false));
-        let reset = Arc::clone(&is_reset);
-        let push_tally = Arc::clone(&tally);
-        let on_request = move |request: ServerRequest| {
-            if request.kind == "NotifySubscriberRequest" {
-                push_tally.push(request.size);
-                on_push(ReceivedPush {
-                    arrived: request.arrived.into_std(),
-                    body: request.body,
-                });
-            } else if request.kind == "ConnectResetRequest" {
-                reset.store(true, Relaxed);
-            }
-        };
+        let on_request = request_handler(Arc::clone(&tally), on_push, Arc::clone(&is_reset));
         let stream = channel
             .handshake(options, on_request, move |error| {
-                tally.error(&error.to_string())
+                tally.error(&error.to_string());
             })
             .await;
         let stream = stream.map_err(|error| {
             CallError::Failed(format!("handshake with {}: {error}", address.uri))
         })?;
+
         let health_checks = tokio::spawn(Arc::clone(&calls).keep_alive());
         Ok(Self {
             calls,
@@ -275,10 +249,10 @@ impl UnaryCalls {
             .channel
             .send(kind, body.into(), self.token.clone())
             .await;
-        let (found, body) =
+        let (actual_kind, body) =
             response.map_err(|error| CallError::Failed(format!("{kind}: {error}")))?;
         self.tally.reply(body.len());
-        check(kind, reply_kind, &found, &body)
+        check(kind, reply_kind, &actual_kind, &body)
     }
 
     async fn health_check(&self) -> Result<ServerResponse, CallError> {
@@ -307,6 +281,50 @@ impl UnaryCalls {
     }
 }
 
+/// Opens the HTTP/2 connection of a client.
+async fn open_channel(
+    address: &ServerEndpoint,
+    tally: Arc<CallCounters>,
+) -> Result<NacosChannel, CallError> {
+    let uri = &address.uri;
+    let endpoint = Endpoint::from_shared(uri.clone())
+        .map_err(|error| CallError::Failed(format!("{uri}: {error}")))?;
+
+    let connector = service_fn(move |uri| connect_counted(uri, Arc::clone(&tally)));
+    let channel = endpoint
+        .connect_timeout(address.timeout)
+        .connect_with_connector(connector)
+        .await
+        .map_err(|error| CallError::Failed(format!("connect to {uri}: {}", chain(error))))?;
+
+    Ok(NacosChannel {
+        channel,
+        timeout: address.timeout,
+        max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES,
+        accepts_gzip: address.accepts_gzip,
+    })
+}
+
+/// Creates the handler of the server's requests. It counts and passes on each push, and sets
+/// `is_reset` when the server asks the client to move.
+fn request_handler(
+    tally: Arc<CallCounters>,
+    on_push: PushCallback,
+    is_reset: Arc<AtomicBool>,
+) -> impl Fn(ServerRequest) {
+    move |request| {
+        if request.kind == "NotifySubscriberRequest" {
+            tally.push(request.size);
+            on_push(ReceivedPush {
+                arrived: request.arrived.into_std(),
+                body: request.body,
+            });
+        } else if request.kind == "ConnectResetRequest" {
+            is_reset.store(true, Relaxed);
+        }
+    }
+}
+
 /// Opens the socket of a client. `tally` counts the bytes that arrive on it, as they are on the
 /// wire.
 async fn connect_counted(
@@ -326,21 +344,24 @@ async fn connect_counted(
 fn check(
     kind: &str,
     reply_kind: &str,
-    found: &str,
+    actual_kind: &str,
     body: &[u8],
 ) -> Result<ServerResponse, CallError> {
     let reply: ServerResponse = serde_json::from_slice(body).map_err(|error| {
-        CallError::Wrong(format!("{kind}: the {found} cannot be read: {error}"))
+        CallError::Wrong(format!("{kind}: the {actual_kind} cannot be read: {error}"))
     })?;
+
     if reply.result_code != 200 {
         let message = reply.message.as_deref().unwrap_or("no message");
         return Err(CallError::Failed(format!(
-            "{kind}: {found} {}/{}: {message}",
+            "{kind}: {actual_kind} {}/{}: {message}",
             reply.result_code, reply.error_code
         )));
     }
-    if found != reply_kind {
-        return Err(CallError::Wrong(format!("{kind}: answered by {found}")));
+    if actual_kind != reply_kind {
+        return Err(CallError::Wrong(format!(
+            "{kind}: answered by {actual_kind}"
+        )));
     }
     Ok(reply)
 }
@@ -375,11 +396,11 @@ mod tests {
 
     #[test]
     fn refusals_are_errors_and_foreign_types_are_wrong() {
-        let check = |found: &str, body: &str| {
+        let check = |actual_kind: &str, body: &str| {
             check(
                 "InstanceRequest",
                 "InstanceResponse",
-                found,
+                actual_kind,
                 body.as_bytes(),
             )
         };
