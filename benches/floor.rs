@@ -224,6 +224,7 @@ fn main() -> Result<()> {
     if let Some(port) = options.bare_server {
         return bare_server::run(port);
     }
+
     if let Some(baseline) = &options.baseline {
         // If a row fails, the earlier rows are still printed.
         let mut rows = Vec::new();
@@ -231,42 +232,49 @@ fn main() -> Result<()> {
         println!("{}", table("baseline", &rows));
         return compared;
     }
-    let mut rows = Vec::new();
-    {
-        let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
-        for (name, workload, target) in CPU_ROWS
-            .into_iter()
-            .filter(|(name, ..)| options.measures(name))
-        {
-            let row = Row::new(name, "server CPU µs per operation", Some(target));
-            rows.push(cpu_time(row, [&bare, &roster], &options, workload)?);
-        }
-    }
-    if options.measures(NEW_SERVICE) {
-        rows.push(new_services(&options)?);
-    }
-    if options.measures(LOGIN) {
-        rows.push(permissions(&options)?);
-    }
-    if options.measures(ENCRYPTION) {
-        let row = Row::new(
-            ENCRYPTION,
-            "CPU µs of all nodes, left: no key",
-            Some(ENCRYPTION_TARGET),
-        );
-        rows.push(Row {
-            pairs: cluster::encrypted_writes(&options)?,
-            ..row
-        });
-    }
-    if options.measures(PUSH) {
-        rows.extend(pushes(&options)?);
-    }
-    if options.measures(IDLE) {
-        rows.push(idle(&options)?);
-    }
+
+    let rows = compare_with_bare(&options)?;
     println!("{}", table("bare", &rows));
     Ok(())
+}
+
+/// Measures the selected rows of the comparison with the minimal servers.
+fn compare_with_bare(options: &Options) -> Result<Vec<Row>> {
+    let mut rows = measure_requests(options)?;
+    if options.measures(NEW_SERVICE) {
+        rows.push(measure_new_services(options)?);
+    }
+    if options.measures(LOGIN) {
+        rows.push(measure_permissions(options)?);
+    }
+    if options.measures(ENCRYPTION) {
+        let unit = "CPU µs of all nodes, left: no key";
+        let mut row = Row::new(ENCRYPTION, unit, Some(ENCRYPTION_TARGET));
+        row.pairs = cluster::encrypted_writes(options)?;
+        rows.push(row);
+    }
+    if options.measures(PUSH) {
+        rows.extend(measure_pushes(options)?);
+    }
+    if options.measures(IDLE) {
+        rows.push(measure_idle(options)?);
+    }
+    Ok(rows)
+}
+
+/// Measures the selected [`CPU_ROWS`], all at the same two servers.
+fn measure_requests(options: &Options) -> Result<Vec<Row>> {
+    let bare = Server::bare()?;
+    let roster = Server::roster(&options.roster, None)?;
+
+    let mut rows = Vec::new();
+    for (name, workload, target) in CPU_ROWS {
+        if options.measures(name) {
+            let row = Row::new(name, "server CPU µs per operation", Some(target));
+            rows.push(measure_cpu_time(row, [&bare, &roster], options, workload)?);
+        }
+    }
+    Ok(rows)
 }
 
 impl Options {
@@ -277,58 +285,75 @@ impl Options {
 
 /// Compares two builds of Roster.
 fn compare(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
-    for (name, unit, workload, figure, target) in BASELINE_ROWS
-        .into_iter()
-        .filter(|(name, ..)| options.measures(name))
-    {
-        let (old, new) = (
-            Server::roster(baseline, None)?,
-            Server::roster(&options.roster, None)?,
-        );
-        let (mut row, workload) = (
-            Row::new(name, unit, target),
-            Vec::from_iter(workload.split(' ')),
-        );
+    compare_single_nodes(baseline, options, rows)?;
+    compare_fleets(baseline, options, rows)?;
+    compare_clusters(baseline, options, rows)
+}
+
+/// Adds the selected [`BASELINE_ROWS`], each measured at two new nodes.
+fn compare_single_nodes(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
+    for (name, unit, workload, figure, target) in BASELINE_ROWS {
+        if !options.measures(name) {
+            continue;
+        }
+        let old = Server::roster(baseline, None)?;
+        let new = Server::roster(&options.roster, None)?;
+
+        let workload = Vec::from_iter(workload.split(' '));
+        let mut row = Row::new(name, unit, target);
         for round in 1..=options.rounds {
             eprintln!("{name}: round {round} of {}", options.rounds);
             row.add([&old, &new], options, &workload, figure)?;
         }
         rows.push(row);
     }
-    for (name, workload, figures) in FLEETS
-        .into_iter()
-        .filter(|(name, ..)| options.measures(name))
-    {
+    Ok(())
+}
+
+/// Adds the figures of the selected [`FLEETS`].
+fn compare_fleets(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
+    for (name, workload, figures) in FLEETS {
+        if !options.measures(name) {
+            continue;
+        }
+
         eprintln!("{name}");
         let mut command = bench_command(options, workload);
         command.arg("--against").arg(baseline);
         let runs = serde_json::from_value(runs_of(command)?)
             .context("the fleet has no run for each build")?;
+
         for &(unit, figure, target) in figures {
             let mut row = Row::new(name, unit, Some(target));
             row.note(&runs, figure)?;
             rows.push(row);
         }
     }
-    for (measure, figures) in cluster::MEASUREMENTS
-        .into_iter()
-        .filter(|(_, figures)| options.measures(figures[0].0))
-    {
-        eprintln!("{}", figures[0].0);
-        let pairs = measure(baseline, options)?
-            .into_iter()
-            .zip(measure(&options.roster, options)?);
-        let row = |(&(name, unit), (old, new))| Row {
-            pairs: vec![[old, new]],
-            ..Row::new(name, unit, None)
-        };
-        rows.extend(figures.iter().zip(pairs).map(row));
+    Ok(())
+}
+
+/// Adds the figures of clusters. A measurement is selected by the name of its first figure.
+fn compare_clusters(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
+    for (measure, figures) in cluster::MEASUREMENTS {
+        let (first_name, _) = figures[0];
+        if !options.measures(first_name) {
+            continue;
+        }
+
+        eprintln!("{first_name}");
+        let old = measure(baseline, options)?;
+        let new = measure(&options.roster, options)?;
+        for (index, &(name, unit)) in figures.iter().enumerate() {
+            let mut row = Row::new(name, unit, None);
+            row.pairs.push([old[index], new[index]]);
+            rows.push(row);
+        }
     }
     Ok(())
 }
 
 /// Fills a row with the CPU time per operation of both servers.
-fn cpu_time(
+fn measure_cpu_time(
     mut row: Row,
     servers: [&Server; 2],
     options: &Options,
@@ -348,13 +373,14 @@ fn cpu_time(
 }
 
 /// Measures first registrations, which create their services.
-fn new_services(options: &Options) -> Result<Row> {
+fn measure_new_services(options: &Options) -> Result<Row> {
     let mut row = Row::new(
         NEW_SERVICE,
         "server CPU µs per operation",
         Some(REGISTER_TARGET),
     );
-    let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
+    let bare = Server::bare()?;
+    let roster = Server::roster(&options.roster, None)?;
     for round in 1..=options.rounds {
         eprintln!("{NEW_SERVICE}: round {round} of {}", options.rounds);
         row.add(
@@ -368,47 +394,39 @@ fn new_services(options: &Options) -> Result<Row> {
 }
 
 /// Compares two nodes of Roster. Only the second one checks tokens and permissions.
-fn permissions(options: &Options) -> Result<Row> {
+fn measure_permissions(options: &Options) -> Result<Row> {
     let row = Row::new(LOGIN, "server CPU µs, left: auth = off", Some(LOGIN_TARGET));
     let [off, on] = ["off", "on"].map(|auth| Server::roster(&options.roster, Some(auth)));
-    cpu_time(row, [&off?, &on?], options, &["register"])
+    measure_cpu_time(row, [&off?, &on?], options, &["register"])
 }
 
-fn idle(options: &Options) -> Result<Row> {
+/// Measures the memory of idle connections.
+fn measure_idle(options: &Options) -> Result<Row> {
     let mut idle = Row::new(IDLE, "resident bytes", Some(IDLE_TARGET));
-    let connections = options.connections.to_string();
     // The clients send their first health check meanwhile.
-    let workload = [
-        "hold",
-        "--connections",
-        &connections,
-        "--settle",
-        "1s",
-        "--duration",
-        "6s",
-    ];
+    let connections = options.connections;
+    let workload = format!("hold --connections {connections} --settle 1s --duration 6s");
+    let figure = "/rss_bytes_per_connection_held";
+
     for round in 1..=options.hold_rounds {
         eprintln!("idle connections: round {round} of {}", options.hold_rounds);
         // A server reuses the memory of closed connections, so each round needs new servers.
-        let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
-        idle.add(
-            [&bare, &roster],
-            options,
-            &workload,
-            "/rss_bytes_per_connection_held",
-        )?;
+        let bare = Server::bare()?;
+        let roster = Server::roster(&options.roster, None)?;
+        idle.add([&bare, &roster], options, &[&workload], figure)?;
     }
     Ok(idle)
 }
 
 /// Measures one change with 100 subscribers, from the response to the 99th callback.
-fn pushes(options: &Options) -> Result<[Row; 2]> {
-    let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
+fn measure_pushes(options: &Options) -> Result<[Row; 2]> {
+    let bare = Server::bare()?;
+    let roster = Server::roster(&options.roster, None)?;
     let mut cost = Row::new(PUSH, "server CPU µs per push", None);
     let mut delay = Row::new(PUSH, "p99 µs from reply to callback", None);
     for round in 1..=options.rounds {
         eprintln!("push to 100: round {round} of {}", options.rounds);
-        let runs = both(
+        let runs = bench_both(
             round,
             [&bare, &roster],
             options,
@@ -449,7 +467,7 @@ impl Row {
         workload: &[&str],
         figure: &str,
     ) -> Result<()> {
-        let runs = both(self.pairs.len(), servers, options, workload)?;
+        let runs = bench_both(self.pairs.len(), servers, options, workload)?;
         self.note(&runs, figure)
     }
 
@@ -469,31 +487,34 @@ impl Row {
     }
 
     fn cells(&self) -> Vec<String> {
-        let side = |side: usize| median(self.pairs.iter().map(|pair| pair[side]).collect());
+        let left = median(self.pairs.iter().map(|pair| pair[0]).collect());
+        let right = median(self.pairs.iter().map(|pair| pair[1]).collect());
         let ratio = median(self.pairs.iter().map(|pair| pair[1] / pair[0]).collect());
-        let bytes = |side: usize| {
-            self.reply_bytes[side].map_or_else(String::new, |bytes| format!("{bytes:.0}"))
-        };
-        vec![
+        let mut cells = vec![
             self.name.to_owned(),
             self.unit.to_owned(),
-            format!("{:.1}", side(0)),
-            format!("{:.1}", side(1)),
+            format!("{left:.1}"),
+            format!("{right:.1}"),
             format!("{ratio:.2}"),
-            self.target
-                .map_or_else(String::new, |target| format!("<= {target:.2}")),
-            self.target
-                .map_or("", |target| if ratio <= target { "met" } else { "missed" })
-                .to_owned(),
-            bytes(0),
-            bytes(1),
-        ]
+        ];
+
+        if let Some(target) = self.target {
+            let verdict = if ratio <= target { "met" } else { "missed" };
+            cells.extend([format!("<= {target:.2}"), verdict.to_owned()]);
+        } else {
+            cells.extend([String::new(), String::new()]);
+        }
+
+        for bytes in self.reply_bytes {
+            cells.push(bytes.map(|bytes| format!("{bytes:.0}")).unwrap_or_default());
+        }
+        cells
     }
 }
 
 /// Runs the workload against both servers. The order alternates, because the speed of a machine
 /// changes over time.
-fn both(
+fn bench_both(
     round: usize,
     servers: [&Server; 2],
     options: &Options,

@@ -32,7 +32,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::bare_http;
 
 const COMMON: &str = r#"{"resultCode":200,"errorCode":0,"success":true}"#;
-const SERVER_CHECK: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"connectionId":"1760000000123_127.0.0.1_51234","supportAbilityNegotiation":true}"#;
+const SERVER_CHECK: &str = concat!(
+    r#"{"resultCode":200,"errorCode":0,"success":true,"#,
+    r#""connectionId":"1760000000123_127.0.0.1_51234","supportAbilityNegotiation":true}"#
+);
 const REGISTERED: &str =
     r#"{"resultCode":200,"errorCode":0,"success":true,"type":"registerInstance"}"#;
 const BATCH_REGISTERED: &str =
@@ -41,11 +44,13 @@ const BATCH_REGISTERED: &str =
 /// Pushes that may wait for one stream.
 const PUSHES: usize = 64;
 
+/// Serves gRPC on `port`, and HTTP on the main port below it, until the process is killed.
 pub fn run(port: u16) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("starting tokio")?;
+
     let bare = Bare(Arc::new(State {
         one: RwLock::default(),
         batch: RwLock::default(),
@@ -57,6 +62,7 @@ pub fn run(port: u16) -> Result<()> {
         .add_service(RequestServer::new(bare.clone()))
         .add_service(BiRequestStreamServer::new(bare))
         .serve(([127, 0, 0, 1], port).into());
+
     let http = port.checked_sub(GRPC_OFFSET).context("no main port")?;
     runtime.block_on(async {
         tokio::select! {
@@ -90,7 +96,9 @@ impl State {
     }
 
     fn prepare_query(&self) -> Result<Bytes> {
-        let reply = json!({ "resultCode": 200, "errorCode": 0, "success": true, "serviceInfo": self.view()? });
+        let view = self.view()?;
+        let reply =
+            json!({ "resultCode": 200, "errorCode": 0, "success": true, "serviceInfo": view });
         let reply = Bytes::from(reply.to_string());
         *self.query.write() = reply.clone();
         Ok(reply)
@@ -167,7 +175,8 @@ fn view(name: &str, mut hosts: Value) -> Result<Value> {
         host["ipDeleteTimeout"] = 30000.into();
     }
     Ok(json!({
-        "name": name, "groupName": "DEFAULT_GROUP", "clusters": "", "cacheMillis": 10000, "hosts": hosts,
+        "name": name, "groupName": "DEFAULT_GROUP", "clusters": "", "cacheMillis": 10000,
+        "hosts": hosts,
         "lastRefTime": 1_760_000_000_123_u64, "checksum": "", "allIps": false, "allIPs": false,
         "reachProtectionThreshold": false, "valid": true,
     }))

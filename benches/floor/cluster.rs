@@ -61,14 +61,10 @@ fn switch_off_probes(cluster: &TemporaryCluster) -> Result<()> {
         cluster.addresses()[0]
     );
     let switch_off = async {
-        plaintext_client_builder()
-            .build()?
-            .put(url)
-            .send()
-            .await?
-            .text()
-            .await
+        let client = plaintext_client_builder().build()?;
+        client.put(url).send().await?.text().await
     };
+
     let response = tokio::runtime::Runtime::new()?.block_on(switch_off)?;
     ensure!(
         response.ends_with("ok"),
@@ -131,32 +127,38 @@ pub fn encrypted_writes(options: &Options) -> Result<Vec<[f64; 2]>> {
         .collect()
 }
 
+/// Measures the memory of a replicated instance, and how much is given back after all have left.
 fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
     let cluster = start(program, &[])?;
-    let hold = "hold --connections 200 --instances-per-connection 1000 --services 20000 --settle \
-                20s --duration 2s";
-    let (idle, hold) = (
-        resident_bytes(&cluster)?,
-        format!("{hold} --server {}", cluster.addresses()[0]),
+    let idle = resident_bytes(&cluster)?;
+    let full = resident_bytes_when_full(&cluster, options)?;
+
+    thread::sleep(Duration::from_secs(120));
+    let emptied = resident_bytes(&cluster)?;
+    Ok(vec![(full - idle) / 200_000.0, emptied / idle])
+}
+
+/// Holds 200,000 instances at the first node for a while, and reads the memory of the others.
+fn resident_bytes_when_full(cluster: &TemporaryCluster, options: &Options) -> Result<f64> {
+    let workload = format!(
+        "hold --connections 200 --instances-per-connection 1000 --services 20000 --settle 20s \
+         --duration 2s --server {}",
+        cluster.addresses()[0]
     );
-    let full = thread::scope(|scope| {
-        let (holding, mut readings) = (scope.spawn(|| run_bench(options, &hold, None)), Vec::new());
+
+    let mut readings = Vec::new();
+    thread::scope(|scope| {
+        let holding = scope.spawn(|| run_bench(options, &workload, None));
         while !holding.is_finished() {
-            readings.push(resident_bytes(&cluster)?);
+            readings.push(resident_bytes(cluster)?);
             thread::sleep(Duration::from_secs(1));
         }
-        holding.join().ok().context("the load generator")??;
-        // The last reading may be from after the clients left.
-        readings
-            .into_iter()
-            .nth_back(1)
-            .context("the instances were not held")
+        holding.join().ok().context("the load generator")?
     })?;
-    thread::sleep(Duration::from_secs(120));
-    Ok(vec![
-        (full - idle) / 200_000.0,
-        resident_bytes(&cluster)? / idle,
-    ])
+
+    // The last reading may be from after the clients left.
+    readings.pop();
+    readings.pop().context("the instances were not held")
 }
 
 fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {

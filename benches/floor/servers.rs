@@ -39,30 +39,36 @@ impl Server {
 
     /// Starts a node with default settings, or with this value of `auth` and an admin.
     pub fn roster(program: &Path, auth: Option<&str>) -> Result<Self> {
-        let (port, data) = (
-            free_ports(1)?[0],
-            tempfile::tempdir().context("making a data directory")?,
-        );
+        let port = free_ports(1)?[0];
+        let data = tempfile::tempdir().context("making a data directory")?;
         let mut launcher = NodeLauncher::new(Command::new(program), port, data.path());
         launcher.command.stderr(Stdio::null());
         let Some(auth) = auth else {
             return Self::listening(launcher.start()?, port, Some(data));
         };
+
         launcher
             .command
             .args(["--auth", auth])
             .env("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD);
         let mut server = Self::listening(launcher.start()?, port, Some(data))?;
         server.has_admin = true;
+        server.wait_for_admin(program)?;
+        Ok(server)
+    }
+
+    /// Waits until a command can log in, which shows that the node has created its admin.
+    fn wait_for_admin(&self, program: &Path) -> Result<()> {
+        let mut list = Command::new(program);
+        list.args(["user", "list", "--server", &self.address()])
+            .envs(self.login())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+
         let deadline = Instant::now() + START_DEADLINE;
         loop {
-            let mut list = Command::new(program);
-            list.args(["user", "list", "--server", &server.address()])
-                .envs(server.login())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null());
             if list.status().context("listing the users")?.success() {
-                return Ok(server);
+                return Ok(());
             }
             ensure!(
                 Instant::now() < deadline,
@@ -79,22 +85,11 @@ impl Server {
     }
 
     /// Waits until the process accepts connections.
-    fn listening(child: ChildProcess, port: u16, data: Option<TempDir>) -> Result<Self> {
-        let mut server = Self {
-            child,
-            port,
-            has_admin: false,
-            _data: data,
-        };
+    fn listening(mut child: ChildProcess, port: u16, data: Option<TempDir>) -> Result<Self> {
         let grpc = SocketAddr::from(([127, 0, 0, 1], port + GRPC_OFFSET));
         let deadline = Instant::now() + START_DEADLINE;
         while TcpStream::connect_timeout(&grpc, Duration::from_secs(1)).is_err() {
-            if let Some(status) = server
-                .child
-                .0
-                .try_wait()
-                .context("looking after the server")?
-            {
+            if let Some(status) = child.0.try_wait().context("looking after the server")? {
                 bail!("the server ended with {status}");
             }
             ensure!(
@@ -103,7 +98,13 @@ impl Server {
             );
             thread::sleep(Duration::from_millis(20));
         }
-        Ok(server)
+
+        Ok(Self {
+            child,
+            port,
+            has_admin: false,
+            _data: data,
+        })
     }
 
     pub fn address(&self) -> String {

@@ -13,9 +13,8 @@ use tokio::{task::JoinSet, time};
 use super::{
     closed_loop::{self, LoopWorker},
     http::{
-        HttpCaller, HttpLoad, each,
+        HttpCaller, HttpLoad, for_each_number,
         message::{HttpInstance, HttpRequest, check_beat},
-        write_all,
     },
     http_query::read,
     report::{Latencies, RunResult, latencies, per, record},
@@ -67,52 +66,36 @@ impl BeatWorkload {
 /// Registers the instances over HTTP, measures their heartbeats, and deregisters them.
 pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResult> {
     args.check()?;
-    let published = |number: usize| HttpInstance {
+
+    let instances = (0..args.instances).map(|number| HttpInstance {
         service: session.service(number % args.services),
         instance: ClientInstance::new(number, 8080, 1),
-    };
-    let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
-    write_all(
-        session,
-        "registering",
-        args.load.callers(session),
-        &all,
-        HttpInstance::register,
-    )
-    .await?;
-    let ask = if args.full {
+    });
+    let instances = Arc::new(Vec::from_iter(instances));
+    args.load.register_all(session, &instances).await?;
+
+    let request = if args.full {
         HttpInstance::full_beat
     } else {
         HttpInstance::light_beat
     };
-    let step = args.load.connections;
-    let worker = |(next, caller)| BeatWorker {
-        caller,
-        all: Arc::clone(&all),
-        next,
-        step,
-        ask,
-    };
-    let workers = args
-        .load
-        .callers(session)
-        .into_iter()
-        .enumerate()
-        .map(worker)
-        .collect();
+    let mut workers = Vec::new();
+    for number in 0..args.load.connections {
+        workers.push(BeatWorker {
+            caller: HttpCaller::new(session, number),
+            instances: Arc::clone(&instances),
+            next: number,
+            step: args.load.connections,
+            request,
+        });
+    }
     let run = if args.hold {
         hold(session, args, workers).await?
     } else {
         closed_loop::measure(session, &args.load.length, workers).await?
     };
-    write_all(
-        session,
-        "taking back",
-        args.load.callers(session),
-        &all,
-        HttpInstance::deregister,
-    )
-    .await?;
+
+    args.load.deregister_all(session, &instances).await?;
     Ok(run)
 }
 
@@ -125,6 +108,7 @@ async fn hold(
 ) -> Result<RunResult> {
     session.phase("settling", 0);
     time::sleep(args.settle).await;
+
     session.phase("beating", 0);
     let meter = session.meter()?;
     let begin = time::Instant::now();
@@ -133,24 +117,21 @@ async fn hold(
         end: begin + args.load.length.duration,
         interval: args.interval,
     };
-    let running: JoinSet<_> = workers
-        .into_iter()
-        .map(|worker| pace.keep(worker, Arc::clone(&session.tally)))
-        .collect();
+    let mut running = JoinSet::new();
+    for worker in workers {
+        running.spawn(pace.keep(worker, Arc::clone(&session.tally)));
+    }
     let beats: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
+
     count_lost_instances(session, args).await?;
+
+    let seconds = usage.elapsed.as_secs_f64();
     let mut run = session.result(beats.len(), &usage).with_latencies(&beats);
     run.count("instances", args.instances as u64);
-    run.figure(
-        "beats_per_second",
-        per(beats.len() as f64, usage.elapsed.as_secs_f64()),
-    );
+    run.figure("beats_per_second", per(beats.len() as f64, seconds));
     if let Some(cpu) = usage.cpu {
-        run.figure(
-            "server_share_of_a_core",
-            per(cpu.as_secs_f64(), usage.elapsed.as_secs_f64()),
-        );
+        run.figure("server_share_of_a_core", per(cpu.as_secs_f64(), seconds));
     }
     Ok(run)
 }
@@ -162,44 +143,41 @@ async fn count_lost_instances(session: &BenchSession, args: &BeatWorkload) -> Re
     let services = args.services;
     let tally = Arc::clone(&session.tally);
     let names = session.services(services);
+
     let check_service = move |number: usize, mut caller: HttpCaller| {
         let names = Arc::clone(&names);
         let tally = Arc::clone(&tally);
         async move {
+            // The instances are dealt out in turn, so the first services may have one more.
             let expected = instances / services + usize::from(number < instances % services);
-            let found = read(&mut caller, &names[number], true).await?;
-            for _ in found..expected {
+            let healthy = read(&mut caller, &names[number], true).await?;
+            for _ in healthy..expected {
                 tally.lost("an instance that beats is not shown healthy");
             }
             Ok(caller)
         }
     };
-    each(
-        session,
-        "looking",
-        args.load.callers(session),
-        services,
-        check_service,
-    )
-    .await
+
+    let callers = args.load.callers(session);
+    for_each_number(session, "looking", callers, services, check_service).await
 }
 
 /// A caller, and the instances that it sends beats for.
 struct BeatWorker {
     caller: HttpCaller,
-    all: Arc<Vec<HttpInstance>>,
+    instances: Arc<Vec<HttpInstance>>,
     next: usize,
     step: usize,
-    ask: fn(&HttpInstance) -> HttpRequest,
+    request: fn(&HttpInstance) -> HttpRequest,
 }
 
 impl LoopWorker for BeatWorker {
     /// Sends a heartbeat for the next of this worker's instances. Fails if the server does not know
     /// the instance.
     async fn step(&mut self) -> Result<(), CallError> {
-        let ask = (self.ask)(&self.all[self.next % self.all.len()]);
+        let request = (self.request)(&self.instances[self.next % self.instances.len()]);
         self.next += self.step;
-        check_beat(&self.caller.call(ask).await?)
+        check_beat(&self.caller.call(request).await?)
     }
 }
 
@@ -221,15 +199,15 @@ impl BeatSchedule {
     /// latencies, and counts failures in `tally`. Latencies are measured from when a beat was due,
     /// so a slow server cannot hide its delays.
     async fn keep(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
-        let mut own = latencies();
+        let mut histogram = latencies();
         loop {
-            let due = self.due(worker.next, worker.all.len());
+            let due = self.due(worker.next, worker.instances.len());
             if due >= self.end {
-                return own;
+                return histogram;
             }
             time::sleep_until(due).await;
             match worker.step().await {
-                Ok(()) => record(&mut own, due.elapsed()),
+                Ok(()) => record(&mut histogram, due.elapsed()),
                 Err(error) => tally.failure(&error),
             }
         }

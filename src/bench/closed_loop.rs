@@ -75,6 +75,19 @@ struct CallBudget {
 }
 
 impl CallBudget {
+    /// Starts the time of `length`, which does not matter if it has a count.
+    fn new(length: &RunLength) -> Self {
+        let deadline = match length.count {
+            Some(_) => None,
+            None => Some(Instant::now() + length.duration),
+        };
+        Self {
+            deadline,
+            operations: length.count,
+            taken: AtomicU64::new(0),
+        }
+    }
+
     /// Claims one call. False when the time is over or all calls are claimed.
     fn take(&self) -> bool {
         if self
@@ -101,17 +114,11 @@ pub(crate) async fn measure<W: LoopWorker>(
             session.tally.failure(&error);
         }
     }
+
     session.phase("measuring", length.count.unwrap_or(0));
     let before = session.tally.counts();
     let meter = session.meter()?;
-    let budget = Arc::new(CallBudget {
-        deadline: length
-            .count
-            .is_none()
-            .then(|| Instant::now() + length.duration),
-        operations: length.count,
-        taken: AtomicU64::new(0),
-    });
+    let budget = Arc::new(CallBudget::new(length));
     let mut running = JoinSet::new();
     for worker in workers {
         let budget = Arc::clone(&budget);
@@ -119,13 +126,14 @@ pub(crate) async fn measure<W: LoopWorker>(
         let progress = session.progress.clone();
         running.spawn(async move { repeat(worker, &budget, &tally, &progress).await });
     }
-    let all: Latencies = running.join_all().await.into_iter().sum();
+    let latencies: Latencies = running.join_all().await.into_iter().sum();
+
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
     let mut run = session
-        .result(all.len(), &usage)
+        .result(latencies.len(), &usage)
         .with_rate()
-        .with_latencies(&all);
+        .with_latencies(&latencies);
     run.figure(
         "reply_bytes",
         per(counts.reply_bytes as f64, counts.replies as f64),
@@ -141,21 +149,23 @@ async fn repeat(
     tally: &CallCounters,
     bar: &ProgressBar,
 ) -> Latencies {
-    let mut own = latencies();
+    let mut histogram = latencies();
     while budget.take() {
-        let asked = Instant::now();
+        let began = Instant::now();
         match worker.step().await {
-            Ok(()) => record(&mut own, asked.elapsed()),
+            Ok(()) => record(&mut histogram, began.elapsed()),
             Err(error) => {
                 tally.failure(&error);
                 time::sleep(PAUSE_AFTER_FAULT).await;
             }
         }
-        if own.len().is_multiple_of(PROGRESS_EVERY) {
+
+        // All workers share the bar, so it is not updated for each call.
+        if histogram.len().is_multiple_of(PROGRESS_EVERY) {
             bar.inc(PROGRESS_EVERY);
         }
     }
-    own
+    histogram
 }
 
 #[cfg(test)]

@@ -41,20 +41,14 @@ pub async fn run(session: &BenchSession, args: &ConvergenceWorkload) -> Result<R
         others > 0,
         "convergence needs several nodes: --servers a,b,c"
     );
-    let ConvergenceWorkload {
-        subscribers,
-        instances,
-        rounds,
-        pause,
-        wait,
-    } = *args;
+
     let args = push::PushWorkload {
-        subscribers: subscribers * others,
-        instances,
+        subscribers: args.subscribers * others,
+        instances: args.instances,
         filters: false,
-        rounds,
-        pause,
-        wait,
+        rounds: args.rounds,
+        pause: args.pause,
+        wait: args.wait,
     };
     push::run(session, &args, SubscriberNodes::OtherNodes).await
 }

@@ -45,82 +45,80 @@ pub struct HoldWorkload {
     read: bool,
 }
 
+impl HoldWorkload {
+    /// Refuses options that cannot work together.
+    fn check(&self) -> Result<()> {
+        ensure!(
+            self.connections > 0 && self.services > 0,
+            "--connections and --services must be at least 1"
+        );
+        let batch = self.instances_per_connection.div_ceil(self.services);
+        ensure!(
+            batch <= LARGEST_BATCH,
+            "--services would leave {batch} instances of one connection to one service"
+        );
+        Ok(())
+    }
+}
+
 /// Opens the connections, registers their instances, and leaves them idle. Reports the server's
 /// memory after each step, and its idle CPU time.
 pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResult> {
-    ensure!(
-        args.connections > 0 && args.services > 0,
-        "--connections and --services must be at least 1"
-    );
-    let batch = args.instances_per_connection.div_ceil(args.services);
-    ensure!(
-        batch <= LARGEST_BATCH,
-        "--services would leave {batch} instances of one connection to one service"
-    );
-    let resident =
-        || ProcessStats::of(&session.target.pids).map(|read| read.map(|read| read.resident_bytes));
-    let empty = resident()?;
+    args.check()?;
+    let mut memory = ResidentMemory {
+        empty: resident_bytes(session)?,
+        ..ResidentMemory::default()
+    };
+
     let clients = session
         .connect_all(args.connections, |_| ignore_pushes())
         .await?;
-    let connected = resident()?;
-    let loading = session.meter()?;
-    let (clients, registering) = publish(
-        session,
-        args.instances_per_connection,
-        args.services,
-        clients,
-    )
-    .await?;
-    let load = loading.read();
-    if args.instances_per_connection > 0 {
+    memory.connected = resident_bytes(session)?;
+
+    let meter = session.meter()?;
+    let per_connection = args.instances_per_connection;
+    let (clients, latencies) = publish(session, per_connection, args.services, clients).await?;
+    let load_usage = meter.read();
+    memory.loaded = load_usage.resident_after;
+    if per_connection > 0 {
         spot_check(session, args, &clients).await?;
     }
+
     session.phase("settling", 0);
     time::sleep(args.settle).await;
-    let settled = resident()?;
-    let read = if args.read {
-        read_all(session, args, &clients)
-            .await
-            .and_then(|()| resident())?
-    } else {
-        None
-    };
-    let idle = hold(session, args).await?;
-    let usage = idle.read();
-    let mut run = session.result(0, &usage).with_latencies(&registering);
-    memory(
-        &mut run,
-        args,
-        &ResidentMemory {
-            empty,
-            connected,
-            loaded: load.resident_after,
-            settled,
-            read,
-            held: usage.resident_after,
-        },
-    );
-    loading_cost(&mut run, args, &load);
-    if let Some(cpu) = usage.cpu {
-        let per_second = per(cpu.as_secs_f64() * 1e6, usage.elapsed.as_secs_f64());
-        run.figure("idle_cpu_us_per_second", per_second);
-        run.figure(
-            "idle_cpu_us_per_connection_second",
-            per_second / args.connections as f64,
-        );
+    memory.settled = resident_bytes(session)?;
+
+    if args.read {
+        read_all(session, args, &clients).await?;
+        memory.read = resident_bytes(session)?;
     }
+
+    let idle_usage = hold(session, args).await?.read();
+    memory.held = idle_usage.resident_after;
+
+    let mut run = session.result(0, &idle_usage).with_latencies(&latencies);
+    report_memory(&mut run, args, &memory);
+    report_loading_cost(&mut run, args, &load_usage);
+    report_idle_cost(&mut run, args, &idle_usage);
     let longest_hold = session.metric(0, "roster_lock_hold_seconds_max").await;
-    run.maybe(
+    run.count_if_known(
         "longest_lock_hold_us",
         longest_hold.map(|seconds| (seconds * 1e6) as u64),
     );
+
     // Keep the connections open until here, because they are what is measured.
     drop(clients);
     Ok(run)
 }
 
+/// The resident memory of all servers. `None` if their process ids are unknown.
+fn resident_bytes(session: &BenchSession) -> Result<Option<u64>> {
+    let stats = ProcessStats::of(&session.target.pids)?;
+    Ok(stats.map(|stats| stats.resident_bytes))
+}
+
 /// Resident memory in bytes after each phase.
+#[derive(Default)]
 struct ResidentMemory {
     empty: Option<u64>,
     connected: Option<u64>,
@@ -132,60 +130,62 @@ struct ResidentMemory {
 
 /// Adds the memory figures to the result: the totals, and the growth per connection and per
 /// instance.
-fn memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
-    let mut each = |name: &str, from: Option<u64>, to: Option<u64>, count: usize| {
-        if let (Some(from), Some(to), true) = (from, to, count > 0) {
-            run.figure(name, (to as f64 - from as f64) / count as f64);
-        }
-    };
+fn report_memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
+    let after_connecting = [("rss_bytes_per_connection", bytes.connected)];
+    report_growth(run, bytes.empty, &after_connecting, args.connections);
+
+    // Later growth is due to the instances, if there are any.
     let instances = args.connections * args.instances_per_connection;
-    each(
-        "rss_bytes_per_connection",
-        bytes.empty,
-        bytes.connected,
-        args.connections,
-    );
     if instances == 0 {
-        each(
-            "rss_bytes_per_connection_settled",
-            bytes.empty,
-            bytes.settled,
-            args.connections,
-        );
-        each(
-            "rss_bytes_per_connection_held",
-            bytes.empty,
-            bytes.held,
-            args.connections,
-        );
+        let readings = [
+            ("rss_bytes_per_connection_settled", bytes.settled),
+            ("rss_bytes_per_connection_held", bytes.held),
+        ];
+        report_growth(run, bytes.empty, &readings, args.connections);
+    } else {
+        let readings = [
+            ("rss_bytes_per_instance_loaded", bytes.loaded),
+            ("rss_bytes_per_instance_settled", bytes.settled),
+            ("rss_bytes_per_instance_read", bytes.read),
+        ];
+        report_growth(run, bytes.connected, &readings, instances);
     }
-    each(
-        "rss_bytes_per_instance_loaded",
-        bytes.connected,
-        bytes.loaded,
-        instances,
+
+    run.count_if_known("rss_bytes_empty", bytes.empty);
+    run.count_if_known("rss_bytes_connected", bytes.connected);
+    run.count_if_known("rss_bytes_loaded", bytes.loaded);
+    run.count_if_known("rss_bytes_settled", bytes.settled);
+}
+
+/// Adds the growth from `base` to each named reading that was taken, divided by `count`.
+fn report_growth(
+    run: &mut RunResult,
+    base: Option<u64>,
+    readings: &[(&str, Option<u64>)],
+    count: usize,
+) {
+    let Some(base) = base else { return };
+    for &(name, reading) in readings {
+        if let Some(bytes) = reading {
+            run.figure(name, (bytes as f64 - base as f64) / count as f64);
+        }
+    }
+}
+
+/// Adds the CPU time that the idle connections took, if it was measured.
+fn report_idle_cost(run: &mut RunResult, args: &HoldWorkload, usage: &ResourceUsage) {
+    let Some(cpu) = usage.cpu else { return };
+    let per_second = per(cpu.as_secs_f64() * 1e6, usage.elapsed.as_secs_f64());
+    run.figure("idle_cpu_us_per_second", per_second);
+    run.figure(
+        "idle_cpu_us_per_connection_second",
+        per_second / args.connections as f64,
     );
-    each(
-        "rss_bytes_per_instance_settled",
-        bytes.connected,
-        bytes.settled,
-        instances,
-    );
-    each(
-        "rss_bytes_per_instance_read",
-        bytes.connected,
-        bytes.read,
-        instances,
-    );
-    run.maybe("rss_bytes_empty", bytes.empty);
-    run.maybe("rss_bytes_connected", bytes.connected);
-    run.maybe("rss_bytes_loaded", bytes.loaded);
-    run.maybe("rss_bytes_settled", bytes.settled);
 }
 
 /// Adds the numbers of connections and instances to the result, and the time and CPU that the
 /// registrations took.
-fn loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) {
+fn report_loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) {
     run.count("connections", args.connections as u64);
     let instances = args.connections * args.instances_per_connection;
     if instances == 0 {
@@ -228,24 +228,24 @@ pub(crate) async fn publish(
 ) -> Result<(Vec<NacosClient>, Latencies)> {
     let names = session.services(services);
     session.phase("registering", clients.len() as u64);
-    let mut done = Vec::with_capacity(clients.len());
-    let mut all = latencies();
-    let running = stream::iter(clients.into_iter().enumerate()).map(|(number, client)| {
-        tokio::spawn(publish_share(
-            client,
-            number,
-            share(number, per_connection, services),
-            Arc::clone(&names),
-        ))
-    });
-    let mut running = running.buffer_unordered(REGISTERING_CLIENTS);
+
+    let mut running = stream::iter(clients)
+        .enumerate()
+        .map(|(number, client)| {
+            let share = share(number, per_connection, services);
+            tokio::spawn(publish_share(client, number, share, Arc::clone(&names)))
+        })
+        .buffer_unordered(REGISTERING_CLIENTS);
+
+    let mut registered = Vec::new();
+    let mut all_latencies = latencies();
     while let Some(finished) = running.next().await {
-        let (client, own) = finished.context("a registering task panicked")??;
-        all += own;
-        done.push(client);
+        let (client, client_latencies) = finished.context("a registering task panicked")??;
+        all_latencies += client_latencies;
+        registered.push(client);
         session.progress.inc(1);
     }
-    Ok((done, all))
+    Ok((registered, all_latencies))
 }
 
 /// The number of instances of a connection, by service. Instance k belongs to service k modulo
@@ -290,7 +290,9 @@ async fn spot_check(
     let expected =
         instances / args.services + usize::from(!instances.is_multiple_of(args.services));
     let client = clients.first().context("no client is left to ask")?;
-    session.visible(client, &session.service(0), expected).await
+    session
+        .wait_for_list(client, &session.service(0), expected)
+        .await
 }
 
 /// Queries each service once, so that the lists which the server caches count in its memory.

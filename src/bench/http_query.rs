@@ -12,7 +12,6 @@ use super::{
     http::{
         HttpCaller, HttpLoad,
         message::{self, HttpInstance},
-        write_all,
     },
     query::check_count,
     report::RunResult,
@@ -35,43 +34,31 @@ pub struct HttpQueryWorkload {
 /// it.
 pub async fn run(session: &BenchSession, args: &HttpQueryWorkload) -> Result<RunResult> {
     args.load.check()?;
+
     let service = session.service(0);
-    let published = |number| HttpInstance {
+    let instances = (0..args.instances).map(|number| HttpInstance {
         service: service.clone(),
         instance: ClientInstance::new(number, 8080, 1),
-    };
-    let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
-    write_all(
-        session,
-        "registering",
-        args.load.callers(session),
-        &all,
-        HttpInstance::register,
-    )
-    .await?;
-    let reading = |caller| HttpQueryWorker {
-        caller,
-        service: service.clone(),
-        hosts: args.instances,
-    };
-    let mut workers: Vec<HttpQueryWorker> = args
-        .load
-        .callers(session)
-        .into_iter()
-        .map(reading)
-        .collect();
+    });
+    let instances = Arc::new(Vec::from_iter(instances));
+    args.load.register_all(session, &instances).await?;
+
+    let mut workers = Vec::new();
+    for caller in args.load.callers(session) {
+        workers.push(HttpQueryWorker {
+            caller,
+            service: service.clone(),
+            hosts: args.instances,
+        });
+    }
+
+    // The first workers are each at another node.
     for worker in workers.iter_mut().take(session.target.size()) {
-        worker.visible(session).await?;
+        worker.wait_for_list(session).await?;
     }
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
-    write_all(
-        session,
-        "taking back",
-        args.load.callers(session),
-        &all,
-        HttpInstance::deregister,
-    )
-    .await?;
+
+    args.load.deregister_all(session, &instances).await?;
     Ok(run)
 }
 
@@ -84,7 +71,7 @@ struct HttpQueryWorker {
 impl HttpQueryWorker {
     /// Waits until this caller's node has the instances that were registered at other nodes. Fails
     /// after the session's timeout.
-    async fn visible(&mut self, session: &BenchSession) -> Result<()> {
+    async fn wait_for_list(&mut self, session: &BenchSession) -> Result<()> {
         let deadline = time::Instant::now() + session.target.timeout;
         loop {
             match check_count(

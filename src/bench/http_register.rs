@@ -12,8 +12,6 @@ use super::{
     http::{
         HttpCaller, HttpLoad,
         instance_cycle::{InstanceCycle, publication},
-        message::HttpInstance,
-        write_all,
     },
     report::RunResult,
     session::BenchSession,
@@ -43,40 +41,25 @@ pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<
         args.instances >= step,
         "--instances must be at least --connections"
     );
+
     let names = session.services(args.services);
-    let published = |number: usize| publication(&names, number, 0);
-    let all: Arc<Vec<HttpInstance>> = Arc::new((0..args.instances).map(published).collect());
+    let instances = (0..args.instances).map(|number| publication(&names, number, 0));
+    let instances = Arc::new(Vec::from_iter(instances));
     if args.same {
-        write_all(
-            session,
-            "registering",
-            args.load.callers(session),
-            &all,
-            HttpInstance::register,
-        )
-        .await?;
+        args.load.register_all(session, &instances).await?;
     }
-    let registering = |(first, caller)| HttpRegisterWorker {
-        caller,
-        cycle: InstanceCycle::new(&names, first, step, args.instances),
-        same: args.same,
-    };
-    let workers = args
-        .load
-        .callers(session)
-        .into_iter()
-        .enumerate()
-        .map(registering)
-        .collect();
+
+    let mut workers = Vec::new();
+    for number in 0..args.load.connections {
+        workers.push(HttpRegisterWorker {
+            caller: HttpCaller::new(session, number),
+            cycle: InstanceCycle::new(&names, number, step, args.instances),
+            same: args.same,
+        });
+    }
     let run = closed_loop::measure(session, &args.load.length, workers).await?;
-    write_all(
-        session,
-        "taking back",
-        args.load.callers(session),
-        &all,
-        HttpInstance::deregister,
-    )
-    .await?;
+
+    args.load.deregister_all(session, &instances).await?;
     Ok(run)
 }
 

@@ -12,8 +12,8 @@
 //!   there.
 //! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are
 //!   answered, and `report.rs` prints the results.
-//! - The gRPC client is in `roster_harness::client`, the HTTP client in `http/`. They share only the
-//!   protobuf envelope with the server, so that they do not repeat its mistakes.
+//! - The gRPC client is in `roster_harness::client`, the HTTP client in `http/`. They share only
+//!   the protobuf envelope with the server, so that they do not repeat its mistakes.
 //!
 //! Failed calls, wrong responses and lost pushes are counted, and make the command fail.
 
@@ -182,16 +182,19 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
             return fleet::generator::serve(&args.common.targets()?[0]).await;
         }
     };
-    let own = match &workload {
+
+    // The cluster stops when this function returns.
+    let temporary_cluster = match &workload {
         Workload::Persist(persist) if args.common.servers.is_empty() => {
             Some(persist.start_nodes(&args.common.context_path)?)
         }
         _ => None,
     };
-    if let Some(own) = &own {
-        args.common.servers = own.addresses();
-        args.common.server_pid = own.pids();
+    if let Some(cluster) = &temporary_cluster {
+        args.common.servers = cluster.addresses();
+        args.common.server_pid = cluster.pids();
     }
+
     let targets = args.common.targets()?;
     let mut runs = Vec::new();
     for mut target in targets {
@@ -201,6 +204,7 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
         runs.extend(workload.run(&session).await?);
         session.progress.finish_and_clear();
     }
+
     let mut report = BenchReport::new(workload.name(), runs);
     match workload {
         // Its runs have different loads, so they cannot be compared.
@@ -215,32 +219,34 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
 impl CommonBenchArgs {
     /// What to measure: one cluster for `--servers`, or else a separate target for each `--server`.
     fn targets(&self) -> Result<Vec<BenchTarget>> {
-        let given = if self.servers.is_empty() {
-            &self.server
+        let is_cluster = !self.servers.is_empty();
+        let servers = if is_cluster {
+            self.servers.len()
         } else {
-            &self.servers
+            self.server.len()
         };
-        let servers = given.len();
         let pids = self.server_pid.len();
         ensure!(
             pids == 0 || pids == servers,
             "there are {servers} servers but {pids} --server-pid. Give one for each server, or \
              none"
         );
-        let target = |servers, pids| {
-            Ok::<_, anyhow::Error>(
-                BenchTarget::parse(servers, pids, self.timeout)?.accepting_gzip(!self.no_gzip),
-            )
-        };
-        if !self.servers.is_empty() {
-            return Ok(vec![target(&self.servers, self.server_pid.clone())?]);
+
+        if is_cluster {
+            return Ok(vec![self.target(&self.servers, self.server_pid.clone())?]);
         }
-        let pids = self
-            .server_pid
-            .iter()
-            .map(|pid| vec![*pid])
-            .chain(std::iter::repeat(Vec::new()));
-        let each = self.server.chunks(1).zip(pids);
-        each.map(|(server, pids)| target(server, pids)).collect()
+
+        let mut targets = Vec::new();
+        for (index, server) in self.server.iter().enumerate() {
+            let pids = Vec::from_iter(self.server_pid.get(index).copied());
+            targets.push(self.target(std::slice::from_ref(server), pids)?);
+        }
+        Ok(targets)
+    }
+
+    /// One target with these nodes and the common options.
+    fn target(&self, servers: &[String], pids: Vec<u32>) -> Result<BenchTarget> {
+        let target = BenchTarget::parse(servers, pids, self.timeout)?;
+        Ok(target.accepting_gzip(!self.no_gzip))
     }
 }

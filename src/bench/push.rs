@@ -16,7 +16,8 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use roster_harness::client::{
-    ClientInstance, ListedInstance, NacosClient, PushCallback, ReceivedPush, ignore_pushes,
+    CallCounters, CallError, ClientInstance, ListedInstance, NacosClient, PushCallback,
+    ReceivedPush, ServerEndpoint, ignore_pushes,
 };
 use tokio::{
     sync::{Notify, watch},
@@ -90,6 +91,7 @@ pub(crate) async fn run(
         "--subscribers and --instances must be at least 1"
     );
     let participants = Participants::connect(session, args, placing).await?;
+
     session.phase("rounds", args.rounds);
     let before = session.tally.counts();
     let meter = session.meter()?;
@@ -101,9 +103,12 @@ pub(crate) async fn run(
     };
     for round in 1..=args.rounds {
         time::sleep(args.pause).await;
-        participants.round(session, args, round, &mut times).await;
+        participants
+            .run_round(session, args, round, &mut times)
+            .await;
         session.progress.inc(1);
     }
+
     let usage = meter.read();
     let counts = session.tally.counts().since(before);
     let expected = args.rounds * args.subscribers as u64;
@@ -181,8 +186,10 @@ impl Inbox {
     ) -> Vec<Option<Instant>> {
         let mut arrivals = vec![None; clients];
         let mut missing = clients;
+
         while missing > 0 {
             let pushes = self.take(missing, until.into()).await;
+            // Only a timeout returns no push.
             if pushes.is_empty() {
                 break;
             }
@@ -230,12 +237,14 @@ impl Participants {
         let inbox = Arc::new(Inbox::default());
         let publisher = session.connect().await?;
         publisher.register(&service, &changed(0)).await?;
-        let node = |subscriber| target.node(placing.node(subscriber, target.size()));
         let subscribers = session
-            .connect_to(args.subscribers, node, |subscriber| {
-                inbox.push_handler(subscriber)
-            })
+            .connect_to(
+                args.subscribers,
+                |subscriber| target.node(placing.node(subscriber, target.size())),
+                |subscriber| inbox.push_handler(subscriber),
+            )
             .await?;
+
         let mut others = Vec::with_capacity(args.subscribers + 1);
         if args.instances > 1 {
             // The instance that changes has its own connection, so that the change is not part of a
@@ -247,33 +256,25 @@ impl Participants {
             filler.batch(&service, &rest).await?;
             others.push(filler);
         }
+
         // Check each node, because the subscribers are spread over them.
-        for client in subscribers.iter().take(target.size()).chain([&publisher]) {
-            session.visible(client, &service, args.instances).await?;
+        for client in subscribers.iter().take(target.size()) {
+            session
+                .wait_for_list(client, &service, args.instances)
+                .await?;
         }
-        let mut subscribing = JoinSet::new();
-        for (number, client) in subscribers.into_iter().enumerate() {
-            let service = service.clone();
-            let clusters = if args.filters {
-                format!("DEFAULT,c{number}")
-            } else {
-                String::new()
-            };
-            subscribing.spawn(async move {
-                client
-                    .subscribe_to_clusters(&service, &clusters)
-                    .await
-                    .map(|_| client)
-            });
-        }
-        while let Some(client) = subscribing.join_next().await {
-            others.push(client.context("a subscribing task panicked")??);
-        }
-        quiet(session).await?;
-        let bystander = args
-            .filters
-            .then(|| Bystander::start(session))
-            .transpose()?;
+        session
+            .wait_for_list(&publisher, &service, args.instances)
+            .await?;
+
+        others.extend(subscribe_all(subscribers, &service, args).await?);
+        wait_for_quiet(session).await?;
+
+        let bystander = if args.filters {
+            Some(Bystander::start(session)?)
+        } else {
+            None
+        };
         Ok(Self {
             service,
             publisher,
@@ -285,7 +286,7 @@ impl Participants {
 
     /// Changes the instance once, and adds each subscriber's latency to `times`. A push that does
     /// not arrive within `--wait` counts as lost.
-    async fn round(
+    async fn run_round(
         &self,
         session: &BenchSession,
         args: &PushWorkload,
@@ -296,44 +297,73 @@ impl Participants {
         if let Some(bystander) = &self.bystander {
             bystander.reset();
         }
+
         let instance = changed(round);
         let requested = Instant::now();
         if let Err(error) = self.publisher.register(&self.service, &instance).await {
             return session.tally.failure(&error);
         }
         let replied = Instant::now();
+        let deadline = replied + args.wait;
+
+        // Read the bystander before the pushes are parsed, because parsing would slow it.
         if let Some(bystander) = &self.bystander {
-            self.inbox
-                .wait_for(args.subscribers, (replied + args.wait).into())
-                .await;
+            self.inbox.wait_for(args.subscribers, deadline.into()).await;
             record(&mut times.bystander, bystander.slowest(args.wait).await);
         }
-        let is_awaited =
-            |push: &ReceivedPush| shows(session, push, &instance.host(), args.instances);
+
         let arrivals = self
             .inbox
-            .arrivals(args.subscribers, replied + args.wait, &is_awaited)
+            .arrivals(args.subscribers, deadline, &|push| {
+                contains_change(session, push, &instance.host(), args.instances)
+            })
             .await;
-        for (subscriber, arrived) in arrivals.iter().enumerate() {
-            if arrived.is_none() {
-                session.tally.lost(&format!(
-                    "round {round}: subscriber {subscriber} got no push within {:?}",
-                    args.wait
-                ));
-            }
-            record(
-                &mut times.from_request,
-                arrived.map_or(args.wait, |arrived| arrived - requested),
-            );
+        let mut slowest = Duration::ZERO;
+        for (subscriber, arrival) in arrivals.into_iter().enumerate() {
+            let (from_request, from_reply) = match arrival {
+                Some(arrived) => (arrived - requested, arrived - replied),
+                None => {
+                    session.tally.lost(&format!(
+                        "round {round}: subscriber {subscriber} got no push within {:?}",
+                        args.wait
+                    ));
+                    (args.wait, args.wait)
+                }
+            };
+            record(&mut times.from_request, from_request);
+            record(&mut times.from_reply, from_reply);
+            slowest = slowest.max(from_reply);
         }
-        let each = arrivals
-            .into_iter()
-            .map(|arrived| arrived.map_or(args.wait, |arrived| arrived - replied));
-        record(&mut times.last, each.clone().max().unwrap_or_default());
-        for time in each {
-            record(&mut times.from_reply, time);
-        }
+        record(&mut times.last, slowest);
     }
+}
+
+/// Lets all clients subscribe to `service` at the same time, and returns them in any order.
+async fn subscribe_all(
+    clients: Vec<NacosClient>,
+    service: &str,
+    args: &PushWorkload,
+) -> Result<Vec<NacosClient>> {
+    let mut subscribing = JoinSet::new();
+    for (number, client) in clients.into_iter().enumerate() {
+        let service = service.to_owned();
+        // All filters match the same instances, but the server sees different ones.
+        let clusters = if args.filters {
+            format!("DEFAULT,c{number}")
+        } else {
+            String::new()
+        };
+        subscribing.spawn(async move {
+            client.subscribe_to_clusters(&service, &clusters).await?;
+            anyhow::Ok(client)
+        });
+    }
+
+    let mut subscribed = Vec::new();
+    while let Some(client) = subscribing.join_next().await {
+        subscribed.push(client.context("a subscribing task panicked")??);
+    }
+    Ok(subscribed)
 }
 
 /// Registers an instance of another service again and again. It has its own thread, so that it does
@@ -352,29 +382,38 @@ impl Bystander {
         let service = session.service(1);
         let slowest = watch::Sender::new(Duration::ZERO);
         let stop = CancellationToken::new();
-        let this = Self {
+        let bystander = Self {
             slowest: slowest.clone(),
             _running: stop.clone().drop_guard(),
         };
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
         std::thread::spawn(move || {
-            let register = async {
-                let client = NacosClient::connect(&address, tally.clone(), ignore_pushes()).await?;
-                for version in 0.. {
-                    let began = Instant::now();
-                    client.register(&service, &changed(version)).await?;
-                    slowest.send_modify(|slowest| *slowest = began.elapsed().max(*slowest));
-                    time::sleep(Duration::from_millis(1)).await;
-                }
-                Ok(())
-            };
+            let register = Self::keep_registering(&address, &tally, &service, &slowest);
             if let Some(Err(error)) = runtime.block_on(stop.run_until_cancelled(register)) {
                 tally.failure(&error);
             }
         });
-        Ok(this)
+        Ok(bystander)
+    }
+
+    /// Registers with pauses of a millisecond, and raises `slowest`. Returns only after an error.
+    async fn keep_registering(
+        address: &ServerEndpoint,
+        tally: &Arc<CallCounters>,
+        service: &str,
+        slowest: &watch::Sender<Duration>,
+    ) -> Result<(), CallError> {
+        let client = NacosClient::connect(address, tally.clone(), ignore_pushes()).await?;
+        for version in 0.. {
+            let began = Instant::now();
+            client.register(service, &changed(version)).await?;
+            slowest.send_modify(|slowest| *slowest = began.elapsed().max(*slowest));
+            time::sleep(Duration::from_millis(1)).await;
+        }
+        Ok(())
     }
 
     /// Forgets the slowest registration so far, so that each round is measured on its own.
@@ -402,7 +441,7 @@ fn changed(version: u64) -> ClientInstance {
 
 /// Whether a push contains `change`. Counts a wrong answer if the push is malformed, or has the
 /// change but not the expected number of `instances`.
-fn shows(
+fn contains_change(
     session: &BenchSession,
     push: &ReceivedPush,
     change: &ListedInstance,
@@ -417,19 +456,22 @@ fn shows(
             return false;
         }
     };
-    let shows = view.hosts.contains(change);
-    if shows && view.hosts.len() != instances {
+    if !view.hosts.contains(change) {
+        return false;
+    }
+
+    if view.hosts.len() != instances {
         session.tally.wrong(&format!(
             "a push contains {} of {instances} instances",
             view.hosts.len()
         ));
     }
-    shows
+    true
 }
 
 /// Waits until no client of the session has got a push for a second, so that the pushes for new
 /// subscriptions are not measured. Fails if pushes still arrive after `WAIT_FOR_QUIET`.
-pub(crate) async fn quiet(session: &BenchSession) -> Result<()> {
+pub(crate) async fn wait_for_quiet(session: &BenchSession) -> Result<()> {
     let deadline = Instant::now() + WAIT_FOR_QUIET;
     loop {
         let before = session.tally.counts().pushes;

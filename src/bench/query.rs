@@ -1,7 +1,7 @@
 //! `roster bench query`: queries one service over gRPC, without subscribing to it. Every response
 //! is parsed, and its instances are counted.
 
-use std::{iter::repeat_n, sync::Arc};
+use std::sync::Arc;
 
 use anyhow::Result;
 use roster_harness::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
@@ -25,32 +25,39 @@ pub struct QueryWorkload {
 /// loop.
 pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResult> {
     args.load.check()?;
+
     let service = session.service(0);
     let publisher = session.connect().await?;
     let instances: Vec<ClientInstance> = (0..args.instances)
         .map(|number| ClientInstance::new(number, 8080, 1))
         .collect();
     publisher.batch(&service, &instances).await?;
+
     let clients = session
         .connect_all(args.load.connections, |_| ignore_pushes())
         .await?;
     // Check each node, because the readers are spread over them.
-    for client in clients
-        .iter()
-        .take(session.target.size())
-        .chain([&publisher])
-    {
-        session.visible(client, &service, args.instances).await?;
+    for client in clients.iter().take(session.target.size()) {
+        session
+            .wait_for_list(client, &service, args.instances)
+            .await?;
     }
-    let clients = clients
-        .into_iter()
-        .flat_map(|client| repeat_n(Arc::new(client), args.load.in_flight));
-    let workers = clients.map(|client| GrpcQueryWorker {
-        client,
-        service: service.clone(),
-        hosts: args.instances,
-    });
-    closed_loop::measure(session, &args.load.length, workers.collect()).await
+    session
+        .wait_for_list(&publisher, &service, args.instances)
+        .await?;
+
+    let mut workers = Vec::new();
+    for client in clients {
+        let client = Arc::new(client);
+        for _ in 0..args.load.in_flight {
+            workers.push(GrpcQueryWorker {
+                client: Arc::clone(&client),
+                service: service.clone(),
+                hosts: args.instances,
+            });
+        }
+    }
+    closed_loop::measure(session, &args.load.length, workers).await
 }
 
 struct GrpcQueryWorker {

@@ -37,6 +37,7 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
         ..
     } = args.load;
     args.load.check()?;
+
     // A connection has one entry for each service, so calls in flight at the same time need
     // different services.
     let services = args.services.unwrap_or(in_flight);
@@ -44,6 +45,7 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
         services >= in_flight,
         "--services must be at least --in-flight"
     );
+
     let clients = session
         .connect_all(connections, |_| ignore_pushes())
         .await?;
@@ -52,21 +54,21 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
         let client = Arc::new(client);
         for slot in 0..in_flight {
             let worker = number * in_flight + slot;
-            let service = session.service(if args.new_services {
+            let service_number = if args.new_services {
                 worker
             } else {
                 worker % services
-            });
-            let client = Arc::clone(&client);
+            };
             workers.push(GrpcRegisterWorker {
-                client,
-                service,
+                client: Arc::clone(&client),
+                service: session.service(service_number),
                 new_services: args.new_services,
                 number,
                 version: 0,
             });
         }
     }
+
     closed_loop::measure(session, &args.load.length, workers).await
 }
 

@@ -122,6 +122,7 @@ impl RunResult {
             heading: None,
             notes: tally.notes(),
         };
+
         if let Some(cpu) = usage.cpu {
             run.figure("server_cpu_seconds", cpu.as_secs_f64());
             if ops > 0 {
@@ -131,8 +132,9 @@ impl RunResult {
         if let Some(cpu) = usage.own_cpu {
             run.figure("bench_cpu_seconds", cpu.as_secs_f64());
         }
-        run.maybe("server_rss_bytes_before", usage.resident_before);
-        run.maybe("server_rss_bytes_after", usage.resident_after);
+        run.count_if_known("server_rss_bytes_before", usage.resident_before);
+        run.count_if_known("server_rss_bytes_after", usage.resident_after);
+
         for (status, count) in tally.refusals() {
             run.count(&format!("errors_{status}"), count);
         }
@@ -159,7 +161,7 @@ impl RunResult {
     }
 
     /// Sets the heading of this run's column, in place of the server's address.
-    pub(crate) fn headed(mut self, heading: String) -> Self {
+    pub(crate) fn with_heading(mut self, heading: String) -> Self {
         self.heading = Some(heading);
         self
     }
@@ -186,7 +188,7 @@ impl RunResult {
     }
 
     /// Adds a named integer, if it was measured.
-    pub(crate) fn maybe(&mut self, name: &str, value: Option<u64>) {
+    pub(crate) fn count_if_known(&mut self, name: &str, value: Option<u64>) {
         if let Some(value) = value {
             self.count(name, value);
         }
@@ -216,10 +218,10 @@ impl RunResult {
             ("wrong".to_owned(), self.wrong as f64),
             ("lost".to_owned(), self.lost as f64),
         ];
-        values.extend(
-            self.ops_per_second
-                .map(|rate| ("ops_per_second".to_owned(), rate)),
-        );
+        if let Some(rate) = self.ops_per_second {
+            values.push(("ops_per_second".to_owned(), rate));
+        }
+
         if let Some(latency) = &self.latency_us {
             let named = [
                 ("p50", latency.p50),
@@ -228,14 +230,16 @@ impl RunResult {
                 ("p999", latency.p999),
                 ("max", latency.max),
             ];
-            values.extend(named.map(|(name, value)| (format!("latency_{name}_us"), value as f64)));
+            for (name, micros) in named {
+                values.push((format!("latency_{name}_us"), micros as f64));
+            }
         }
-        values.extend(
-            self.figures
-                .0
-                .iter()
-                .filter_map(|(name, value)| Some((name.clone(), value.as_f64()?))),
-        );
+
+        for (name, value) in &self.figures.0 {
+            if let Some(value) = value.as_f64() {
+                values.push((name.clone(), value));
+            }
+        }
         values
     }
 }
@@ -283,17 +287,9 @@ impl BenchReport {
     fn table(&self) -> Table {
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
-        let mut header = vec![self.workload.to_owned()];
-        header.extend(
-            self.runs
-                .iter()
-                .map(|run| run.heading.as_ref().unwrap_or(&run.server).clone()),
-        );
-        header.extend((2..2 + self.ratios.len()).map(|number| format!("{number} to 1")));
-        if !self.goals.is_empty() {
-            header.push("required".to_owned());
-        }
-        table.set_header(header);
+        table.set_header(self.header());
+
+        // A value has a row if any run has it.
         let columns: Vec<Vec<(String, f64)>> = self.runs.iter().map(RunResult::values).collect();
         let mut names = Vec::new();
         for (name, _) in columns.iter().flatten() {
@@ -302,32 +298,51 @@ impl BenchReport {
             }
         }
         for name in names {
-            let value = |column: &Vec<(String, f64)>| {
-                column
-                    .iter()
-                    .find(|(known, _)| known == name)
-                    .map(|(_, value)| *value)
-            };
-            let mut row = vec![name.clone()];
-            row.extend(
-                columns.iter().map(|column| {
-                    value(column).map_or_else(String::new, |value| shown(name, value))
-                }),
-            );
-            row.extend(self.ratios.iter().map(|ratios| {
-                ratios
-                    .get(name)
-                    .and_then(Value::as_f64)
-                    .map_or_else(String::new, |ratio| format!("{ratio:.2}"))
-            }));
-            let goal = self.goals.iter().find(|(known, _)| known == name);
-            row.extend(goal.map(|(_, limit)| format!("≤ {}", shown(name, *limit))));
-            table.add_row(row);
+            table.add_row(self.row(name, &columns));
         }
+
         for column in table.column_iter_mut().skip(1) {
             column.set_cell_alignment(CellAlignment::Right);
         }
         table
+    }
+
+    /// The headings of the table.
+    fn header(&self) -> Vec<String> {
+        let mut header = vec![self.workload.to_owned()];
+        for run in &self.runs {
+            header.push(run.heading.as_ref().unwrap_or(&run.server).clone());
+        }
+        for index in 0..self.ratios.len() {
+            header.push(format!("{} to 1", index + 2));
+        }
+        if !self.goals.is_empty() {
+            header.push("required".to_owned());
+        }
+        header
+    }
+
+    /// The cells for the value `name`. `columns` has the values of each run.
+    fn row(&self, name: &str, columns: &[Vec<(String, f64)>]) -> Vec<String> {
+        let mut row = vec![name.to_owned()];
+        for column in columns {
+            match column.iter().find(|(key, _)| key == name) {
+                Some((_, value)) => row.push(format_value(name, *value)),
+                None => row.push(String::new()),
+            }
+        }
+
+        for ratios in &self.ratios {
+            match ratios.get(name).and_then(Value::as_f64) {
+                Some(ratio) => row.push(format!("{ratio:.2}")),
+                None => row.push(String::new()),
+            }
+        }
+
+        if let Some((_, limit)) = self.goals.iter().find(|(key, _)| *key == name) {
+            row.push(format!("≤ {}", format_value(name, *limit)));
+        }
+        row
     }
 }
 
@@ -346,21 +361,26 @@ fn ratios(first: &RunResult, run: &RunResult) -> Map<String, Value> {
 
 /// Formats a value for the table. `name` tells whether it is in microseconds (`_us` at the end) or
 /// in bytes (`bytes`). Such values get a unit that fits their size.
-fn shown(name: &str, value: f64) -> String {
+fn format_value(name: &str, value: f64) -> String {
+    const KIB: f64 = 1024.0;
+    const MIB: f64 = 1024.0 * KIB;
+
     if name.ends_with("_us") {
         return match value {
-            v if v >= 1e6 => format!("{:.2} s", v / 1e6),
-            v if v >= 1e3 => format!("{:.2} ms", v / 1e3),
-            v => format!("{v:.0} µs"),
+            1e6.. => format!("{:.2} s", value / 1e6),
+            1e3.. => format!("{:.2} ms", value / 1e3),
+            _ => format!("{value:.0} µs"),
         };
     }
+
     if name.contains("bytes") {
         return match value.abs() {
-            v if v >= 10_485_760.0 => format!("{:.1} MiB", value / 1_048_576.0),
-            v if v >= 10_240.0 => format!("{:.1} KiB", value / 1024.0),
+            size if size >= 10.0 * MIB => format!("{:.1} MiB", value / MIB),
+            size if size >= 10.0 * KIB => format!("{:.1} KiB", value / KIB),
             _ => format!("{value:.0} B"),
         };
     }
+
     if value.fract() == 0.0 {
         format!("{value:.0}")
     } else {
@@ -446,8 +466,8 @@ mod tests {
 
     #[test]
     fn numbers_are_shown_with_their_unit() {
-        assert_eq!(shown("latency_p50_us", 1500.0), "1.50 ms");
-        assert_eq!(shown("pushed_bytes", 20480.0), "20.0 KiB");
-        assert_eq!(shown("ops", 7.0), "7");
+        assert_eq!(format_value("latency_p50_us", 1500.0), "1.50 ms");
+        assert_eq!(format_value("pushed_bytes", 20480.0), "20.0 KiB");
+        assert_eq!(format_value("ops", 7.0), "7");
     }
 }

@@ -79,21 +79,17 @@ pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<Run
         "--instances-per-connection must be at least 1"
     );
     ensure!(!args.duration.is_zero(), "--duration must be above 0");
-    let binary = args.binary.clone().unwrap_or(this_program()?);
+
+    let mut binaries = Vec::from_iter(args.against.clone());
+    binaries.push(args.binary.clone().unwrap_or(this_program()?));
+    let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+
     let mut runs = Vec::new();
-    for binary in args.against.iter().chain([&binary]) {
-        let node = TemporaryCluster::start(
-            binary,
-            ClusterSize::voters(1),
-            &args.dir.clone().unwrap_or_else(std::env::temp_dir),
-            &[],
-        )?;
-        let (own, publisher) = session.with_node(runs.len(), node).await?;
-        runs.push(
-            measure_node(&own, args, publisher)
-                .await?
-                .headed(binary.display().to_string()),
-        );
+    for binary in binaries {
+        let node = TemporaryCluster::start(&binary, ClusterSize::voters(1), &dir, &[])?;
+        let (run_session, publisher) = session.with_node(runs.len(), node).await?;
+        let run = measure_node(&run_session, args, publisher).await?;
+        runs.push(run.with_heading(binary.display().to_string()));
     }
     Ok(runs)
 }
@@ -105,6 +101,7 @@ async fn measure_node(
     args: &ScaleWorkload,
     publisher: NacosClient,
 ) -> Result<RunResult> {
+    // The memory of the empty node, and of the full one.
     let idle = resident(session, args.settle).await?;
     let clients = session
         .connect_all(args.connections, |_| ignore_pushes())
@@ -118,33 +115,27 @@ async fn measure_node(
     .await?;
     let full = resident(session, args.settle).await?;
 
+    // What the changes cost while nothing else happens.
     session.phase("changing", 0);
     let changed = session.service(args.services);
     let meter = session.meter()?;
-    let written = disk_bytes(session)?;
+    let written_before = disk_bytes(session)?;
     let quiet = async {
         time::sleep(args.duration).await;
         Ok(())
     };
     beside_changes(&publisher, &changed, quiet).await?;
     let usage = meter.read();
-    let written = disk_bytes(session)? - written;
+    let written = disk_bytes(session)? - written_before;
+
+    // How long queries wait for the changes, and for the removal of all instances.
     let length = RunLength {
         duration: args.duration,
         count: Some(args.queries),
     };
-    let beside = beside_changes(&publisher, &changed, slowest_query(session, 1, length)).await?;
-
-    let length = RunLength {
-        duration: args.duration,
-        count: None,
-    };
-    let loss = async {
-        time::sleep(PAUSE).await;
-        // On a thread of its own, because it would delay the queries.
-        let _ = tokio::task::spawn_blocking(move || drop(clients)).await;
-    };
-    let (lost, ()) = tokio::join!(slowest_query(session, 2, length), loss);
+    let queries = slowest_query(session, 1, length);
+    let slowest_during_changes = beside_changes(&publisher, &changed, queries).await?;
+    let slowest_during_loss = slowest_query_during_loss(session, clients, args.duration).await?;
 
     let instances = args.connections * args.instances_per_connection;
     let seconds = usage.elapsed.as_secs_f64();
@@ -161,9 +152,30 @@ async fn measure_node(
         100.0 * per(usage.cpu.unwrap_or_default().as_secs_f64(), seconds),
     );
     run.figure("change_disk_bytes_per_second", per(written as f64, seconds));
-    run.maybe("change_slowest_query_us", beside);
-    run.maybe("loss_slowest_query_us", lost?);
+    run.count_if_known("change_slowest_query_us", slowest_during_changes);
+    run.count_if_known("loss_slowest_query_us", slowest_during_loss);
     Ok(run)
+}
+
+/// Queries for `duration`, and disconnects all `clients` at once soon after the start. Returns the
+/// highest latency in microseconds.
+async fn slowest_query_during_loss(
+    session: &BenchSession,
+    clients: Vec<NacosClient>,
+    duration: Duration,
+) -> Result<Option<u64>> {
+    let disconnect = async {
+        time::sleep(PAUSE).await;
+        // On a thread of its own, because it would delay the queries.
+        let _ = tokio::task::spawn_blocking(move || drop(clients)).await;
+    };
+
+    let length = RunLength {
+        duration,
+        count: None,
+    };
+    let (slowest, ()) = tokio::join!(slowest_query(session, 2, length), disconnect);
+    slowest
 }
 
 /// Sleeps for `settle`, and returns the resident memory of the node in bytes.
@@ -214,7 +226,7 @@ async fn slowest_query(
     part: usize,
     length: RunLength,
 ) -> Result<Option<u64>> {
-    let mut own = session.again(part);
+    let mut own = session.next_run(part);
     own.tally = session.tally.clone();
     let args = query::QueryWorkload {
         load: GrpcLoad {

@@ -101,13 +101,16 @@ impl BenchNode {
     /// gRPC endpoint from it.
     fn parse(server: &str, timeout: Duration) -> Result<Self> {
         let (host, port) = match server.rsplit_once(':') {
-            Some((host, port)) if !host.ends_with(':') => (
-                host,
-                port.parse()
-                    .with_context(|| format!("--server {server}: {port} is not a port number"))?,
-            ),
+            // Two colons in a row are part of an IPv6 address.
+            Some((host, port)) if !host.ends_with(':') => {
+                let port = port
+                    .parse()
+                    .with_context(|| format!("--server {server}: {port} is not a port number"))?;
+                (host, port)
+            }
             _ => (server, DEFAULT_PORT),
         };
+
         let Some(grpc_port) = port.checked_add(GRPC_OFFSET) else {
             bail!(
                 "--server {server}: the main port must be lower, because the gRPC port is \
@@ -115,6 +118,7 @@ impl BenchNode {
             );
         };
         ensure!(!host.is_empty(), "--server {server}: the host is missing");
+
         let address = ServerEndpoint {
             uri: format!("http://{host}:{grpc_port}"),
             timeout,
@@ -162,7 +166,7 @@ impl BenchSession {
 
     /// Creates a session for another run against the same servers, with new counters. `run` becomes
     /// part of its service names, so each run needs another number.
-    pub fn again(&self, run: usize) -> Self {
+    pub fn next_run(&self, run: usize) -> Self {
         let target = self.target.clone();
         let progress = self.progress.clone();
         Self {
@@ -186,8 +190,9 @@ impl BenchSession {
         let session = Self {
             target,
             _node: Some(node),
-            ..self.again(run)
+            ..self.next_run(run)
         };
+
         session.phase("starting", 0);
         let until = time::Instant::now() + START;
         loop {
@@ -292,6 +297,8 @@ impl BenchSession {
         on_push: impl Fn(usize) -> PushCallback,
     ) -> Result<Vec<NacosClient>> {
         self.phase("connecting", count as u64);
+
+        // The stream is lazy, so a task starts only when the buffer has room for it.
         let opening = stream::iter(0..count).map(|index| {
             let address = node(index).address.clone();
             let tally = Arc::clone(&self.tally);
@@ -299,6 +306,7 @@ impl BenchSession {
             tokio::spawn(async move { NacosClient::connect(&address, tally, on_push).await })
         });
         let mut opening = opening.buffered(CONNECTING_AT_ONCE);
+
         let mut clients = Vec::with_capacity(count);
         while let Some(opened) = opening.next().await {
             let client = opened.context("a connecting task panicked")?;
@@ -310,7 +318,12 @@ impl BenchSession {
 
     /// Waits until a query of `service` returns exactly `hosts` instances, and fails after the
     /// session's timeout. The Java server answers a registration before queries show it.
-    pub async fn visible(&self, client: &NacosClient, service: &str, hosts: usize) -> Result<()> {
+    pub async fn wait_for_list(
+        &self,
+        client: &NacosClient,
+        service: &str,
+        hosts: usize,
+    ) -> Result<()> {
         let deadline = time::Instant::now() + self.target.timeout;
         loop {
             let found = client.query(service).await?.hosts.len();

@@ -78,6 +78,16 @@ pub(super) struct GeneratorReport {
     pub(super) notes: Vec<String>,
 }
 
+impl GeneratorReport {
+    fn add_failures(&mut self, tally: &CallCounters) {
+        let (errors, wrong, lost) = tally.failures();
+        self.failures.0 += errors;
+        self.failures.1 += wrong;
+        self.failures.2 += lost;
+        self.notes.extend(tally.notes());
+    }
+}
+
 /// A generator, as the process that started it sees it. Dropping it kills the generator.
 pub(super) struct GeneratorProcess {
     _child: Child,
@@ -90,14 +100,8 @@ impl GeneratorProcess {
     pub(super) fn start(target: &BenchTarget) -> Result<Self> {
         let mut command = Command::new(this_program()?);
         let timeout = humantime::format_duration(target.timeout).to_string();
-        command.args([
-            "bench",
-            "fleet-generator",
-            "--servers",
-            &target.name,
-            "--timeout",
-            &timeout,
-        ]);
+        command.args(["bench", "fleet-generator"]);
+        command.args(["--servers", &target.name, "--timeout", &timeout]);
         if !target.node(0).address.accepts_gzip {
             command.arg("--no-gzip");
         }
@@ -105,6 +109,7 @@ impl GeneratorProcess {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
+
         let mut child = command
             .spawn()
             .context("cannot start a generator process")?;
@@ -215,6 +220,7 @@ impl<'a> Generator<'a> {
             }
             Step::Converge { wait } => self.converge(wait).await,
             Step::ExpectKill { node } => {
+                // The node's counters are ignored from now on, but earlier failures still count.
                 for note in &self.node_tallies[node].notes() {
                     self.tally.error(note);
                 }
@@ -227,29 +233,37 @@ impl<'a> Generator<'a> {
     /// Connects each client to its node, and registers its instance. A client that was connected
     /// before keeps its lists.
     async fn register(&mut self, clients: Vec<FleetClient>) -> Result<()> {
-        let register = |client: &FleetClient| {
-            let FleetClient { number, node, .. } = *client;
-            let service = client.role.publishes;
-            let new_lists = || Arc::new(HeldLists::new(self.running.clone(), self.tally.clone()));
-            let lists = self
-                .clients
-                .get(&number)
-                .map_or_else(new_lists, |known| known.lists.clone());
-            let on_push = on_push(lists.clone(), self.tally.clone());
-            let address = self.target.node(node).address.clone();
-            let tally = self.node_tallies[node].clone();
-            async move {
-                let connection = Arc::new(NacosClient::connect(&address, tally, on_push).await?);
-                connection
-                    .register(&service_name(service), &instance(number, service))
-                    .await?;
-                Ok((number, ConnectedClient { lists, connection }))
-            }
-        };
-        let connected = run_all(clients.iter().map(register)).await?;
+        let registrations = clients.iter().map(|client| self.register_client(client));
+        let connected = run_all(registrations).await?;
         self.clients.extend(connected);
         self.registered = clients;
         Ok(())
+    }
+
+    /// Connects and registers one client, and returns it with its number. The future borrows
+    /// nothing, so that it can run as a task.
+    fn register_client(
+        &self,
+        client: &FleetClient,
+    ) -> impl Future<Output = Result<(u32, ConnectedClient), CallError>> + use<> {
+        let FleetClient { number, node, .. } = *client;
+        let service = client.role.publishes;
+        let address = self.target.node(node).address.clone();
+        let tally = self.node_tallies[node].clone();
+
+        let lists = match self.clients.get(&number) {
+            Some(previous) => previous.lists.clone(),
+            None => Arc::new(HeldLists::new(self.running.clone(), self.tally.clone())),
+        };
+        let on_push = on_push(lists.clone(), self.tally.clone());
+
+        async move {
+            let connection = Arc::new(NacosClient::connect(&address, tally, on_push).await?);
+            connection
+                .register(&service_name(service), &instance(number, service))
+                .await?;
+            Ok((number, ConnectedClient { lists, connection }))
+        }
     }
 
     /// Lets the clients that have just registered subscribe, each to one service after the other.
@@ -291,30 +305,23 @@ impl<'a> Generator<'a> {
         self.running.settle();
     }
 
+    /// Sums up the traffic with all nodes, and all failures but those at the killed node.
     fn report(&self) -> GeneratorReport {
         let mut report = GeneratorReport {
             lists: self.subscriptions,
             ..GeneratorReport::default()
         };
-        for counts in self.node_tallies.iter().map(|tally| tally.counts()) {
+
+        for (node, tally) in self.node_tallies.iter().enumerate() {
+            let counts = tally.counts();
             report.lists += counts.pushes;
             report.plain_bytes += counts.reply_bytes + counts.push_bytes;
             report.wire_bytes += counts.wire_bytes;
+            if self.killed != Some(node) {
+                report.add_failures(tally);
+            }
         }
-        let living = self
-            .node_tallies
-            .iter()
-            .enumerate()
-            .filter(|(node, _)| Some(*node) != self.killed);
-        for tally in living.map(|(_, tally)| tally).chain([&self.tally]) {
-            let (errors, wrong, lost) = tally.failures();
-            report.failures = (
-                report.failures.0 + errors,
-                report.failures.1 + wrong,
-                report.failures.2 + lost,
-            );
-            report.notes.extend(tally.notes());
-        }
+        report.add_failures(&self.tally);
         report
     }
 }

@@ -16,31 +16,51 @@ pub(super) struct ClientRole {
 /// same in each run. Sizes and popularity follow Zipf's law with the exponent 0.5. `subscriptions`
 /// must be at most `services`.
 pub(super) fn roles(clients: usize, services: usize, subscriptions: usize) -> Vec<ClientRole> {
-    let mut total = 0.0;
-    let mut add = |rank: usize| {
-        total += (rank as f64).sqrt().recip();
-        total
-    };
-    let bounds: Vec<f64> = (1..=services).map(&mut add).collect();
-    let service_at = |share: f64| {
-        bounds
-            .partition_point(|bound| *bound <= share * total)
-            .min(services - 1)
-    };
+    let popularity = Zipf::new(services);
     let mut random = fastrand::Rng::with_seed(1);
-    let role = |client: usize| {
+
+    let mut roles = Vec::with_capacity(clients);
+    for client in 0..clients {
         let mut subscribes = BTreeSet::new();
         while subscribes.len() < subscriptions {
-            subscribes.insert(service_at(random.f64()));
+            subscribes.insert(popularity.service_at(random.f64()));
         }
-        ClientRole {
-            publishes: service_at(client as f64 / clients as f64),
+        // Even steps instead of random ones give the services their exact sizes.
+        let publishes = popularity.service_at(client as f64 / clients as f64);
+        roles.push(ClientRole {
+            publishes,
             subscribes,
+        });
+    }
+
+    random.shuffle(&mut roles);
+    roles
+}
+
+/// A distribution over the services, in which the one of rank `n` has the weight `1 / sqrt(n)`.
+struct Zipf {
+    /// For each service, the sum of the weights up to and including it.
+    bounds: Vec<f64>,
+    total: f64,
+}
+
+impl Zipf {
+    fn new(services: usize) -> Self {
+        let mut bounds = Vec::with_capacity(services);
+        let mut total = 0.0;
+        for rank in 1..=services {
+            total += (rank as f64).sqrt().recip();
+            bounds.push(total);
         }
-    };
-    let mut all: Vec<ClientRole> = (0..clients).map(role).collect();
-    random.shuffle(&mut all);
-    all
+        Self { bounds, total }
+    }
+
+    /// The service at a quantile between 0 and 1.
+    fn service_at(&self, quantile: f64) -> usize {
+        let weight = quantile * self.total;
+        let service = self.bounds.partition_point(|bound| *bound <= weight);
+        service.min(self.bounds.len() - 1)
+    }
 }
 
 #[cfg(test)]

@@ -23,6 +23,20 @@ pub(super) struct RunningClients {
 }
 
 impl RunningClients {
+    /// The first running client of `service` that the `offered` list lacks, although it is settled
+    /// or in the `held` list. Both lists are sorted.
+    fn find_vanished(&self, service: &str, held: &[u32], offered: &[u32]) -> Option<u32> {
+        let running = self.by_service.read();
+        let settled_below = self.settled_below.load(SeqCst);
+        for number in running.get(service)? {
+            let is_expected = *number < settled_below || held.binary_search(number).is_ok();
+            if is_expected && offered.binary_search(number).is_err() {
+                return Some(*number);
+            }
+        }
+        None
+    }
+
     /// Records that all lists have all running clients.
     pub(super) fn settle(&self) {
         let last = self
@@ -58,27 +72,20 @@ impl HeldLists {
     /// if it lacks the instance of a running client that the held list has, or that all lists had
     /// when they were last right.
     pub(super) fn offer(&self, offered: &ListedService) {
-        let numbers = offered
+        let mut numbers: Vec<u32> = offered
             .hosts
             .iter()
-            .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX));
-        let mut numbers: Vec<u32> = numbers.collect();
+            .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX))
+            .collect();
         numbers.sort_unstable();
+
         let mut lists = self.lists.lock();
         let (stamp, held) = lists.entry(offered.name.clone()).or_default();
         if offered.last_ref_time <= *stamp {
             return;
         }
-        let running = self.running.by_service.read();
-        let settled_below = self.running.settled_below.load(SeqCst);
-        let is_expected =
-            |number: &&u32| **number < settled_below || held.binary_search(number).is_ok();
-        let mut expected = running
-            .get(&offered.name)
-            .into_iter()
-            .flatten()
-            .filter(is_expected);
-        if let Some(missing) = expected.find(|number| numbers.binary_search(number).is_err()) {
+
+        if let Some(missing) = self.running.find_vanished(&offered.name, held, &numbers) {
             self.tally.wrong(&format!(
                 "{}: the instance of the running client {missing} vanished",
                 offered.name

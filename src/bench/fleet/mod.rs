@@ -78,26 +78,26 @@ pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<Run
         args.subscriptions <= args.services,
         "--subscriptions must be at most --services"
     );
+
     let size = ClusterSize {
         voters: VOTERS,
         non_voters: args.non_voters,
     };
     // When a node is killed, the others share all clients.
-    allow_open_files(
-        args.clients
-            .min(CLIENTS_PER_GENERATOR)
-            .max(args.clients / (size.nodes() - 1)),
-    )?;
+    let clients_per_node = args.clients / (size.nodes() - 1);
+    let clients_per_generator = args.clients.min(CLIENTS_PER_GENERATOR);
+    allow_open_files(clients_per_node.max(clients_per_generator))?;
+
+    let mut binaries = Vec::from_iter(args.against.clone());
+    binaries.push(this_program()?);
+
     let mut runs = Vec::new();
-    for binary in args.against.iter().chain([&this_program()?]) {
-        let mut nodes = TemporaryCluster::start(binary, size, &std::env::temp_dir(), &[])?;
-        let mut own = session.again(runs.len());
-        own.target = session.target.moved_to(&nodes)?;
-        runs.push(
-            run_phases(&own, args, &mut nodes)
-                .await?
-                .headed(binary.display().to_string()),
-        );
+    for binary in binaries {
+        let mut nodes = TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &[])?;
+        let mut run_session = session.next_run(runs.len());
+        run_session.target = session.target.moved_to(&nodes)?;
+        let run = run_phases(&run_session, args, &mut nodes).await?;
+        runs.push(run.with_heading(binary.display().to_string()));
     }
     Ok(runs)
 }
@@ -132,8 +132,8 @@ async fn run_phases(
     args: &FleetWorkload,
     nodes: &mut TemporaryCluster,
 ) -> Result<RunResult> {
-    raft_status::settled(session).await?;
-    let statuses = raft_status::of_all(session).await?;
+    raft_status::wait_until_settled(session).await?;
+    let statuses = raft_status::read_all(session).await?;
     let leader = statuses
         .iter()
         .position(|status| status.leads)
@@ -143,13 +143,8 @@ async fn run_phases(
     let mut fleet = Fleet::new(session, args)?;
 
     let phase = fleet.begin("cold_start").await?;
-    fleet
-        .launch(layout::roles(
-            args.clients,
-            args.services,
-            args.subscriptions,
-        ))
-        .await?;
+    let roles = layout::roles(args.clients, args.services, args.subscriptions);
+    fleet.launch(roles).await?;
     fleet.end(&phase).await?;
 
     let phase = fleet.begin("rest").await?;
@@ -157,19 +152,7 @@ async fn run_phases(
     fleet.end(&phase).await?;
 
     let phase = fleet.begin("rolling_update").await?;
-    let old = fleet.numbers(|client| client.role.publishes == 0);
-    for step in old.chunks(old.len().div_ceil(ROLLING_STEPS)) {
-        fleet
-            .launch(
-                step.iter()
-                    .map(|number| fleet.clients[number].role.clone())
-                    .collect(),
-            )
-            .await?;
-        fleet.converge().await?;
-        fleet.stop(step).await?;
-        fleet.converge().await?;
-    }
+    fleet.update_largest_service().await?;
     fleet.end(&phase).await?;
 
     fleet.nodes.retain(|node| *node != leader);
@@ -177,12 +160,7 @@ async fn run_phases(
     supervisor.expect_kill();
     fleet.perform(&Step::ExpectKill { node: leader }).await?;
     nodes.kill(leader)?;
-    let orphans = fleet.numbers(|client| client.node == leader);
-    let roles = orphans
-        .into_iter()
-        .map(|number| (number, fleet.clients[&number].role.clone()))
-        .collect();
-    fleet.connect(roles).await?;
+    fleet.reconnect_clients_of(leader).await?;
     fleet.end(&phase).await?;
 
     // Until now the leases of the killed node would have hidden a new registration that did not
@@ -273,6 +251,27 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
+    /// Replaces the clients of the largest service in [`ROLLING_STEPS`] steps.
+    async fn update_largest_service(&mut self) -> Result<()> {
+        let old_clients = self.numbers(|client| client.role.publishes == 0);
+        for batch in old_clients.chunks(old_clients.len().div_ceil(ROLLING_STEPS)) {
+            let roles = batch.iter().map(|number| self.clients[number].role.clone());
+            self.launch(roles.collect()).await?;
+            self.converge().await?;
+
+            self.stop(batch).await?;
+            self.converge().await?;
+        }
+        Ok(())
+    }
+
+    /// Connects the clients of a killed node to the living nodes.
+    async fn reconnect_clients_of(&mut self, node: usize) -> Result<()> {
+        let orphans = self.clients.values().filter(|client| client.node == node);
+        let roles = orphans.map(|client| (client.number, client.role.clone()));
+        self.connect(roles.collect()).await
+    }
+
     /// Starts a new client for each role. They count as running from now on, so a list is only
     /// right if it has their instances.
     async fn launch(&mut self, roles: Vec<ClientRole>) -> Result<()> {
@@ -294,25 +293,21 @@ impl<'a> Fleet<'a> {
     /// Spreads clients over the living nodes, where each connects and registers its instance. When
     /// all have registered, they subscribe. Fails at the first error.
     async fn connect(&mut self, roles: Vec<(u32, ClientRole)>) -> Result<()> {
-        let mut shares = vec![Vec::new(); self.generators.len()];
-        for ((number, role), node) in roles.into_iter().zip(self.nodes.iter().cycle()) {
-            let client = FleetClient {
-                number,
-                role,
-                node: *node,
-            };
+        let mut by_generator = vec![Vec::new(); self.generators.len()];
+        for (index, (number, role)) in roles.into_iter().enumerate() {
+            let node = self.nodes[index % self.nodes.len()];
+            let client = FleetClient { number, role, node };
             // A client stays in its process when it reconnects, because it keeps its lists.
-            shares[number as usize % self.generators.len()].push(client.clone());
+            by_generator[number as usize % self.generators.len()].push(client.clone());
             self.clients.insert(number, client);
         }
-        let steps: Vec<Step> = shares.into_iter().map(Step::Register).collect();
-        try_join_all(
-            self.generators
-                .iter_mut()
-                .zip(&steps)
-                .map(|(generator, step)| generator.perform(step)),
-        )
-        .await?;
+
+        let mut registrations = Vec::new();
+        for (generator, clients) in self.generators.iter_mut().zip(by_generator) {
+            registrations.push(async move { generator.perform(&Step::Register(clients)).await });
+        }
+        try_join_all(registrations).await?;
+
         self.perform(&Step::Subscribe).await
     }
 
@@ -377,26 +372,26 @@ impl<'a> Fleet<'a> {
     /// of the phase.
     async fn end(&mut self, phase: &PhaseStart) -> Result<()> {
         self.converge().await?;
+
         let usage = phase.meter.read();
         let totals = self.totals().await;
         let mut peak = 0;
         for pid in self.pids() {
-            peak = peak.max(
-                ProcessStats::take(pid)
-                    .context("a node has ended")?
-                    .peak_resident_bytes,
-            );
+            let stats = ProcessStats::take(pid).context("a node has ended")?;
+            peak = peak.max(stats.peak_resident_bytes);
         }
         say(format_args!(
             "{}: {:.1} s",
             phase.name,
             usage.elapsed.as_secs_f64()
         ));
+
         let cpu_seconds = usage.cpu.unwrap_or_default().as_secs_f64();
         let lists = totals.lists - phase.totals.lists;
         let wire_bytes = totals.wire_bytes - phase.totals.wire_bytes;
         let lock_seconds = totals.lock_seconds - phase.totals.lock_seconds;
         self.lock_seconds += lock_seconds;
+
         let figures = [
             ("seconds", usage.elapsed.as_secs_f64()),
             ("server_cpu_seconds", cpu_seconds),
@@ -408,8 +403,9 @@ impl<'a> Fleet<'a> {
             ("server_cpu_per_list_us", per(cpu_seconds * 1e6, lists)),
             ("peak_node_rss_bytes", peak as f64),
         ];
-        self.figures
-            .extend(figures.map(|(name, value)| (format!("{}_{name}", phase.name), value)));
+        for (name, value) in figures {
+            self.figures.push((format!("{}_{name}", phase.name), value));
+        }
         Ok(())
     }
 }

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use roster_harness::client::CallCounters;
 use tokio::task::JoinSet;
 
 use crate::{http::HttpCaller, persist::raft_status::RaftStatus, session::BenchSession};
@@ -27,49 +28,18 @@ impl Supervisor {
     /// the node that leads in `term`.
     pub(super) fn start(session: &BenchSession, leader: usize, term: Option<u64>) -> Self {
         let is_killed = Arc::new(AtomicBool::new(false));
-        let watch = |(node, mut caller): (usize, HttpCaller)| {
-            let is_killed = is_killed.clone();
-            let tally = session.tally.clone();
-            let name = session.target.node(node).name.clone();
-            let victim = session.target.node(leader).name.clone();
-            async move {
-                let mut suspects = BTreeSet::new();
-                let mut terms = BTreeSet::from([term]);
-                loop {
-                    let status = RaftStatus::of(&mut caller).await;
-                    let is_killed = is_killed.load(SeqCst);
-                    match status {
-                        Err(_) if is_killed && node == leader => return,
-                        Err(error) => tally.failure(&error),
-                        Ok(status) => {
-                            let living = status
-                                .not_up
-                                .into_iter()
-                                .filter(|other| !is_killed || *other != victim);
-                            let now: BTreeSet<String> = living.collect();
-                            for other in now.difference(&suspects) {
-                                tally.wrong(&format!("{name} suspects {other}"));
-                            }
-                            suspects = now;
-                            // An election may need several terms, so only those with a leader
-                            // count.
-                            if status.knows_leader
-                                && terms.insert(status.term)
-                                && terms.len() > 1 + usize::from(is_killed)
-                            {
-                                tally.wrong(&format!("{name} saw a needless election"));
-                            }
-                        }
-                    }
-                    tokio::time::sleep(PERIOD).await;
-                }
-            }
-        };
-        let tasks = HttpCaller::of_all(session)
-            .into_iter()
-            .enumerate()
-            .map(watch)
-            .collect();
+        let mut tasks = JoinSet::new();
+        for node in 0..session.target.size() {
+            let watch = NodeWatch {
+                name: session.target.node(node).name.clone(),
+                victim: session.target.node(leader).name.clone(),
+                tally: session.tally.clone(),
+                suspects: Vec::new(),
+                terms: BTreeSet::from([term]),
+            };
+            tasks.spawn(watch.run(HttpCaller::new(session, node), is_killed.clone()));
+        }
+
         Self {
             is_killed,
             _tasks: tasks,
@@ -80,5 +50,58 @@ impl Supervisor {
     /// no errors.
     pub(super) fn expect_kill(&self) {
         self.is_killed.store(true, SeqCst);
+    }
+}
+
+/// What one node has reported so far.
+struct NodeWatch {
+    name: String,
+    /// The address of the leader, which will be killed.
+    victim: String,
+    tally: Arc<CallCounters>,
+    /// The living nodes that it suspected at the last poll.
+    suspects: Vec<String>,
+    /// The terms in which it knew a leader.
+    terms: BTreeSet<Option<u64>>,
+}
+
+impl NodeWatch {
+    /// Polls the node. Returns only if it is the victim, and is dead.
+    async fn run(mut self, mut caller: HttpCaller, is_killed: Arc<AtomicBool>) {
+        loop {
+            let status = RaftStatus::read(&mut caller).await;
+            let is_killed = is_killed.load(SeqCst);
+            match status {
+                Ok(status) => self.check(status, is_killed),
+                Err(_) if is_killed && self.name == self.victim => return,
+                Err(error) => self.tally.failure(&error),
+            }
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    /// Counts each new suspicion and each new election that the kill does not explain.
+    fn check(&mut self, status: RaftStatus, is_killed: bool) {
+        let name = &self.name;
+        let mut suspects = status.not_up;
+        if is_killed {
+            suspects.retain(|suspect| *suspect != self.victim);
+        }
+        for suspect in &suspects {
+            if !self.suspects.contains(suspect) {
+                self.tally.wrong(&format!("{name} suspects {suspect}"));
+            }
+        }
+        self.suspects = suspects;
+
+        // An election may need several terms, so only those with a leader count.
+        if !status.knows_leader {
+            return;
+        }
+        let is_new_term = self.terms.insert(status.term);
+        let expected_terms = if is_killed { 2 } else { 1 };
+        if is_new_term && self.terms.len() > expected_terms {
+            self.tally.wrong(&format!("{name} saw a needless election"));
+        }
     }
 }

@@ -133,6 +133,8 @@ impl HttpInstance {
         };
         let info =
             serde_json::to_string(&info).expect("strings and finite numbers can be serialized");
+
+        // The JSON is the value of a form field.
         let form = Serializer::new(String::new())
             .append_pair("beat", &info)
             .finish();

@@ -47,6 +47,40 @@ impl HttpLoad {
             .map(|number| HttpCaller::new(session, number))
             .collect()
     }
+
+    /// Registers these instances before a measurement.
+    pub(crate) async fn register_all(
+        &self,
+        session: &BenchSession,
+        instances: &Arc<Vec<HttpInstance>>,
+    ) -> Result<()> {
+        let callers = self.callers(session);
+        write_all(
+            session,
+            "registering",
+            callers,
+            instances,
+            HttpInstance::register,
+        )
+        .await
+    }
+
+    /// Deregisters these instances after a measurement.
+    pub(crate) async fn deregister_all(
+        &self,
+        session: &BenchSession,
+        instances: &Arc<Vec<HttpInstance>>,
+    ) -> Result<()> {
+        let callers = self.callers(session);
+        write_all(
+            session,
+            "taking back",
+            callers,
+            instances,
+            HttpInstance::deregister,
+        )
+        .await
+    }
 }
 
 pub struct HttpCaller {
@@ -82,10 +116,10 @@ impl HttpCaller {
 
     /// Sends the request and returns the body of the response. Fails after the timeout, or if the
     /// status is not 200. Never retries.
-    pub async fn call(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
-        let method = ask.method.clone();
+    pub async fn call(&mut self, request: HttpRequest) -> Result<Bytes, CallError> {
+        let method = request.method.clone();
         let timeout = self.timeout;
-        let answered = time::timeout(timeout, self.exchange(ask)).await;
+        let answered = time::timeout(timeout, self.exchange(request)).await;
         answered.unwrap_or_else(|_| {
             Err(CallError::Failed(format!(
                 "{method}: no reply in {timeout:?}"
@@ -95,27 +129,21 @@ impl HttpCaller {
 
     /// Sends a request over the open connection, or over a new connection, without a timeout.
     /// Returns the body if the status is 200.
-    async fn exchange(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
+    async fn exchange(&mut self, request: HttpRequest) -> Result<Bytes, CallError> {
         // The connection is put back only after a complete response, so a call that fails or is
         // cancelled closes it.
-        let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
-            Some(sender) => sender,
-            None => self.connect().await?,
+        let mut sender = match self.sender.take() {
+            Some(sender) if !sender.is_closed() => sender,
+            _ => self.connect().await?,
         };
-        let method = ask.method.clone();
-        let request = self.request(ask)?;
-        let failed = |error: hyper::Error| CallError::Failed(format!("{method}: {}", chain(error)));
-        sender.ready().await.map_err(failed)?;
-        let answer = sender.send_request(request).await.map_err(failed)?;
-        let status = answer.status();
-        let body = answer
-            .into_body()
-            .collect()
+
+        let method = request.method.clone();
+        let (status, body) = round_trip(&mut sender, self.complete(request)?)
             .await
-            .map_err(failed)?
-            .to_bytes();
+            .map_err(|error| CallError::Failed(format!("{method}: {}", chain(error))))?;
         self.sender = Some(sender);
         self.tally.reply(body.len());
+
         if status == StatusCode::OK {
             return Ok(body);
         }
@@ -145,26 +173,27 @@ impl HttpCaller {
     }
 
     /// Completes a request with the context path, the host, the token and the content type.
-    fn request(&self, ask: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
-        let uri = ask.uri(&self.context);
-        let mut request = Request::builder()
-            .method(ask.method)
+    fn complete(&self, request: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
+        let uri = request.uri(&self.context);
+        let mut builder = Request::builder()
+            .method(request.method)
             .uri(uri)
             .header(HOST, &self.address);
         if let Some(token) = &self.token {
-            request = request.header("accessToken", token);
+            builder = builder.header("accessToken", token);
         }
-        if !ask.form.is_empty() {
-            request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if !request.form.is_empty() {
+            builder = builder.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
-        let request = request.body(Full::new(ask.form));
-        request.map_err(|error| CallError::Failed(format!("cannot build a request: {error}")))
+        builder
+            .body(Full::new(request.form))
+            .map_err(|error| CallError::Failed(format!("cannot build a request: {error}")))
     }
 
     /// Sends a change, such as a registration. Fails unless the response has status 200 and the
     /// body `ok`.
-    pub async fn write(&mut self, ask: HttpRequest) -> Result<(), CallError> {
-        match self.call(ask).await? {
+    pub async fn write(&mut self, request: HttpRequest) -> Result<(), CallError> {
+        match self.call(request).await? {
             body if body == "ok" => Ok(()),
             body => Err(CallError::Wrong(format!(
                 "answered {} instead of ok",
@@ -174,9 +203,19 @@ impl HttpCaller {
     }
 }
 
+/// Sends a request, and reads the whole response.
+async fn round_trip(
+    sender: &mut SendRequest<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
+) -> hyper::Result<(StatusCode, Bytes)> {
+    sender.ready().await?;
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    Ok((head.status, body.collect().await?.to_bytes()))
+}
+
 /// Calls `act` for each number below `count`, with the numbers divided among the `callers`, which
 /// work concurrently. Shows the progress under the name `phase`. Stops at the first error.
-pub(crate) async fn each<F>(
+pub(crate) async fn for_each_number<F>(
     session: &BenchSession,
     phase: &'static str,
     callers: Vec<HttpCaller>,
@@ -187,6 +226,8 @@ where
     F: Future<Output = Result<HttpCaller, CallError>> + Send,
 {
     session.phase(phase, count as u64);
+
+    // The numbers are dealt out in turn. `act` gives the caller back for its next number.
     let mut running = JoinSet::new();
     let step = callers.len();
     for (first, mut caller) in callers.into_iter().enumerate() {
@@ -200,26 +241,27 @@ where
             Ok::<_, CallError>(())
         });
     }
+
     while let Some(done) = running.join_next().await {
         done.context("a caller task panicked")??;
     }
     Ok(())
 }
 
-/// Sends the request that `ask` builds for each instance in `all`, for example to register them.
-/// The `callers` share the work, and the progress bar shows `phase`. Fails at the first response
-/// that is not `ok`.
-pub(crate) async fn write_all(
+/// Sends the request that `request` builds for each instance in `instances`, for example to
+/// register them. The `callers` share the work, and the progress bar shows `phase`. Fails at the
+/// first response that is not `ok`.
+async fn write_all(
     session: &BenchSession,
     phase: &'static str,
     callers: Vec<HttpCaller>,
-    all: &Arc<Vec<HttpInstance>>,
-    ask: fn(&HttpInstance) -> HttpRequest,
+    instances: &Arc<Vec<HttpInstance>>,
+    request: fn(&HttpInstance) -> HttpRequest,
 ) -> Result<()> {
-    let shared = Arc::clone(all);
+    let shared = Arc::clone(instances);
     let act = move |number: usize, mut caller: HttpCaller| {
-        let ask = ask(&shared[number]);
-        async move { caller.write(ask).await.map(|()| caller) }
+        let request = request(&shared[number]);
+        async move { caller.write(request).await.map(|()| caller) }
     };
-    each(session, phase, callers, all.len(), act).await
+    for_each_number(session, phase, callers, instances.len(), act).await
 }

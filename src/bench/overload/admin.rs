@@ -92,15 +92,17 @@ impl AdminClient {
                 .await?;
         }
         let token = Some(self.log_in(0, user).await?);
-        let endpoint = |node: &String| {
+
+        let mut endpoints = Vec::new();
+        for node in self.nodes.iter() {
             let HostPort { host, port } = node.parse()?;
-            Ok(ServerEndpoint {
+            endpoints.push(ServerEndpoint {
                 uri: format!("http://{host}:{}", port + GRPC_OFFSET),
                 timeout: TIMEOUT,
                 token: token.clone(),
                 accepts_gzip: true,
-            })
-        };
-        self.nodes.iter().map(endpoint).collect()
+            });
+        }
+        Ok(endpoints)
     }
 }

@@ -60,30 +60,37 @@ impl JavaClient {
         subscribed: &'static str,
         on_push: PushCallback,
     ) {
-        for (index, node) in nodes.iter().enumerate().cycle().skip(self.number) {
+        for attempt in self.number.. {
+            let index = attempt % nodes.len();
             let connecting =
-                NacosClient::connect_as(JAVA_AGENT, node, Arc::default(), on_push.clone());
+                NacosClient::connect_as(JAVA_AGENT, &nodes[index], Arc::default(), on_push.clone());
             let Ok(Ok(client)) = timeout(TIMEOUT, connecting).await else {
                 sleep(RECONNECT_PAUSE).await;
                 continue;
             };
+
             let client = Arc::new(client);
             self.is_unhealthy.store(false, Relaxed);
             self.is_at_first_node.store(index == 0, Relaxed);
             self.connection.send_replace(Some(client.clone()));
-            let redo = async {
-                sleep(REDO_PERIOD.mul_f64(self.number as f64 * 0.618 % 1.0)).await;
-                while !self.register(0).await || client.subscribe(subscribed).await.is_err() {
-                    sleep(REDO_PERIOD).await;
-                }
-                std::future::pending::<()>().await;
-            };
+
             tokio::select! {
-                () = redo => {}
+                () = self.redo(&client, subscribed) => {}
                 () = self.until_unhealthy(&client) => {}
             }
             self.connection.send_replace(None);
         }
+    }
+
+    /// Registers and subscribes on a new connection, at the ticks of the SDK's redo timer. Never
+    /// completes, not even after it has succeeded.
+    async fn redo(&self, client: &NacosClient, subscribed: &str) {
+        // The golden ratio spreads the timers of the clients evenly over the period.
+        sleep(REDO_PERIOD.mul_f64(self.number as f64 * 0.618 % 1.0)).await;
+        while !self.register(0).await || client.subscribe(subscribed).await.is_err() {
+            sleep(REDO_PERIOD).await;
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Returns when the SDK would leave its node: the connection has ended, or [`ATTEMPTS`] health
@@ -123,33 +130,47 @@ impl JavaClient {
         &self,
         request: impl Fn(Arc<NacosClient>) -> F,
     ) -> bool {
-        let began = Instant::now();
-        let attempts = async {
-            for _ in (0..ATTEMPTS).take_while(|_| began.elapsed() < TIMEOUT) {
-                let mut connection = self.connection.subscribe();
-                let Some(client) = connection
-                    .borrow_and_update()
-                    .clone()
-                    .filter(|_| !self.is_unhealthy.load(Relaxed))
-                else {
-                    sleep(RECONNECT_PAUSE).await;
-                    continue;
-                };
-                tokio::select! {
-                    result = request(client) => match result {
-                        Err(error) if error.to_string().contains("ErrorResponse") => {}
-                        result => return result.is_ok(),
-                    },
-                    _ = connection.changed() => {}
-                }
-            }
-            false
-        };
+        let attempts = self.send_with_retries(request);
         tokio::pin!(attempts);
         if let Ok(is_done) = timeout(TIMEOUT, &mut attempts).await {
             return is_done;
         }
         self.is_unhealthy.store(true, Relaxed);
         attempts.await
+    }
+
+    /// Makes up to [`ATTEMPTS`] attempts, of which none begins after [`TIMEOUT`]. Returns whether
+    /// one has succeeded.
+    async fn send_with_retries<F: Future<Output = Result<(), CallError>>>(
+        &self,
+        request: impl Fn(Arc<NacosClient>) -> F,
+    ) -> bool {
+        let began = Instant::now();
+        for _ in 0..ATTEMPTS {
+            if began.elapsed() >= TIMEOUT {
+                break;
+            }
+
+            // Without a healthy connection the attempt fails, and nothing is sent.
+            let mut connection = self.connection.subscribe();
+            let current = connection.borrow_and_update().clone();
+            let client = match current {
+                Some(client) if !self.is_unhealthy.load(Relaxed) => client,
+                _ => {
+                    sleep(RECONNECT_PAUSE).await;
+                    continue;
+                }
+            };
+
+            // Only an `ErrorResponse` or a change of the connection leads to another attempt.
+            tokio::select! {
+                result = request(client) => match result {
+                    Err(error) if error.to_string().contains("ErrorResponse") => {}
+                    result => return result.is_ok(),
+                },
+                _ = connection.changed() => {}
+            }
+        }
+        false
     }
 }

@@ -49,6 +49,11 @@ pub(super) struct LoadSample {
 }
 
 impl LoadSample {
+    /// Whether more than 2 % of the requests were sent late.
+    pub(super) fn is_late(&self) -> bool {
+        self.sent_late * 50 > self.sent
+    }
+
     /// The latency at a quantile, such as 0.99, or 1 for the maximum. If no request has ended, it
     /// is the timeout.
     pub(super) fn latency(&mut self, quantile: f64) -> Duration {
@@ -70,34 +75,7 @@ impl OpenLoop {
     pub(super) fn start(clients: &[Arc<JavaClient>], mix: RequestMix, rate: f64) -> Self {
         let sample = Arc::<Mutex<LoadSample>>::default();
         let mut generator = JoinSet::new();
-        let clients = clients.to_vec();
-        let shared = sample.clone();
-        generator.spawn(async move {
-            let start = Instant::now();
-            let mut ticks = interval(TICK);
-            for (number, client) in (0..).zip(clients.iter().cycle().cloned()) {
-                let due = start + Duration::from_secs_f64(number as f64 / rate);
-                while Instant::now() < due {
-                    ticks.tick().await;
-                }
-                let sample = shared.clone();
-                let round = number / clients.len() as u64;
-                sample.lock().sent += 1;
-                tokio::spawn(async move {
-                    sample.lock().sent_late += u64::from(due.elapsed() > LATE);
-                    let is_done = mix.send(&client, number + round).await;
-                    let latency = if is_done {
-                        due.elapsed()
-                    } else {
-                        due.elapsed().max(TIMEOUT)
-                    };
-                    let mut sample = sample.lock();
-                    sample.in_time += u64::from(latency < TIMEOUT && client.is_at_first_node());
-                    sample.latencies.push(latency);
-                });
-                tokio::task::coop::consume_budget().await;
-            }
-        });
+        generator.spawn(generate(clients.to_vec(), mix, rate, sample.clone()));
         Self {
             sample,
             _generator: generator,
@@ -108,6 +86,57 @@ impl OpenLoop {
     pub(super) fn take(&self) -> LoadSample {
         std::mem::take(&mut self.sample.lock())
     }
+}
+
+/// Starts a task for each request of an open loop when it is due.
+async fn generate(
+    clients: Vec<Arc<JavaClient>>,
+    mix: RequestMix,
+    rate: f64,
+    sample: Arc<Mutex<LoadSample>>,
+) {
+    let start = Instant::now();
+    let mut ticks = interval(TICK);
+    for (number, client) in (0..).zip(clients.iter().cycle()) {
+        let due = start + Duration::from_secs_f64(number as f64 / rate);
+        while Instant::now() < due {
+            ticks.tick().await;
+        }
+
+        // Shift the mix with each round. Otherwise the same clients would always register.
+        let round = number / clients.len() as u64;
+        sample.lock().sent += 1;
+        let request = send_and_record(client.clone(), mix, number + round, due, sample.clone());
+        tokio::spawn(request);
+
+        // A generator that is behind never waits above, and must let other tasks run.
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
+/// Sends the request `number` of the mix, and records its latency since it was `due`.
+async fn send_and_record(
+    client: Arc<JavaClient>,
+    mix: RequestMix,
+    number: u64,
+    due: Instant,
+    sample: Arc<Mutex<LoadSample>>,
+) {
+    if due.elapsed() > LATE {
+        sample.lock().sent_late += 1;
+    }
+
+    let has_succeeded = mix.send(&client, number).await;
+    let mut latency = due.elapsed();
+    if !has_succeeded {
+        latency = latency.max(TIMEOUT);
+    }
+
+    let mut sample = sample.lock();
+    if latency < TIMEOUT && client.is_at_first_node() {
+        sample.in_time += 1;
+    }
+    sample.latencies.push(latency);
 }
 
 /// Measures for `duration` how many requests a second succeed when each client sends its next one

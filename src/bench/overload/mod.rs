@@ -31,7 +31,7 @@ use tokio::{
 use self::{
     admin::{AdminClient, retry},
     client::{JavaClient, TIMEOUT},
-    load::{OpenLoop, RequestMix},
+    load::{LoadSample, OpenLoop, RequestMix},
     observer::{OverloadObserver, count_healthy},
 };
 use crate::TemporaryCluster;
@@ -107,15 +107,20 @@ impl OverloadResult {
     /// `passed` if the cluster withstood the overload, and `failed` if not. `invalid` if the
     /// generator could not keep its rate, so that the result proves nothing.
     fn verdict(&self) -> &'static str {
-        let is_kept = self.missing_instances + self.nodes_down + self.elections == 0
-            && self.recovery_seconds.is_some()
-            && (self.cause != OverloadCause::Surge || self.goodput >= 0.8)
-            // A reconnect ends the requests of the quiet client too.
-            && (self.cause == OverloadCause::Reconnects || self.slowest_quiet_seconds < TIMEOUT.as_secs_f64());
-        match (self.generator_late, is_kept) {
-            (true, _) => "invalid",
-            (false, true) => "passed",
-            (false, false) => "failed",
+        if self.generator_late {
+            return "invalid";
+        }
+
+        let is_stable = self.missing_instances + self.nodes_down + self.elections == 0;
+        let has_goodput = self.cause != OverloadCause::Surge || self.goodput >= 0.8;
+        // A reconnect ends the requests of the quiet client too.
+        let is_fair = self.cause == OverloadCause::Reconnects
+            || self.slowest_quiet_seconds < TIMEOUT.as_secs_f64();
+
+        if is_stable && has_goodput && is_fair && self.recovery_seconds.is_some() {
+            "passed"
+        } else {
+            "failed"
         }
     }
 
@@ -128,19 +133,17 @@ impl OverloadResult {
             slowest_quiet_seconds,
             ..
         } = self;
-        let recovery = self
-            .recovery_seconds
-            .map_or("no recovery".to_owned(), |seconds| {
-                format!("recovered in {seconds:.0} s")
-            });
+        let cause = self.cause.to_possible_value().expect("none is hidden");
+        let recovery = match self.recovery_seconds {
+            Some(seconds) => format!("recovered in {seconds:.0} s"),
+            None => "no recovery".to_owned(),
+        };
+
         print(format_args!(
             "{:8}{:11}{missing_instances} missing, {nodes_down} down, {elections} elections, \
              quiet client {slowest_quiet_seconds:.2} s, goodput {:.0} %, {recovery}",
             self.verdict(),
-            self.cause
-                .to_possible_value()
-                .expect("none is hidden")
-                .get_name(),
+            cause.get_name(),
             self.goodput * 100.0
         ))?;
         Ok(())
@@ -169,109 +172,150 @@ impl OverloadScenario {
     /// Starts a cluster with authentication, its clients and its observers. Throttles the nodes
     /// once the watched providers have registered.
     async fn start(args: &OverloadWorkload) -> Result<Self> {
-        let binary = args.binary.clone().map_or_else(this_program, Ok)?;
-        let mut flags =
-            Vec::from(["--auth", "on", "--admin-password", PASSWORD].map(str::to_owned));
-        // Rebalancing would move the load away from the first node. An older binary does not know
-        // the setting.
-        if args.binary.is_none() {
-            flags.push("--rebalance-interval=0s".to_owned());
-        }
-        let cluster = TemporaryCluster::start(
-            &binary,
-            ClusterSize::voters(NODES),
-            &std::env::temp_dir(),
-            &flags,
-        )?;
+        let cluster = args.start_cluster()?;
         let admin = AdminClient::connect(cluster.addresses()).await?;
         let endpoints = admin.create_user("shop").await?;
-        let of_other_user = admin.create_user("batch").await?;
-        let mut tasks = JoinSet::new();
-        let observer = OverloadObserver::default();
-        let mut client = |number: usize, service: String, nodes: &[ServerEndpoint]| {
-            let (subscribed, on_push) = if service == WATCHED {
-                (WATCHED, observer.on_push())
-            } else {
-                (LARGEST, ignore_pushes())
-            };
-            let client = JavaClient::new(number, service);
-            tasks.spawn(client.clone().run(nodes.to_vec(), subscribed, on_push));
-            client
-        };
-        let busy = std::array::from_fn(|node| {
-            (node..300)
-                .step_by(NODES)
-                .map(|number| client(number, format!("service-{}", number / 3), &endpoints))
-                .collect()
-        });
-        let watched: Vec<_> = (0..12)
-            .map(|number| {
-                client(
-                    number,
-                    WATCHED.into(),
-                    if number == 0 {
-                        &endpoints[..1]
-                    } else {
-                        &endpoints
-                    },
-                )
-            })
-            .collect();
-        let largest = (0..60)
-            .map(|number| client(number, LARGEST.into(), &endpoints))
-            .collect();
-        let other_user = (0..10)
-            .map(|number| client(number, format!("batch-{number}"), &of_other_user[..1]))
-            .collect();
-        for (port, command) in (8_000..).zip(&args.witness) {
-            // The provider knows only the node that is overloaded.
-            tasks.spawn(observer.witness(
-                command,
-                &admin.nodes[0],
-                Some(format!("127.9.0.1:{port}")),
-            )?);
-            tasks.spawn(observer.witness(command, &admin.nodes.join(","), None)?);
-        }
-        for node in 0..NODES {
-            tasks.spawn(observer.clone().poll(admin.clone(), node));
-        }
-        retry(async || {
-            let list = admin
-                .call(
-                    0,
-                    Method::GET,
-                    &format!("/nacos/v1/ns/instance/list?serviceName={WATCHED}"),
-                )
-                .await?;
-            let providers = watched.len() + args.witness.len();
-            ensure!(
-                count_healthy(&list) == providers,
-                "not all providers have registered"
-            );
-            ensure!(
-                observer.count_witnesses_with(providers) == args.witness.len(),
-                "a witness has no complete list"
-            );
-            Ok(())
-        })
-        .await?;
-        sleep(SAMPLE).await;
-        let limits = cluster
-            .pids()
-            .into_iter()
-            .map(|pid| CpuLimit::start(pid, args.cores()))
-            .collect::<Result<_>>()?;
-        Ok(Self {
-            tasks,
-            limits,
+        let other_user_endpoints = admin.create_user("batch").await?;
+
+        let mut scenario = Self {
+            tasks: JoinSet::new(),
+            limits: Vec::new(),
             cluster,
             admin,
-            observer,
+            observer: OverloadObserver::default(),
             endpoints,
-            busy,
-            watched,
-            largest,
-            other_user,
+            busy: Default::default(),
+            watched: Vec::new(),
+            largest: Vec::new(),
+            other_user: Vec::new(),
+        };
+        scenario.spawn_clients(&other_user_endpoints);
+        scenario.spawn_observers(&args.witness)?;
+        retry(async || scenario.check_providers(args.witness.len()).await).await?;
+        sleep(SAMPLE).await;
+
+        for pid in scenario.cluster.pids() {
+            scenario.limits.push(CpuLimit::start(pid, args.cores())?);
+        }
+        Ok(scenario)
+    }
+
+    /// Starts all clients that imitate the Java SDK.
+    fn spawn_clients(&mut self, other_user_endpoints: &[ServerEndpoint]) {
+        let endpoints = self.endpoints.clone();
+        for number in 0..300 {
+            let client = self.spawn_client(number, format!("service-{}", number / 3), &endpoints);
+            self.busy[number % NODES].push(client);
+        }
+
+        let quiet_client = self.spawn_client(0, WATCHED.into(), &endpoints[..1]);
+        self.watched.push(quiet_client);
+        for number in 1..12 {
+            let client = self.spawn_client(number, WATCHED.into(), &endpoints);
+            self.watched.push(client);
+        }
+
+        for number in 0..60 {
+            let client = self.spawn_client(number, LARGEST.into(), &endpoints);
+            self.largest.push(client);
+        }
+
+        let first_node = &other_user_endpoints[..1];
+        for number in 0..10 {
+            let client = self.spawn_client(number, format!("batch-{number}"), first_node);
+            self.other_user.push(client);
+        }
+    }
+
+    /// Starts a provider of `service`. Providers of the watched service also subscribe to it, and
+    /// all others to the largest service.
+    fn spawn_client(
+        &mut self,
+        number: usize,
+        service: String,
+        nodes: &[ServerEndpoint],
+    ) -> Arc<JavaClient> {
+        let (subscribed, on_push) = if service == WATCHED {
+            (WATCHED, self.observer.on_push())
+        } else {
+            (LARGEST, ignore_pushes())
+        };
+        let client = JavaClient::new(number, service);
+        let task = client.clone().run(nodes.to_vec(), subscribed, on_push);
+        self.tasks.spawn(task);
+        client
+    }
+
+    /// Starts each witness as a provider and as a subscriber, and polls each node.
+    fn spawn_observers(&mut self, witnesses: &[String]) -> Result<()> {
+        let nodes = &self.admin.nodes;
+        for (port, command) in (8_000..).zip(witnesses) {
+            // The provider knows only the node that is overloaded.
+            let instance = format!("127.9.0.1:{port}");
+            let provider = self
+                .observer
+                .start_witness(command, &nodes[0], Some(&instance))?;
+            self.tasks.spawn(provider);
+            let subscriber = self
+                .observer
+                .start_witness(command, &nodes.join(","), None)?;
+            self.tasks.spawn(subscriber);
+        }
+
+        for node in 0..NODES {
+            let polling = self.observer.clone().poll(self.admin.clone(), node);
+            self.tasks.spawn(polling);
+        }
+        Ok(())
+    }
+
+    /// Fails unless the first node and all witnesses list all providers of the watched service.
+    async fn check_providers(&self, witnesses: usize) -> Result<()> {
+        let providers = self.watched.len() + witnesses;
+        let path = format!("/nacos/v1/ns/instance/list?serviceName={WATCHED}");
+        let list = self.admin.call(0, Method::GET, &path).await?;
+
+        ensure!(
+            count_healthy(&list) == providers,
+            "not all providers have registered"
+        );
+        ensure!(
+            self.observer.count_witnesses_with(providers) == witnesses,
+            "a witness has no complete list"
+        );
+        Ok(())
+    }
+
+    /// Inflicts one cause of overload, waits for the recovery, and returns what was observed.
+    async fn measure(
+        &mut self,
+        cause: OverloadCause,
+        args: &OverloadWorkload,
+        base: &BaseLoad,
+    ) -> Result<OverloadResult> {
+        let extra = self.apply(cause, args, base.capacity).await?;
+        let usual = base.busy[0].take();
+        // Only in a surge do the extra requests come from the busy clients.
+        let mut in_time = usual.in_time;
+        if cause == OverloadCause::Surge {
+            in_time += extra.in_time;
+        }
+
+        let recovery_seconds = wait_for_recovery(&base.busy, base.normal_latency).await;
+        let observed = self.observer.take();
+        ensure!(self.tasks.try_join_next().is_none(), "a witness has ended");
+
+        let providers = self.watched.len() + args.witness.len();
+        let fewest_listed = observed.shortest_list.unwrap_or(providers);
+        Ok(OverloadResult {
+            cause,
+            missing_instances: providers.saturating_sub(fewest_listed),
+            nodes_down: observed.down.len(),
+            elections: observed.terms.len().saturating_sub(1),
+            slowest_quiet_seconds: base.quiet.take().latency(1.0).as_secs_f64(),
+            goodput: in_time as f64 / args.duration.as_secs_f64() / base.capacity,
+            recovery_seconds,
+            generator_late: usual.is_late() || extra.is_late(),
         })
     }
 
@@ -283,72 +327,146 @@ impl OverloadScenario {
         cause: OverloadCause,
         args: &OverloadWorkload,
         capacity: f64,
-    ) -> Result<load::LoadSample> {
-        let extra = match cause {
-            OverloadCause::Surge => Some(OpenLoop::start(
-                &self.busy[0],
-                RequestMix::Usual,
-                (5.0 - BASE_LOAD) * capacity,
-            )),
-            OverloadCause::Queries => Some(OpenLoop::start(
-                &self.other_user,
-                RequestMix::Queries,
-                10.0 * 0.9 * BASE_LOAD * capacity,
-            )),
-            OverloadCause::Flapping => Some(OpenLoop::start(
-                &self.largest,
-                RequestMix::Registrations,
-                200.0,
-            )),
-            _ => None,
-        };
+    ) -> Result<LoadSample> {
+        let duration = args.duration;
+        let mut extra = LoadSample::default();
         match cause {
-            OverloadCause::Flood => _ = flood(&self.endpoints[0], args.duration).await?,
+            OverloadCause::Surge => {
+                let rate = (5.0 - BASE_LOAD) * capacity;
+                extra = add_load(&self.busy[0], RequestMix::Usual, rate, duration).await;
+            }
+            OverloadCause::Queries => {
+                // Nine of ten requests of the base load are queries.
+                let rate = 10.0 * 0.9 * BASE_LOAD * capacity;
+                extra = add_load(&self.other_user, RequestMix::Queries, rate, duration).await;
+            }
+            OverloadCause::Flapping => {
+                extra = add_load(&self.largest, RequestMix::Registrations, 200.0, duration).await;
+            }
+            OverloadCause::Flood => {
+                flood(&self.endpoints[0], duration).await?;
+            }
             OverloadCause::CpuLimit => {
                 let pid = self.cluster.pids()[0];
                 self.limits[0] = CpuLimit::start(pid, args.cores() / 3.0)?;
-                sleep(args.duration).await;
+                sleep(duration).await;
                 self.limits[0] = CpuLimit::start(pid, args.cores())?;
             }
-            OverloadCause::Logins => {
-                let log_in = async |number: u64| {
-                    drop(self.admin.log_in(0, &format!("guest-{number}")).await)
-                };
-                let guests = timeout(
-                    args.duration,
-                    stream::iter(0..).for_each_concurrent(64, &log_in),
-                );
-                let known_user = async {
-                    sleep(args.duration / 2).await;
-                    self.admin.log_in(0, "shop").await
-                };
-                let (_, token) = tokio::join!(guests, known_user);
-                token.context("a known user cannot log in during the flood of logins")?;
-            }
-            OverloadCause::Reconnects => {
-                let end = Instant::now() + args.duration;
-                while Instant::now() < end {
-                    for node in 0..NODES {
-                        self.admin
-                            .call(
-                                node,
-                                Method::GET,
-                                "/nacos/v2/core/loader/reloadCurrent?count=0",
-                            )
-                            .await?;
-                    }
-                    sleep(Duration::from_secs(10).min(end - Instant::now())).await;
-                }
-            }
-            OverloadCause::Surge | OverloadCause::Queries | OverloadCause::Flapping => {
-                sleep(args.duration).await
-            }
+            OverloadCause::Logins => self.flood_logins(duration).await?,
+            OverloadCause::Reconnects => self.force_reconnects(duration).await?,
         }
-        Ok(extra.map(|load| load.take()).unwrap_or_default())
+        Ok(extra)
+    }
+
+    /// Keeps logins of unknown users in flight. Fails if a known user cannot log in halfway.
+    async fn flood_logins(&self, duration: Duration) -> Result<()> {
+        let guests = stream::iter(0_u64..).for_each_concurrent(64, |number| async move {
+            let _ = self.admin.log_in(0, &format!("guest-{number}")).await;
+        });
+        let known_user = async {
+            sleep(duration / 2).await;
+            self.admin.log_in(0, "shop").await
+        };
+
+        let (_, token) = tokio::join!(timeout(duration, guests), known_user);
+        token.context("a known user cannot log in during the flood of logins")?;
+        Ok(())
+    }
+
+    /// Has all nodes ask all their clients to reconnect, every 10 s.
+    async fn force_reconnects(&self, duration: Duration) -> Result<()> {
+        let path = "/nacos/v2/core/loader/reloadCurrent?count=0";
+        let end = Instant::now() + duration;
+        while Instant::now() < end {
+            for node in 0..NODES {
+                self.admin.call(node, Method::GET, path).await?;
+            }
+            sleep(Duration::from_secs(10).min(end - Instant::now())).await;
+        }
+        Ok(())
+    }
+}
+
+/// Sends `rate` requests a second for `duration`, and returns their statistics.
+async fn add_load(
+    clients: &[Arc<JavaClient>],
+    mix: RequestMix,
+    rate: f64,
+    duration: Duration,
+) -> LoadSample {
+    let load = OpenLoop::start(clients, mix, rate);
+    sleep(duration).await;
+    load.take()
+}
+
+/// The requests that go on during all causes of overload.
+struct BaseLoad {
+    /// What one node can answer, in requests a second.
+    capacity: f64,
+    busy: [OpenLoop; NODES],
+    quiet: OpenLoop,
+    /// The 99th percentile without overload.
+    normal_latency: Duration,
+}
+
+impl BaseLoad {
+    /// Measures the capacity, and starts to use [`BASE_LOAD`] of it. Fails if that is too much.
+    async fn start(scenario: &OverloadScenario) -> Result<Self> {
+        let capacity = load::capacity(&scenario.busy.concat(), SAMPLE).await / NODES as f64;
+        ensure!(capacity > 0.0, "the nodes answer no request; raise --cpu");
+
+        let busy = scenario
+            .busy
+            .each_ref()
+            .map(|clients| OpenLoop::start(clients, RequestMix::Usual, BASE_LOAD * capacity));
+        let quiet = OpenLoop::start(&scenario.watched[..1], RequestMix::Queries, 2.0);
+
+        let normal_latency = measure_latency(&busy, SAMPLE).await;
+        say(format_args!(
+            "capacity of a node: {capacity:.0} requests/s; 99th percentile at 60 % of it: \
+             {normal_latency:.0?}"
+        ));
+        ensure!(
+            normal_latency < TIMEOUT / 3,
+            "the nodes cannot hold the base load; raise --cpu, or use a quieter machine"
+        );
+        Ok(Self {
+            capacity,
+            busy,
+            quiet,
+            normal_latency,
+        })
     }
 }
 
 impl OverloadWorkload {
+    /// Starts the nodes, with authentication.
+    fn start_cluster(&self) -> Result<TemporaryCluster> {
+        let binary = match &self.binary {
+            Some(binary) => binary.clone(),
+            None => this_program()?,
+        };
+
+        let mut flags =
+            Vec::from(["--auth", "on", "--admin-password", PASSWORD].map(str::to_owned));
+        // Rebalancing would move the load away from the first node. An older binary does not know
+        // the setting.
+        if self.binary.is_none() {
+            flags.push("--rebalance-interval=0s".to_owned());
+        }
+
+        let size = ClusterSize::voters(NODES);
+        TemporaryCluster::start(&binary, size, &std::env::temp_dir(), &flags)
+    }
+
+    /// The causes to inflict: those of `--causes`, or else all.
+    fn causes(&self) -> &[OverloadCause] {
+        if self.causes.is_empty() {
+            return OverloadCause::value_variants();
+        }
+        &self.causes
+    }
+
     /// The CPU limit of each node, in cores.
     fn cores(&self) -> f64 {
         f64::from(self.cpu) / 100.0
@@ -357,7 +475,7 @@ impl OverloadWorkload {
 
 /// Discards what the loads have recorded, waits for `time`, and returns the worst of their 99th
 /// percentiles in that time.
-async fn latency(loads: &[OpenLoop], time: Duration) -> Duration {
+async fn measure_latency(loads: &[OpenLoop], time: Duration) -> Duration {
     for load in loads {
         drop(load.take());
     }
@@ -371,12 +489,12 @@ async fn latency(loads: &[OpenLoop], time: Duration) -> Duration {
 
 /// Waits until the latency has been back for 2 s at twice `normal` plus one period of the CPU
 /// limit, or less. Returns the seconds that this took, or `None` after [`RECOVERY_LIMIT`].
-async fn recovery(loads: &[OpenLoop], normal: Duration) -> Option<f64> {
+async fn wait_for_recovery(loads: &[OpenLoop], normal: Duration) -> Option<f64> {
     let began = Instant::now();
     let recovered = async {
-        while latency(loads, Duration::from_secs(2)).await > 2 * normal + Duration::from_millis(100)
-        {
-        }
+        while measure_latency(loads, Duration::from_secs(2)).await
+            > 2 * normal + Duration::from_millis(100)
+        {}
     };
     timeout(RECOVERY_LIMIT, recovered)
         .await
@@ -389,80 +507,35 @@ async fn recovery(loads: &[OpenLoop], normal: Duration) -> Option<f64> {
 /// is a failure unless all have passed.
 pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCode> {
     let mut scenario = OverloadScenario::start(args).await?;
-    let capacity = load::capacity(&scenario.busy.concat(), SAMPLE).await / NODES as f64;
-    ensure!(capacity > 0.0, "the nodes answer no request; raise --cpu");
-    let base = scenario
-        .busy
-        .each_ref()
-        .map(|clients| OpenLoop::start(clients, RequestMix::Usual, BASE_LOAD * capacity));
-    let quiet = OpenLoop::start(&scenario.watched[..1], RequestMix::Queries, 2.0);
-    let normal = latency(&base, SAMPLE).await;
-    say(format_args!(
-        "capacity of a node: {capacity:.0} requests/s; 99th percentile at 60 % of it: {normal:.0?}"
-    ));
-    ensure!(
-        normal < TIMEOUT / 3,
-        "the nodes cannot hold the base load; raise --cpu, or use a quieter machine"
-    );
-    let mut results = Vec::new();
-    let providers = scenario.watched.len() + args.witness.len();
+    let base = BaseLoad::start(&scenario).await?;
     // Discard what was recorded before the first cause.
-    quiet.take();
+    base.quiet.take();
     scenario.observer.take();
-    for &cause in if args.causes.is_empty() {
-        OverloadCause::value_variants()
-    } else {
-        &args.causes
-    } {
-        let extra = scenario.apply(cause, args, capacity).await?;
-        let usual = base[0].take();
-        let in_time = usual.in_time
-            + if cause == OverloadCause::Surge {
-                extra.in_time
-            } else {
-                0
-            };
-        let recovery_seconds = recovery(&base, normal).await;
-        let seen = scenario.observer.take();
-        ensure!(
-            scenario.tasks.try_join_next().is_none(),
-            "a witness has ended"
-        );
-        let result = OverloadResult {
-            cause,
-            missing_instances: providers.saturating_sub(seen.shortest_list.unwrap_or(providers)),
-            nodes_down: seen.down.len(),
-            elections: seen.terms.len().saturating_sub(1),
-            slowest_quiet_seconds: quiet.take().latency(1.0).as_secs_f64(),
-            goodput: in_time as f64 / args.duration.as_secs_f64() / capacity,
-            recovery_seconds,
-            generator_late: [usual, extra]
-                .iter()
-                .any(|sample| sample.sent_late * 50 > sample.sent),
-        };
+
+    let mut results = Vec::new();
+    for &cause in args.causes() {
+        let result = scenario.measure(cause, args, &base).await?;
         if !as_json {
             result.print()?;
         }
         results.push(result);
     }
+
     let failed = results
         .iter()
         .filter(|result| result.verdict() != "passed")
         .count();
     if as_json {
-        print(format_args!(
-            "{}",
-            serde_json::json!({"workload": "overload", "capacity": capacity, "runs": results})
-        ))?;
+        let report =
+            serde_json::json!({"workload": "overload", "capacity": base.capacity, "runs": results});
+        print(format_args!("{report}"))?;
     } else {
-        print(format_args!(
-            "{} passed, {failed} failed",
-            results.len() - failed
-        ))?;
+        let passed = results.len() - failed;
+        print(format_args!("{passed} passed, {failed} failed"))?;
     }
-    Ok(if failed == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+
+    if failed > 0 {
+        return Ok(ExitCode::FAILURE);
+    }
+    Ok(ExitCode::SUCCESS)
 }

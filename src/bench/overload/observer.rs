@@ -15,7 +15,7 @@ use roster_harness::client::PushCallback;
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
-    process::Command,
+    process::{Child, Command},
     time::sleep,
 };
 
@@ -64,7 +64,7 @@ impl OverloadObserver {
 
     /// Records the length of a received list. Only the minimum is kept, because it shows whether
     /// instances went missing.
-    fn listed(&self, instances: usize) {
+    fn record_list(&self, instances: usize) {
         let shortest = &mut self.0.lock().shortest_list;
         *shortest = Some(shortest.unwrap_or(instances).min(instances));
     }
@@ -75,7 +75,7 @@ impl OverloadObserver {
         let observer = self.clone();
         Arc::new(move |push| {
             let body: Value = serde_json::from_slice(&push.body).unwrap_or_default();
-            observer.listed(count_healthy(&body["serviceInfo"]));
+            observer.record_list(count_healthy(&body["serviceInfo"]));
         })
     }
 
@@ -101,27 +101,19 @@ impl OverloadObserver {
     /// Starts `command`, a client with a real SDK, which registers `instance` in the watched
     /// service, or subscribes to it if that is `None`. The returned future records the lengths of
     /// the lists that the program prints. Dropping it kills the program.
-    pub(super) fn witness(
+    pub(super) fn start_witness(
         &self,
         command: &str,
         servers: &str,
-        instance: Option<String>,
+        instance: Option<&str>,
     ) -> Result<impl Future<Output = ()> + use<>> {
         let mut words = command.split_whitespace();
-        let observer = self.clone();
         let mut program = Command::new(words.next().context("--witness is empty")?);
-        program
-            .args(words)
-            .args([
-                servers,
-                if instance.is_some() {
-                    "publish"
-                } else {
-                    "watch"
-                },
-                WATCHED,
-            ])
-            .args(instance);
+        program.args(words).arg(servers);
+        match instance {
+            Some(instance) => program.args(["publish", WATCHED, instance]),
+            None => program.args(["watch", WATCHED]),
+        };
         program
             .env("NACOS_USERNAME", roster_model::FIRST_ADMIN)
             .env("NACOS_PASSWORD", PASSWORD);
@@ -130,28 +122,29 @@ impl OverloadObserver {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .kill_on_drop(true);
-        let mut child = program
+
+        let child = program
             .spawn()
             .with_context(|| format!("cannot start {command}"))?;
-        let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-        let command = command.to_owned();
-        Ok(async move {
-            let _running = child;
-            while let Ok(Some(line)) = lines.next_line().await {
-                if let Some(list) = line.strip_prefix("LIST ") {
-                    let healthy = list
-                        .split(',')
-                        .filter(|instance| !instance.ends_with(['!', '-']))
-                        .count();
-                    observer.listed(healthy);
-                    observer
-                        .0
-                        .lock()
-                        .witness_lists
-                        .insert(command.clone(), healthy);
-                }
-            }
-        })
+        Ok(self.clone().read_lists(child, command.to_owned()))
+    }
+
+    /// Records each list that the witness prints, until it ends.
+    async fn read_lists(self, mut witness: Child, command: String) {
+        let mut lines = BufReader::new(witness.stdout.take().expect("it is piped")).lines();
+        while let Ok(Some(line)) = lines.next_line().await {
+            let Some(list) = line.strip_prefix("LIST ") else {
+                continue;
+            };
+
+            // An instance that must not be called has a sign after its address.
+            let healthy = list
+                .split(',')
+                .filter(|instance| !instance.ends_with(['!', '-']))
+                .count();
+            self.record_list(healthy);
+            self.0.lock().witness_lists.insert(command.clone(), healthy);
+        }
     }
 }
 

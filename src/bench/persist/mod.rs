@@ -68,11 +68,17 @@ impl PersistWorkload {
 /// Waits for a leader, and measures persistent writes once for each number in `--writers`.
 pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<RunResult>> {
     args.load.check()?;
-    raft_status::settled(session).await?;
+    raft_status::wait_until_settled(session).await?;
     let mut runs = Vec::new();
     for (number, writers) in args.load.writers.iter().enumerate() {
         runs.push(
-            measure_writers(&session.again(number), &args.load, &args.length, *writers).await?,
+            measure_writers(
+                &session.next_run(number),
+                &args.load,
+                &args.length,
+                *writers,
+            )
+            .await?,
         );
     }
     Ok(runs)
@@ -87,52 +93,58 @@ async fn measure_writers(
     writers: usize,
 ) -> Result<RunResult> {
     tokio::time::sleep(SETTLE).await;
-    let idle = resident(&session.target.pids)?;
+    let memory_before = resident(&session.target.pids)?;
+
     let dir = load.dir();
     session.phase("fdatasync", 0);
     let disk = tokio::task::spawn_blocking(move || DiskSpeed::measure(&dir))
         .await
         .context("measuring the disk")??;
-    let asked = asked(&raft_status::of_all(session).await?, load.at)?;
+
+    let nodes = select_nodes(&raft_status::read_all(session).await?, load.at)?;
     let names = session.services(load.services);
-    let writing = |first: usize| WriteWorker {
-        caller: HttpCaller::new(session, asked[first % asked.len()]),
-        cycle: InstanceCycle::new(&names, first, writers, load.instances),
-    };
+    let mut workers = Vec::new();
+    for number in 0..writers {
+        workers.push(WriteWorker {
+            caller: HttpCaller::new(session, nodes[number % nodes.len()]),
+            cycle: InstanceCycle::new(&names, number, writers, load.instances),
+        });
+    }
+
+    // A task counts the snapshots while the writers run.
     let counted = CancellationToken::new();
     let counting = tokio::spawn(raft_status::count_snapshots(
         HttpCaller::of_all(session),
         counted.clone(),
     ));
-    let mut run =
-        closed_loop::measure(session, length, (0..writers).map(writing).collect()).await?;
+    let mut run = closed_loop::measure(session, length, workers).await?;
     counted.cancel();
     let (snapshots, purges) = counting
         .await
         .context("the task that counts snapshots panicked")??;
+
     run.count("writers", writers as u64);
     run.count("snapshots", snapshots);
     run.count("purges", purges);
     disk.report(&mut run);
-    if let Some(p50) = run.latency_us.as_ref().map(|latency| latency.p50) {
-        run.figure("p50_to_fdatasync", per(p50 as f64, disk.p50()));
+    if let Some(latency) = &run.latency_us {
+        run.figure("p50_to_fdatasync", per(latency.p50 as f64, disk.p50()));
     }
+
     tokio::time::sleep(SETTLE).await;
-    for (number, (before, after)) in idle
-        .into_iter()
-        .zip(resident(&session.target.pids)?)
-        .enumerate()
-    {
-        run.count(&format!("node{}_rss_bytes_before", number + 1), before);
-        run.count(&format!("node{}_rss_bytes_after", number + 1), after);
+    let memory_after = resident(&session.target.pids)?;
+    for (index, (before, after)) in memory_before.into_iter().zip(memory_after).enumerate() {
+        run.count(&format!("node{}_rss_bytes_before", index + 1), before);
+        run.count(&format!("node{}_rss_bytes_after", index + 1), after);
     }
+
     let plural = if writers == 1 { "writer" } else { "writers" };
-    Ok(run.headed(format!("{writers} {plural}")))
+    Ok(run.with_heading(format!("{writers} {plural}")))
 }
 
 /// The indices of the nodes that get the writes, as `--at` selects them by their Raft role. Fails
 /// if no node has that role.
-fn asked(statuses: &[RaftStatus], at: WriteTarget) -> Result<Vec<usize>> {
+fn select_nodes(statuses: &[RaftStatus], at: WriteTarget) -> Result<Vec<usize>> {
     let asked: Vec<usize> = (0..statuses.len())
         .filter(|place| at.asks(statuses[*place].leads))
         .collect();

@@ -34,24 +34,27 @@ pub(crate) struct RaftStatus {
 
 impl RaftStatus {
     /// Reads the status of the caller's node from `/roster/v1/cluster`.
-    pub(crate) async fn of(caller: &mut HttpCaller) -> Result<Self, CallError> {
+    pub(crate) async fn read(caller: &mut HttpCaller) -> Result<Self, CallError> {
         let body = caller.call(message::cluster()).await?;
         let cluster: Value = serde_json::from_slice(&body).map_err(|error| {
             CallError::Wrong(format!("cannot parse the state of the cluster: {error}"))
         })?;
+
+        let mut not_up = Vec::new();
+        for member in cluster["members"].as_array().into_iter().flatten() {
+            if member["state"] != "up"
+                && let Some(address) = member["address"].as_str()
+            {
+                not_up.push(address.to_owned());
+            }
+        }
+
         let raft = &cluster["raft"];
-        let not_up = cluster["members"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|member| member["state"] != "up");
         Ok(Self {
             leads: raft["role"] == "leader",
             knows_leader: raft["leader"].is_string(),
             term: raft["term"].as_u64(),
-            not_up: not_up
-                .filter_map(|member| Some(member["address"].as_str()?.to_owned()))
-                .collect(),
+            not_up,
             snapshot: raft["snapshot"].as_u64(),
             purged: raft["purged"].as_u64(),
         })
@@ -59,29 +62,26 @@ impl RaftStatus {
 }
 
 /// Reads the status of each node, in the order of the nodes. Fails if any node does not answer.
-pub(crate) async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
+pub(crate) async fn read_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     let mut all = Vec::new();
     for mut caller in HttpCaller::of_all(session) {
-        all.push(RaftStatus::of(&mut caller).await?);
+        all.push(RaftStatus::read(&mut caller).await?);
     }
     Ok(all)
 }
 
 /// Waits until there is exactly one leader, and all nodes know a leader, see each other as up and
 /// are ready. Fails after [`SETTLING`].
-pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
+pub(crate) async fn wait_until_settled(session: &BenchSession) -> Result<()> {
     session.phase("waiting for a leader", 0);
     let until = Instant::now() + SETTLING;
     loop {
-        let statuses = of_all(session).await;
-        let has_leader = statuses.as_ref().is_ok_and(|all| {
-            all.iter()
-                .all(|one| one.knows_leader && one.not_up.is_empty())
-                && all.iter().filter(|one| one.leads).count() == 1
-        });
+        let statuses = read_all(session).await;
+        let has_leader = statuses.as_deref().is_ok_and(has_one_leader);
         if has_leader && all_ready(session).await {
             return Ok(());
         }
+
         if Instant::now() >= until {
             statuses.context("cannot read the raft status of a node")?;
             ensure!(has_leader, "after {SETTLING:?} not all nodes know a leader");
@@ -89,6 +89,15 @@ pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
         }
         sleep(POLL).await;
     }
+}
+
+/// Whether exactly one node leads, and all know a leader and see each other as up.
+fn has_one_leader(statuses: &[RaftStatus]) -> bool {
+    let leaders = statuses.iter().filter(|status| status.leads).count();
+    leaders == 1
+        && statuses
+            .iter()
+            .all(|status| status.knows_leader && status.not_up.is_empty())
 }
 
 async fn all_ready(session: &BenchSession) -> bool {
@@ -107,20 +116,23 @@ pub(crate) async fn count_snapshots(
     mut callers: Vec<HttpCaller>,
     end: CancellationToken,
 ) -> Result<(u64, u64), CallError> {
-    let mut known = vec![None::<RaftStatus>; callers.len()];
+    let mut last_statuses = vec![None::<RaftStatus>; callers.len()];
     let mut snapshots = 0;
     let mut purges = 0;
+
     loop {
-        let last = timeout(SAMPLE_INTERVAL, end.cancelled()).await.is_ok();
-        for (caller, known) in callers.iter_mut().zip(&mut known) {
-            let now = RaftStatus::of(caller).await?;
-            if let Some(before) = known.as_ref() {
-                snapshots += u64::from(before.snapshot != now.snapshot);
-                purges += u64::from(before.purged != now.purged);
+        // After `end` the nodes are read once more, so that nothing is missed.
+        let has_ended = timeout(SAMPLE_INTERVAL, end.cancelled()).await.is_ok();
+        for (caller, last_status) in callers.iter_mut().zip(&mut last_statuses) {
+            let status = RaftStatus::read(caller).await?;
+            if let Some(before) = last_status {
+                snapshots += u64::from(before.snapshot != status.snapshot);
+                purges += u64::from(before.purged != status.purged);
             }
-            *known = Some(now);
+            *last_status = Some(status);
         }
-        if last {
+
+        if has_ended {
             return Ok((snapshots, purges));
         }
     }

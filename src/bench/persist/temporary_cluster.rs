@@ -27,30 +27,29 @@ impl TemporaryCluster {
         let ports = free_ports(size.nodes())?;
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let voters = ports[..size.voters]
-            .iter()
-            .copied()
-            .map(address)
-            .collect::<Vec<_>>()
-            .join(",");
-        let launcher = |(number, port): (usize, u16)| {
-            let launcher =
-                NodeLauncher::new(Command::new(binary), port, &dir.join(port.to_string()));
+
+        let voters: Vec<String> = ports[..size.voters].iter().copied().map(address).collect();
+        let voters = voters.join(",");
+        let mut launchers = Vec::new();
+        for (number, port) in ports.into_iter().enumerate() {
+            let data = dir.join(port.to_string());
+            let launcher = NodeLauncher::new(Command::new(binary), port, &data);
             let mut launcher = if number < size.voters {
                 launcher.member_of(&voters, &address(port))
             } else {
                 launcher.non_voter_of(&voters, &address(port))
             };
             launcher.command.args(["--log", "error"]).args(more);
-            (port, launcher)
-        };
-        let mut own = Self {
-            launchers: ports.into_iter().enumerate().map(launcher).collect(),
+            launchers.push((port, launcher));
+        }
+
+        let mut cluster = Self {
+            launchers,
             dir,
             nodes: Vec::new(),
         };
-        own.restart()?;
-        Ok(own)
+        cluster.restart()?;
+        Ok(cluster)
     }
 
     /// Kills all nodes with SIGKILL, and starts them with their data. Does not wait until they are
