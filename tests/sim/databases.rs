@@ -26,7 +26,7 @@ pub struct Databases {
     /// When each database was last probed, and by which host.
     pub probed: Vec<Option<(Micros, usize)>>,
     /// When the network between hosts was last cut or slow, or a host was no member.
-    pub troubled_at: Micros,
+    pub disrupted_at: Micros,
     /// Since when each host does not run.
     pub down_since: Vec<Option<Micros>>,
     /// When a host last began to run again.
@@ -66,7 +66,7 @@ impl Databases {
         Self {
             chance: Chance::new(plan.seed, 6),
             probed: vec![None; usize::from(DATABASES)],
-            troubled_at: 0,
+            disrupted_at: 0,
             returned_at: 0,
             down_since: vec![None; plan.skews.len()],
         }

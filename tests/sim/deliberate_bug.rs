@@ -18,7 +18,7 @@ pub enum DeliberateBug {
     /// A removal is lost, and the comparison of nodes only finds missing publications.
     VerifyWithoutAbsence,
     /// A sent change counts as received, and nodes do not compare.
-    LostMark,
+    LostDirtyFlag,
     /// A loading node answers queries.
     AnswersWhileLoading,
     /// Lost changes are never repaired.
@@ -57,7 +57,7 @@ pub enum DeliberateBug {
 }
 
 /// The last state of each publication that was sent.
-pub type Told = BTreeMap<PublicationId, Arc<PublicationState>>;
+pub type SentStates = BTreeMap<PublicationId, Arc<PublicationState>>;
 
 impl DeliberateBug {
     /// Bugs that a few seeds find.
@@ -65,7 +65,7 @@ impl DeliberateBug {
         DeliberateBug::OvertakenDelete,
         DeliberateBug::SnapshotOverNative,
         DeliberateBug::VerifyWithoutAbsence,
-        DeliberateBug::LostMark,
+        DeliberateBug::LostDirtyFlag,
         DeliberateBug::AnswersWhileLoading,
         DeliberateBug::LeavesSilently,
         DeliberateBug::KeepsNothing,
@@ -89,9 +89,9 @@ impl DeliberateBug {
     ];
 
     /// Changes a message according to the bug. `None` if it is lost.
-    pub fn carry(self, message: Message, told: &mut Told) -> Option<Message> {
+    pub fn carry(self, message: Message, sent_states: &mut SentStates) -> Option<Message> {
         use DeliberateBug::{
-            LostMark, MissesNobody, NeverRepairs, OvertakenDelete, OwnSteadyTime, OwnTime,
+            LostDirtyFlag, MissesNobody, NeverRepairs, OvertakenDelete, OwnSteadyTime, OwnTime,
             RemovalComesAlone, SendsNoHealthStatuses, TellsOfNobody, VerifyWithoutAbsence,
         };
         match (self, message) {
@@ -125,7 +125,7 @@ impl DeliberateBug {
                 Some(Message::Sync { number, states })
             }
             (SendsNoHealthStatuses, Message::HealthStatuses(_)) => None,
-            (NeverRepairs | LostMark, Message::Contents { .. } | Message::Want { .. }) => None,
+            (NeverRepairs | LostDirtyFlag, Message::Contents { .. } | Message::Want { .. }) => None,
             (VerifyWithoutAbsence | OvertakenDelete, Message::Contents { buckets, .. }) => {
                 Some(Message::Contents {
                     at: HybridTime(0),
@@ -141,7 +141,7 @@ impl DeliberateBug {
             }
             (OvertakenDelete, Message::Sync { number, states }) => Some(Message::Sync {
                 number,
-                states: overtake(states, told),
+                states: overtake(states, sent_states),
             }),
             (_, message) => Some(message),
         }
@@ -185,13 +185,16 @@ impl DeliberateBug {
 }
 
 /// Repeats the earlier state of each publication after its removal.
-fn overtake(states: Vec<Arc<PublicationState>>, told: &mut Told) -> Vec<Arc<PublicationState>> {
+fn overtake(
+    states: Vec<Arc<PublicationState>>,
+    sent_states: &mut SentStates,
+) -> Vec<Arc<PublicationState>> {
     let mut all = Vec::new();
     for state in states {
         all.push(state.clone());
         if state.publication.is_some() {
-            told.insert(state.id.clone(), state);
-        } else if let Some(before) = told.remove(&state.id) {
+            sent_states.insert(state.id.clone(), state);
+        } else if let Some(before) = sent_states.remove(&state.id) {
             // The versions are removed, so the last message counts.
             let version = state.version.silent(state.version.node);
             all.push(Arc::new(PublicationState {

@@ -54,7 +54,7 @@ impl World {
                 self.network.link_mut(b, a).slowed += by;
             }
             Fault::Break { from, to } => self.break_stream(from, to),
-            Fault::Away { host, told } => self.remove_member(host, told),
+            Fault::Away { host, notified } => self.remove_member(host, notified),
             Fault::Jump { host, by } => {
                 self.hosts[host].skew += by;
                 self.oracle.clocks_set_at = self.now;

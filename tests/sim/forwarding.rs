@@ -20,16 +20,12 @@ const _: () = assert!(FORWARD_DEADLINE < 2 * SECOND);
 
 impl World {
     pub fn at_http(&mut self, host: usize, what: AtHost) {
-        let current = self.hosts[host]
-            .process
-            .as_ref()
-            .map(|_| self.hosts[host].incarnation);
         match what {
             AtHost::Http {
                 client,
                 ticket,
                 request,
-            } => self.called(host, client, ticket, request),
+            } => self.handle_http_request(host, client, ticket, request),
             AtHost::Forwarded {
                 from,
                 incarnation,
@@ -44,14 +40,14 @@ impl World {
                 } else {
                     None
                 };
-                let (answer, state) =
-                    answered.map_or((None, None), |(answer, state)| (Some(answer), state));
+                let (answer, state) = answered.unzip();
+
                 if let Some(at) = self.network.once(self.now, host, from) {
                     let what = AtHost::ForwardAnswered {
                         incarnation,
                         ticket,
                         answer,
-                        state,
+                        state: state.flatten(),
                     };
                     self.at(at, Event::Host { host: from, what });
                 }
@@ -61,20 +57,30 @@ impl World {
                 ticket,
                 answer,
                 state,
-            } if current == Some(incarnation) => {
+            } if self.is_running(host, incarnation) => {
                 self.forward_answered(host, ticket, answer, state);
             }
             AtHost::ForwardDeadline {
                 incarnation,
                 ticket,
-            } if current == Some(incarnation) => {
+            } if self.is_running(host, incarnation) => {
                 self.forward_answered(host, ticket, None, None);
             }
             _ => {}
         }
     }
 
-    fn called(&mut self, host: usize, client: usize, ticket: u64, request: Request) {
+    /// The other host that `host` takes for responsible for a client, if there is one.
+    fn forward_target(&self, host: usize, client: usize) -> Option<usize> {
+        let process = self.hosts[host].process.as_ref().expect("it serves");
+        let cluster = process.node.cluster();
+        let peer = cluster.peer(cluster.forward_to(&address_id(client))?)?;
+        self.hosts
+            .iter()
+            .position(|other| other.address == peer.address)
+    }
+
+    fn handle_http_request(&mut self, host: usize, client: usize, ticket: u64, request: Request) {
         // The host was paused, and the client has closed the connection meanwhile.
         if !self.clients[client].awaits(ticket) {
             return;
@@ -83,33 +89,24 @@ impl World {
             self.give_back(client, ticket, None);
             return;
         }
-        let cluster = self.hosts[host]
-            .process
-            .as_ref()
-            .expect("it serves")
-            .node
-            .cluster()
-            .clone();
-        let target = cluster
-            .forward_to(&address_id(client))
-            .and_then(|id| cluster.peer(id));
-        let target = target.and_then(|peer| {
-            self.hosts
-                .iter()
-                .position(|other| other.address == peer.address)
-        });
-        let Some(target) = target else {
+
+        let Some(target) = self.forward_target(host, client) else {
             let answer = self
                 .perform(host, client, &request, None)
                 .map(|(answer, _)| answer);
             self.finish(host, (client, ticket), &request, answer);
             return;
         };
-        let (incarnation, here) = (self.hosts[host].incarnation, self.hosts[host].now(self.now));
+
+        // Keep the request, to handle it here if no answer comes.
+        let incarnation = self.hosts[host].incarnation;
+        let here = self.hosts[host].now(self.now);
         let process = self.hosts[host].process.as_mut().expect("it serves");
         process
             .forwarded
             .insert(ticket, (client, request.clone(), here.tick));
+
+        // The request expires before the deadline, so that only one of the two hosts handles it.
         let received = process.node.steady_time(here.tick);
         let valid = received..received + FORWARD_DEADLINE / MILLI * 2 / 3;
         if let Some(at) = self.network.once(self.now, host, target) {
@@ -123,14 +120,11 @@ impl World {
             };
             self.at(at, Event::Host { host: target, what });
         }
-        self.later_at_host(
-            FORWARD_DEADLINE,
-            host,
-            AtHost::ForwardDeadline {
-                incarnation,
-                ticket,
-            },
-        );
+        let deadline = AtHost::ForwardDeadline {
+            incarnation,
+            ticket,
+        };
+        self.later_at_host(FORWARD_DEADLINE, host, deadline);
     }
 
     fn forward_answered(
@@ -183,34 +177,10 @@ impl World {
         request: &Request,
         valid: Option<Range<SteadyTime>>,
     ) -> Option<(Answer, Option<Arc<PublicationState>>)> {
-        let id = address_id(client);
-        let (Request::Publish { service: of, .. }
-        | Request::Withdraw { service: of, .. }
-        | Request::Beat { service: of }) = request
-        else {
-            return None;
-        };
-        let state = Input::State(publication(&id, *of));
-        let what = match request {
-            Request::Publish {
-                revision,
-                ports,
-                shared,
-                ..
-            } => {
-                let Published::One(instance) = content(client, *revision, ports, *shared, false)
-                else {
-                    unreachable!("not a batch")
-                };
-                WriteOperation::RegisterBeating(Box::new(instance))
-            }
-            Request::Withdraw { .. } => WriteOperation::Deregister,
-            Request::Beat { .. } => WriteOperation::Beat(None),
-            Request::Subscribe { .. } | Request::Unsubscribe { .. } => return None,
-        };
+        let (number, what) = write_operation(client, request)?;
         let write = Write {
-            client: id,
-            service: service(*of),
+            client: address_id(client),
+            service: service(number),
             what,
             by: None,
         };
@@ -218,47 +188,80 @@ impl World {
             Some(valid) => Input::Forwarded { valid, write },
             None => Input::Write(write),
         };
-        let answer = match (request, self.feed(host, input)?) {
-            (_, Err(NodeError::Late)) => return None,
-            (
-                Request::Publish {
-                    service, revision, ..
-                },
-                Ok(_),
-            ) => {
-                self.oracle.beaten(client, self.now);
-                self.oracle
-                    .writes
-                    .insert((client, *revision), (host, self.now));
-                Answer::Published {
-                    service: *service,
-                    revision: *revision,
-                }
-            }
-            (Request::Withdraw { service, revision }, Ok(_)) => Answer::Withdrawn {
-                service: *service,
-                revision: *revision,
-            },
-            (Request::Beat { service }, Ok(Reply::Beat(met))) => {
-                self.oracle.beaten(client, self.now);
-                Answer::Beat {
-                    service: *service,
-                    known: met != Beat::Unknown,
-                }
-            }
-            (_, Err(rejection)) => self.rejected(host, request, &rejection),
-            (_, Ok(_)) => Answer::Failed,
+
+        let answer = match self.feed(host, input)? {
+            Ok(reply) => self.record_write(host, client, request, &reply),
+            Err(NodeError::Late) => return None,
+            Err(rejection) => self.rejected(host, request, &rejection),
         };
-        let state = match self.feed(host, state) {
+
+        // A host that has forwarded the request learns the new state from the answer.
+        let id = publication(&address_id(client), number);
+        let state = match self.feed(host, Input::State(id)) {
             Some(Ok(Reply::State(state))) => state,
             _ => None,
         };
         Some((answer, state))
     }
 
+    /// Tells the oracle of a request that the node has accepted, and returns the response.
+    fn record_write(
+        &mut self,
+        host: usize,
+        client: usize,
+        request: &Request,
+        reply: &Reply,
+    ) -> Answer {
+        match *request {
+            Request::Publish {
+                service, revision, ..
+            } => {
+                self.oracle.beaten(client, self.now);
+                self.oracle
+                    .writes
+                    .insert((client, revision), (host, self.now));
+                Answer::Published { service, revision }
+            }
+            Request::Withdraw { service, revision } => Answer::Withdrawn { service, revision },
+            Request::Beat { service } => {
+                let Reply::Beat(beat) = reply else {
+                    return Answer::Failed;
+                };
+                self.oracle.beaten(client, self.now);
+                let known = *beat != Beat::Unknown;
+                Answer::Beat { service, known }
+            }
+            Request::Subscribe { .. } | Request::Unsubscribe { .. } => Answer::Failed,
+        }
+    }
+
     fn give_back(&mut self, client: usize, ticket: u64, answer: Option<Answer>) {
         let after = self.clients[client].delay();
         self.later_at_client(after, client, AtClient::Returned { ticket, answer });
+    }
+}
+
+/// The number of the service that a request writes to, and the operation. `None` for subscriptions.
+fn write_operation(client: usize, request: &Request) -> Option<(u8, WriteOperation)> {
+    match request {
+        Request::Publish {
+            service,
+            revision,
+            ports,
+            shared,
+            ..
+        } => {
+            let Published::One(instance) = content(client, *revision, ports, *shared, false) else {
+                unreachable!("not a batch")
+            };
+            Some((
+                *service,
+                WriteOperation::RegisterBeating(Box::new(instance)),
+            ))
+        }
+        Request::Withdraw { service, .. } => Some((*service, WriteOperation::Deregister)),
+        Request::Beat { service } => Some((*service, WriteOperation::Beat(None))),
+        Request::Subscribe { .. } | Request::Unsubscribe { .. } => None,
     }
 }
 

@@ -5,7 +5,7 @@ use roster_engine::node::Input;
 use crate::{
     event::{AtHost, MILLI, Micros, SECOND},
     host::Host,
-    oracle::TOLD,
+    oracle::MEMBERSHIP_DELAY,
     world::World,
 };
 
@@ -63,9 +63,9 @@ impl World {
         self.hosts[host].members.get_or_insert(others).clone()
     }
 
-    pub fn remove_member(&mut self, host: usize, told: bool) {
+    pub fn remove_member(&mut self, host: usize, notified: bool) {
         self.hosts[host].away += 1;
-        self.hosts[host].dismissed = told;
+        self.hosts[host].dismissed = notified;
         self.oracle.removed(host, self.now);
         self.spread();
     }
@@ -81,18 +81,18 @@ impl World {
     }
 
     fn spread(&mut self) {
-        (0..self.hosts.len()).for_each(|host| self.later_told(host));
+        (0..self.hosts.len()).for_each(|host| self.schedule_members(host));
     }
 
     /// A host without a list will get one.
-    pub fn later_told(&mut self, host: usize) {
+    pub fn schedule_members(&mut self, host: usize) {
         let of = &self.hosts[host];
         let is_to_know = of.away == 0 || of.dismissed;
         if of.process.is_none() || !is_to_know || of.members.as_ref() == Some(&self.others(host)) {
             return;
         }
         let incarnation = of.incarnation;
-        let after = self.network.chance().within(MILLI, TOLD);
+        let after = self.network.chance().within(MILLI, MEMBERSHIP_DELAY);
         self.later_at_host(after, host, AtHost::Members { incarnation });
     }
 
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// A host gets the list of members, unless all running members are unreachable.
-    pub fn told_members(&mut self, host: usize) {
+    pub fn receive_members(&mut self, host: usize) {
         let others = self.others(host);
         let runs = |other: &&usize| self.hosts[**other].process.is_some();
         let cut = |other: &usize| self.network.is_cut(host, *other);
@@ -119,7 +119,7 @@ impl World {
         let before = self.hosts[host].members.clone().unwrap_or_default();
         let mut running = others.iter().chain(&before).filter(runs).peekable();
         if running.peek().is_some() && running.all(cut) {
-            self.later_told(host);
+            self.schedule_members(host);
             return;
         }
         if before.is_empty() {

@@ -13,7 +13,7 @@ pub const RECOVERY: Micros = 7 * SECOND;
 
 /// How long a host may need to get a new list of members, and how much later another one may get
 /// it.
-pub const TOLD: Micros = 3 * SECOND;
+pub const MEMBERSHIP_DELAY: Micros = 3 * SECOND;
 
 #[derive(Debug)]
 pub struct Oracle {
@@ -61,7 +61,7 @@ pub struct Connection {
 /// The relation between two hosts. They work together if both run and serve, and hear each other.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
-    troubled_since: Option<Micros>,
+    disrupted_since: Option<Micros>,
     /// Since when they have worked together. During a fault: since when they had.
     well_since: Micros,
     /// When the current fault started, or the last one if it ended a short time ago.
@@ -78,7 +78,7 @@ impl Oracle {
             removals: vec![None; hosts],
             pairs: vec![
                 Pair {
-                    troubled_since: Some(0),
+                    disrupted_since: Some(0),
                     well_since: 0,
                     trouble_from: 0
                 };
@@ -169,7 +169,7 @@ impl Oracle {
     pub fn removed_at(&self, host: usize, now: Micros) -> Option<Micros> {
         let (at, until) = self.removals[host]?;
         until
-            .is_none_or(|until| now < until + TOLD + RECOVERY)
+            .is_none_or(|until| now < until + MEMBERSHIP_DELAY + RECOVERY)
             .then_some(at)
     }
 
@@ -188,18 +188,18 @@ impl Oracle {
     }
 
     /// Stores which pairs do not work together now.
-    pub fn observe(&mut self, now: Micros, troubled: impl Fn(usize, usize) -> bool) {
+    pub fn observe(&mut self, now: Micros, is_disrupted: impl Fn(usize, usize) -> bool) {
         for a in 0..self.hosts {
             for b in 0..self.hosts {
                 let pair = &mut self.pairs[a * self.hosts + b];
-                match (pair.troubled_since, troubled(a, b)) {
+                match (pair.disrupted_since, is_disrupted(a, b)) {
                     (None, true) => {
-                        pair.troubled_since = Some(now);
+                        pair.disrupted_since = Some(now);
                         if now - pair.well_since > RECOVERY {
                             pair.trouble_from = now;
                         }
                     }
-                    (Some(_), false) => (pair.troubled_since, pair.well_since) = (None, now),
+                    (Some(_), false) => (pair.disrupted_since, pair.well_since) = (None, now),
                     _ => continue,
                 }
                 self.disturbed_at = now;
@@ -210,14 +210,14 @@ impl Oracle {
     /// For how long a pair has not worked together. The time to reconnect counts too.
     pub fn trouble(&self, a: usize, b: usize, now: Micros) -> Option<Micros> {
         let pair = self.pairs[a * self.hosts + b];
-        let lasts = pair.troubled_since.is_some() || now - pair.well_since < RECOVERY;
+        let lasts = pair.disrupted_since.is_some() || now - pair.well_since < RECOVERY;
         lasts.then(|| now - pair.trouble_from)
     }
 
     /// The duration of the last fault of a pair, if it ended after `moment`.
     pub fn trouble_past(&self, a: usize, b: usize, moment: Micros, now: Micros) -> Option<Micros> {
         let pair = self.pairs[a * self.hosts + b];
-        let end = if pair.troubled_since.is_some() {
+        let end = if pair.disrupted_since.is_some() {
             now
         } else {
             pair.well_since
@@ -233,13 +233,15 @@ impl Oracle {
     /// For how long a pair has worked together. `None` if it does not.
     pub fn well(&self, a: usize, b: usize, now: Micros) -> Option<Micros> {
         let pair = self.pairs[a * self.hosts + b];
-        pair.troubled_since.is_none().then(|| now - pair.well_since)
+        pair.disrupted_since
+            .is_none()
+            .then(|| now - pair.well_since)
     }
 
     pub fn is_whole(&self) -> bool {
         let is_well = |(index, pair): (usize, &Pair)| {
             let among = self.members[index / self.hosts] && self.members[index % self.hosts];
-            !among || pair.troubled_since.is_none()
+            !among || pair.disrupted_since.is_none()
         };
         self.pairs.iter().enumerate().all(is_well)
     }
@@ -247,7 +249,7 @@ impl Oracle {
     /// For how long a pair has worked together, or had before the current fault.
     pub fn was_well(&self, a: usize, b: usize, now: Micros) -> Micros {
         let pair = self.pairs[a * self.hosts + b];
-        pair.troubled_since
+        pair.disrupted_since
             .unwrap_or(now)
             .saturating_sub(pair.well_since)
     }
@@ -262,7 +264,7 @@ impl Oracle {
     pub fn has_majority(&self, host: usize, gone: Micros) -> bool {
         let works = |other: &usize| {
             self.pairs[host * self.hosts + other]
-                .troubled_since
+                .disrupted_since
                 .is_none()
         };
         let with = self

@@ -86,10 +86,10 @@ pub enum Fault {
         to: usize,
     },
     /// The host is removed from the members, and added again when the fault ends. It keeps running.
-    /// `told` is whether it learns this.
+    /// `notified` is whether it learns this.
     Away {
         host: usize,
-        told: bool,
+        notified: bool,
     },
     /// The proxy ends the connections of all clients.
     ProxyRestart,

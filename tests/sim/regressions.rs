@@ -77,7 +77,7 @@ fn a_node_that_was_alone_restarts_its_heartbeat_timeouts() {
         12_300_918,
         Fault::Away {
             host: 0,
-            told: true,
+            notified: true,
         },
     );
     fault(plan, 36_675_273, 88_324_727, Fault::Split { set: 5 });
@@ -191,7 +191,7 @@ fn the_new_id_of_a_member_reaches_a_node_that_is_cut_off_from_it() {
         31_156_009,
         Fault::Away {
             host: 2,
-            told: false,
+            notified: false,
         },
     );
     fault(plan, 44_748_999, 6_799_380, Fault::Wipe { host: 1 });

@@ -1,7 +1,6 @@
 //! Creates the actions of a plan.
 
-use roster_engine::node::NodeSettings;
-use roster_engine::test_support::Chance;
+use roster_engine::{node::NodeSettings, test_support::Chance};
 
 use crate::{
     event::{MILLI, Micros, SECOND},
@@ -33,6 +32,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
     plan.actions.sort_by_key(|action| action.at);
 }
 
+/// The start of a client, and up to seven later actions.
 fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
     let begins = chance.within(CLIENTS_FROM, FAULTS_FROM - 2 * SECOND);
     act(plan, begins, client, Act::Begin);
@@ -42,17 +42,14 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
             act(plan, begins + chance.below(SECOND), client, publish);
         }
         if chance.percent(50) {
-            act(
-                plan,
-                begins + chance.below(SECOND),
-                client,
-                Act::Subscribe { service },
-            );
+            let at = begins + chance.below(SECOND);
+            act(plan, at, client, Act::Subscribe { service });
         }
     }
     if plan.theme == Theme::Handover && chance.percent(70) {
         act(plan, FAULTS_FROM, client, Act::KeepUpdating);
     }
+
     for _ in 0..chance.below(8) {
         let at = chance.within(begins, plan.heal_at);
         let service = chance.below(plan.services.into()) as u8;
@@ -69,6 +66,8 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
         };
         let ends = matches!(what, Act::Quit | Act::Die);
         act(plan, at, client, what);
+
+        // Half of the programs that end are started again.
         if ends && chance.percent(50) {
             let again = at + chance.within(SECOND, 30 * SECOND);
             act(plan, again, client, Act::Begin);
@@ -76,6 +75,7 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
             act(plan, again + chance.below(SECOND), client, publish);
         }
     }
+
     act(plan, plan.heal_at, client, Act::Mute(false));
 }
 
@@ -155,9 +155,9 @@ fn write_reconnects(plan: &mut Plan, chance: &mut Chance) {
             chance.index(plan.clients.len()),
         );
         if chance.percent(30) {
-            fault(plan, at, 0, Fault::ProxyRestart)
+            fault(plan, at, 0, Fault::ProxyRestart);
         } else {
-            act(plan, at, client, Act::Move)
+            act(plan, at, client, Act::Move);
         }
     }
 }
@@ -199,55 +199,64 @@ pub fn one_way(plan: &mut Plan, at: Micros, lasts: Micros, from: usize) {
 
 /// One short cut after the other, and at the same time one fault of processes after the other.
 fn write_handover(plan: &mut Plan, chance: &mut Chance) {
-    let (hosts, latest) = (plan.skews.len(), plan.heal_at - 12 * SECOND);
+    let latest = plan.heal_at - 12 * SECOND;
+    write_short_cuts(plan, latest, chance);
+    write_process_faults(plan, latest, chance);
+}
+
+fn write_short_cuts(plan: &mut Plan, latest: Micros, chance: &mut Chance) {
+    let hosts = plan.skews.len();
     let mut at = FAULTS_FROM + chance.below(5 * SECOND);
     while at < latest {
-        let (host, lasts) = (chance.index(hosts), chance.within(3 * SECOND, 10 * SECOND));
+        let host = chance.index(hosts);
+        let lasts = chance.within(3 * SECOND, 10 * SECOND);
         match chance.below(5) {
             0 | 1 => fault(plan, at, lasts, Fault::Split { set: 1 << host }),
-            2 => fault(
-                plan,
-                at,
-                lasts,
-                Fault::Split {
-                    set: 1 << host | 1 << ((host + 1) % hosts),
-                },
-            ),
+            2 => {
+                let set = 1 << host | 1 << ((host + 1) % hosts);
+                fault(plan, at, lasts, Fault::Split { set });
+            }
             _ => one_way(plan, at, lasts, host),
         }
         at += lasts + chance.within(SECOND, 15 * SECOND);
     }
+}
+
+/// The crashes of `count` consecutive hosts.
+fn crashes(first: usize, count: usize, hosts: usize) -> Vec<Fault> {
+    (first..first + count)
+        .map(|host| Fault::Crash { host: host % hosts })
+        .collect()
+}
+
+fn write_process_faults(plan: &mut Plan, latest: Micros, chance: &mut Chance) {
+    let hosts = plan.skews.len();
     let mut at = FAULTS_FROM + chance.below(5 * SECOND);
     while at < latest {
-        let (host, short) = (chance.index(hosts), chance.within(500 * MILLI, 3 * SECOND));
-        let crash = |count| {
-            (0..count)
-                .map(|step| Fault::Crash {
-                    host: (host + step) % hosts,
-                })
-                .collect()
+        let host = chance.index(hosts);
+        let mut lasts = chance.within(500 * MILLI, 3 * SECOND);
+        let faults = match chance.below(12) {
+            0..4 => crashes(host, 1, hosts),
+            4 => crashes(host, hosts / 2 + 1, hosts),
+            5 => crashes(host, hosts, hosts),
+            6 => vec![Fault::Wipe { host }],
+            7 => {
+                lasts += 2 * SECOND;
+                vec![Fault::Stop { host }]
+            }
+            8 => {
+                let by = chance.below(1_200_000) as i64 - 600_000;
+                vec![Fault::Jump { host, by }]
+            }
+            _ => {
+                lasts = chance.within(4 * SECOND, 12 * SECOND);
+                vec![Fault::Pause { host }]
+            }
         };
-        let (lasts, faults) = match chance.below(12) {
-            0..4 => (short, crash(1)),
-            4 => (short, crash(hosts / 2 + 1)),
-            5 => (short, crash(hosts)),
-            6 => (short, vec![Fault::Wipe { host }]),
-            7 => (2 * SECOND + short, vec![Fault::Stop { host }]),
-            8 => (
-                short,
-                vec![Fault::Jump {
-                    host,
-                    by: chance.below(1_200_000) as i64 - 600_000,
-                }],
-            ),
-            _ => (
-                chance.within(4 * SECOND, 12 * SECOND),
-                vec![Fault::Pause { host }],
-            ),
-        };
-        faults
-            .into_iter()
-            .for_each(|what| fault(plan, at, lasts, what));
+
+        for what in faults {
+            fault(plan, at, lasts, what);
+        }
         at += lasts + chance.within(2 * SECOND, 8 * SECOND);
     }
 }
@@ -282,6 +291,8 @@ fn draw(plan: &Plan, chance: &mut Chance) -> Fault {
     let hosts = plan.skews.len();
     let host = chance.index(hosts);
     let other = (host + 1 + chance.index(hosts.max(2) - 1)) % hosts;
+
+    // A theme reaches only its own part of the table below.
     let roll = match plan.theme {
         Theme::Cuts => chance.within(50, 89),
         Theme::Clocks => [0, 5, 25, 95][chance.index(4)],
@@ -328,21 +339,19 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
     if hosts < 3 || !matches!(plan.theme, Theme::Storm | Theme::Cuts) || !chance.percent(40) {
         return;
     }
+
     let host = chance.index(hosts);
     let other = (host + 1 + chance.index(hosts - 1)) % hosts;
     let gone = chance.within(FAULTS_FROM, plan.heal_at - 20 * SECOND);
     let lasts = chance.within(2 * SECOND, 8 * SECOND);
     let ends = gone + lasts;
-    fault(
-        plan,
-        gone,
-        lasts,
-        if chance.percent(50) {
-            Fault::Crash { host }
-        } else {
-            Fault::Stop { host }
-        },
-    );
+    let what = if chance.percent(50) {
+        Fault::Crash { host }
+    } else {
+        Fault::Stop { host }
+    };
+    fault(plan, gone, lasts, what);
+
     // Before the host ends, or while it is down.
     let cut = gone + chance.below(lasts) - chance.below(10 * SECOND);
     let mut until = (ends + chance.within(SECOND, 60 * SECOND)).min(plan.heal_at);
@@ -352,38 +361,24 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
         until = ends + NodeSettings::DEFAULT.loading_limit * MILLI + 10 * SECOND;
         plan.heal_at = plan.heal_at.max(until);
     }
+
+    let lasts = until - cut;
+    let outgoing = Fault::Cut {
+        from: host,
+        to: other,
+    };
+    let incoming = Fault::Cut {
+        from: other,
+        to: host,
+    };
     match chance.below(10) {
-        0 | 1 => fault(plan, cut, until - cut, Fault::Split { set: 1 << host }),
-        2 => fault(plan, cut, until - cut, Fault::Split { set: 1 << other }),
-        3 => fault(plan, cut, until - cut, Fault::Pause { host: other }),
-        4 => fault(
-            plan,
-            cut,
-            until - cut,
-            Fault::Cut {
-                from: other,
-                to: host,
-            },
-        ),
+        0 | 1 => fault(plan, cut, lasts, Fault::Split { set: 1 << host }),
+        2 => fault(plan, cut, lasts, Fault::Split { set: 1 << other }),
+        3 => fault(plan, cut, lasts, Fault::Pause { host: other }),
+        4 => fault(plan, cut, lasts, incoming),
         _ => {
-            fault(
-                plan,
-                cut,
-                until - cut,
-                Fault::Cut {
-                    from: host,
-                    to: other,
-                },
-            );
-            fault(
-                plan,
-                cut,
-                until - cut,
-                Fault::Cut {
-                    from: other,
-                    to: host,
-                },
-            );
+            fault(plan, cut, lasts, outgoing);
+            fault(plan, cut, lasts, incoming);
         }
     }
 }
@@ -409,53 +404,51 @@ fn write_away(plan: &mut Plan, host: usize, chance: &mut Chance) {
     // A host that returns is added before it runs.
     let back = chance.within(gone + SECOND, latest);
     let runs = back + chance.within(4 * SECOND, 8 * SECOND);
-    let ever = chance.percent(60);
-    let until = |at: Micros, from: Micros| if ever { at - from } else { FOR_EVER };
+    let returns = chance.percent(60);
+    let span = |from: Micros, until: Micros| {
+        if returns {
+            until.saturating_sub(from)
+        } else {
+            FOR_EVER
+        }
+    };
     let after = [0, SECOND, 10 * SECOND][chance.index(3)] + chance.below(2 * SECOND);
-    let told = chance.percent(50);
+    let notified = chance.percent(50);
+    let away = Fault::Away { host, notified };
+
     match chance.below(if orderly { 2 } else { 6 }) {
+        // The host joins late.
         0 => {
-            fault(plan, 0, back, Fault::Away { host, told });
+            fault(plan, 0, back, away);
             fault(plan, 0, runs, Fault::Crash { host });
         }
+        // It stops, and is then removed.
         1 => {
-            fault(plan, gone, until(runs, gone), Fault::Stop { host });
+            fault(plan, gone, span(gone, runs), Fault::Stop { host });
             let removed = gone + 2 * SECOND + after;
-            fault(
-                plan,
-                removed,
-                until(back.max(removed), removed),
-                Fault::Away { host, told },
-            );
+            fault(plan, removed, span(removed, back), away);
         }
+        // It dies, and is then removed.
         2 => {
             let what = if chance.percent(50) {
                 Fault::Crash { host }
             } else {
                 Fault::Wipe { host }
             };
-            fault(plan, gone, until(runs, gone), what);
-            fault(
-                plan,
-                gone + after,
-                until(back.max(gone + after), gone + after),
-                Fault::Away { host, told },
-            );
+            fault(plan, gone, span(gone, runs), what);
+            fault(plan, gone + after, span(gone + after, back), away);
         }
+        // It is removed, and then ends.
         3 => {
-            fault(plan, gone, until(back, gone), Fault::Away { host, told });
+            fault(plan, gone, span(gone, back), away);
             let what = if chance.percent(50) {
                 Fault::Crash { host }
             } else {
                 Fault::Stop { host }
             };
-            fault(
-                plan,
-                gone + after,
-                until(runs.max(gone + after), gone + after),
-                what,
-            );
+            fault(plan, gone + after, span(gone + after, runs), what);
         }
-        _ => fault(plan, gone, back - gone, Fault::Away { host, told }),
+        // It is removed and added again while it runs.
+        _ => fault(plan, gone, back - gone, away),
     }
 }

@@ -10,11 +10,11 @@ use roster_engine::{
     node::{Input, NodeError, Reply, WriteOperation},
     push::PushNo,
 };
-use roster_model::{Attributes, ClientId, CloseReason, Instance, Published};
+use roster_model::{Attributes, ClientId, CloseReason, Instance, Published, Tick};
 
 use crate::{
     SHARED_IP, client_ip,
-    event::{Answer, AtClient, AtHost, List, MILLI, Request, SECOND},
+    event::{Answer, AtClient, AtHost, List, MILLI, Micros, Request, SECOND},
     host::{DUTY_PERIOD, Session},
     properties, service,
     world::World,
@@ -26,6 +26,7 @@ const SLICES: u32 = 10;
 const PROXY_IP: &str = "10.0.2.1";
 
 impl World {
+    /// Handles an event at a host, or keeps it until the host's pause ends.
     pub fn at_host(&mut self, host: usize, mut what: AtHost) {
         if self.hosts[host].paused > 0 {
             if let AtHost::Arrive {
@@ -40,94 +41,104 @@ impl World {
             self.hosts[host].inbox.push(what);
             return;
         }
-        let current = self.hosts[host].incarnation;
-        let runs = self.hosts[host].process.is_some();
+
         match what {
-            AtHost::Alarm { incarnation } if runs && incarnation == current => self.alarm(host),
-            AtHost::Duty { incarnation } if runs && incarnation == current => {
-                self.hosts[host].raise_ceiling(self.now, 0);
-                self.hosts[host].keep_entries(self.now);
-                self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { incarnation });
+            // The timers and tasks of a process end with it.
+            AtHost::Alarm { incarnation }
+            | AtHost::Duty { incarnation }
+            | AtHost::CeilingStored { incarnation, .. }
+            | AtHost::Terminate { incarnation }
+            | AtHost::Drain { incarnation, .. }
+            | AtHost::Members { incarnation }
+            | AtHost::Probed { incarnation, .. }
+            | AtHost::Encoded { incarnation, .. } => {
+                if self.is_running(host, incarnation) {
+                    self.run_task(host, what);
+                }
             }
-            AtHost::CeilingStored { incarnation, asked } if runs && incarnation == current => {
-                self.hosts[host].raise_ceiling(self.now, asked);
-            }
-            AtHost::Terminate { incarnation } if runs && incarnation == current => {
-                self.feed(host, Input::Leave);
-                self.later_at_host(
-                    SECOND,
-                    host,
-                    AtHost::Drain {
-                        incarnation,
-                        slice: 0,
-                    },
-                );
-            }
-            AtHost::Drain { incarnation, slice } if runs && incarnation == current => {
-                self.drain(host, slice)
-            }
-            AtHost::Members { incarnation } if runs && incarnation == current => {
-                self.told_members(host)
-            }
-            AtHost::Probed {
-                incarnation,
-                probe,
-                result,
-            } if runs && incarnation == current => {
-                self.feed(host, Input::Probed { probe, result });
-            }
-            AtHost::Encoded { incarnation, input } if runs && incarnation == current => {
-                drop(self.feed(host, *input))
-            }
-            AtHost::Probed { .. }
-            | AtHost::Encoded { .. }
-            | AtHost::Alarm { .. }
-            | AtHost::Duty { .. }
-            | AtHost::CeilingStored { .. }
-            | AtHost::Terminate { .. }
-            | AtHost::Drain { .. }
-            | AtHost::Members { .. } => {}
+
+            // Streams between nodes
             AtHost::Dial { incarnation, to } => self.dial(host, incarnation, to),
             what @ AtHost::Dialled { .. } => self.dialled(host, &what),
             AtHost::Unlinked { incarnation, to } => self.unlinked(host, (incarnation, to), false),
             what @ AtHost::Arrive { .. } => self.arrive(host, what),
+
+            // Connections of clients
             AtHost::Open { client, connection } => self.open(host, client, connection),
             AtHost::Close { connection, reason } => self.close(host, connection, reason),
             AtHost::Ask {
                 connection,
                 request,
-            } => self.asked(host, connection, &request),
+            } => self.handle_request(host, connection, &request),
             AtHost::Ack {
                 connection,
                 push,
                 success,
-            } => {
-                if let Some(client) = self
-                    .session(host, connection)
-                    .map(|session| session.id.clone())
-                {
-                    self.feed(
-                        host,
-                        Input::Acked {
-                            client,
-                            push: Some(push),
-                            success,
-                        },
-                    );
-                }
-            }
+            } => self.receive_ack(host, connection, push, success),
             AtHost::DetectionAnswered { connection, sent } => {
-                let Some(session) = self.session(host, connection) else {
-                    return;
-                };
-                session.unanswered = session.unanswered.filter(|resumed| sent < *resumed);
-                let (client, waiting) = (session.id.clone(), std::mem::take(&mut session.waiting));
-                self.feed(host, Input::DetectionAnswered { client, sent });
-                waiting
-                    .iter()
-                    .for_each(|request| self.asked(host, connection, request));
+                self.receive_detection_answer(host, connection, sent);
             }
             what => self.at_http(host, what),
+        }
+    }
+
+    /// Whether the process with this number still runs at the host.
+    pub fn is_running(&self, host: usize, incarnation: u32) -> bool {
+        self.hosts[host].process.is_some() && self.hosts[host].incarnation == incarnation
+    }
+
+    /// Handles a timer, or the result of a task, of the running process.
+    fn run_task(&mut self, host: usize, what: AtHost) {
+        match what {
+            AtHost::Alarm { .. } => self.alarm(host),
+            AtHost::Duty { incarnation } => {
+                self.hosts[host].raise_ceiling(self.now, 0);
+                self.hosts[host].keep_entries(self.now);
+                self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { incarnation });
+            }
+            AtHost::CeilingStored { asked, .. } => {
+                self.hosts[host].raise_ceiling(self.now, asked);
+            }
+            AtHost::Terminate { .. } => {
+                self.feed(host, Input::Leave);
+                self.drain_later(SECOND, host, 0);
+            }
+            AtHost::Drain { slice, .. } => self.drain(host, slice),
+            AtHost::Members { .. } => self.receive_members(host),
+            AtHost::Probed { probe, result, .. } => {
+                self.feed(host, Input::Probed { probe, result });
+            }
+            AtHost::Encoded { input, .. } => {
+                self.feed(host, *input);
+            }
+            other => unreachable!("{other:?} comes from outside the process"),
+        }
+    }
+
+    fn receive_ack(&mut self, host: usize, connection: u64, push: PushNo, success: bool) {
+        let Some(session) = self.session(host, connection) else {
+            return;
+        };
+        let ack = Input::Acked {
+            client: session.id.clone(),
+            push: Some(push),
+            success,
+        };
+        self.feed(host, ack);
+    }
+
+    /// A client shows that it is still there, so the requests that waited for this are repeated.
+    fn receive_detection_answer(&mut self, host: usize, connection: u64, sent: Tick) {
+        let Some(session) = self.session(host, connection) else {
+            return;
+        };
+        session.unanswered.take_if(|resumed| *resumed <= sent);
+        let client = session.id.clone();
+        let waiting = std::mem::take(&mut session.waiting);
+
+        self.feed(host, Input::DetectionAnswered { client, sent });
+        for request in &waiting {
+            self.handle_request(host, connection, request);
         }
     }
 
@@ -154,6 +165,7 @@ impl World {
             self.later_at_client(after, client, AtClient::Refused { connection });
             return;
         }
+
         let port = self.clients[client].next_port();
         let address: SocketAddr = format!("{PROXY_IP}:{port}").parse().expect("an address");
         let id = ClientId::connection(
@@ -167,31 +179,22 @@ impl World {
             .attributes()
             .on_host(&client_ip(client));
         self.feed(host, Input::Connect(id.clone(), attributes));
-        let incarnation = self.hosts[host]
-            .process
-            .as_ref()
-            .expect("it serves")
-            .node
-            .cluster()
-            .this;
+
+        let process = self.hosts[host].process.as_mut().expect("it serves");
+        let incarnation = process.node.cluster().this;
         self.oracle.opened(id.clone(), client, (host, incarnation));
-        let (sent, names, watcher) = (BTreeMap::new(), BTreeSet::new(), id.clone());
         let session = Session {
             client,
-            id,
+            id: id.clone(),
             last_arrival: self.now + after,
-            sent,
-            names,
+            sent: BTreeMap::new(),
+            names: BTreeSet::new(),
             unanswered: None,
             waiting: Vec::new(),
         };
-        self.hosts[host]
-            .process
-            .as_mut()
-            .expect("it serves")
-            .sessions
-            .insert(connection, session);
-        self.fuzzy_watch(host, &watcher);
+        process.sessions.insert(connection, session);
+
+        self.fuzzy_watch(host, &id);
         self.later_at_client(after, client, AtClient::Opened { connection });
     }
 
@@ -207,7 +210,7 @@ impl World {
             // A client that ended during the pause looks exactly like one that moved.
             Some(_) => self.oracle.orphaned(&session.id, self.now),
             None if reason != CloseReason::TransportEnded => {
-                self.oracle.orphaned(&session.id, self.now)
+                self.oracle.orphaned(&session.id, self.now);
             }
             None => self.oracle.ended(&session.id, self.now),
         }
@@ -215,7 +218,7 @@ impl World {
         self.feed(host, Input::Disconnect(session.id, reason));
     }
 
-    fn asked(&mut self, host: usize, connection: u64, request: &Request) {
+    fn handle_request(&mut self, host: usize, connection: u64, request: &Request) {
         let Some((client, id)) = self
             .session(host, connection)
             .map(|session| (session.client, session.id.clone()))
@@ -235,7 +238,7 @@ impl World {
             None => return,
         };
         match &answer {
-            Answer::Subscribed { list } => self.leaves(host, connection, list),
+            Answer::Subscribed { list } => self.check_stamp(host, connection, list),
             Answer::Published { .. } => properties::written(self, host, &id, request),
             _ => {}
         }
@@ -293,7 +296,7 @@ impl World {
         else {
             return;
         };
-        self.leaves(host, connection, &list);
+        self.check_stamp(host, connection, &list);
         self.tell(host, connection, |connection| AtClient::Pushed {
             connection,
             push,
@@ -303,7 +306,7 @@ impl World {
 
     /// Checks a list that is sent: its timestamp is later than that of the last one, unless it is
     /// the same list.
-    fn leaves(&mut self, host: usize, connection: u64, list: &List) {
+    fn check_stamp(&mut self, host: usize, connection: u64, list: &List) {
         let Some(session) = self.session(host, connection) else {
             return;
         };
@@ -324,17 +327,26 @@ impl World {
         }
     }
 
+    /// Schedules the step `slice` of the shutdown of the current process.
+    pub fn drain_later(&mut self, after: Micros, host: usize, slice: u32) {
+        let incarnation = self.hosts[host].incarnation;
+        self.later_at_host(after, host, AtHost::Drain { incarnation, slice });
+    }
+
     /// Closes the connections in several steps, and then ends the process.
     fn drain(&mut self, host: usize, slice: u32) {
         let process = self.hosts[host].process.as_mut().expect("it runs");
-        if slice == 0 && std::mem::replace(&mut process.draining, true) {
-            return;
+        if slice == 0 {
+            // Both the node and a timer start the shutdown. The first one counts.
+            if process.draining {
+                return;
+            }
+            process.draining = true;
         }
-        let share = process
-            .sessions
-            .len()
-            .div_ceil((SLICES - slice.min(SLICES - 1)) as usize);
-        let leaving: Vec<u64> = process.sessions.keys().take(share).copied().collect();
+
+        let slices_left = SLICES - slice.min(SLICES - 1);
+        let count = process.sessions.len().div_ceil(slices_left as usize);
+        let leaving: Vec<u64> = process.sessions.keys().take(count).copied().collect();
         for connection in leaving {
             let process = self.hosts[host].process.as_mut().expect("it runs");
             let session = process.sessions.remove(&connection).expect("just listed");
@@ -345,16 +357,9 @@ impl World {
             );
             self.later_at_client(MILLI, session.client, AtClient::Lost { connection });
         }
-        let incarnation = self.hosts[host].incarnation;
+
         if slice < SLICES {
-            self.later_at_host(
-                SECOND / u64::from(SLICES),
-                host,
-                AtHost::Drain {
-                    incarnation,
-                    slice: slice + 1,
-                },
-            );
+            self.drain_later(SECOND / u64::from(SLICES), host, slice + 1);
             return;
         }
         self.hosts[host].keep_entries(self.now);
@@ -423,38 +428,30 @@ fn session_input(id: ClientId, client: usize, request: &Request) -> Input {
 impl World {
     /// The response to a request of a connected client.
     fn answer(&self, host: usize, request: &Request, reply: Reply) -> Answer {
-        match (request, reply) {
-            (
-                Request::Publish {
-                    service, revision, ..
-                },
-                _,
-            ) => Answer::Published {
-                service: *service,
-                revision: *revision,
-            },
-            (Request::Withdraw { service, revision }, _) => Answer::Withdrawn {
-                service: *service,
-                revision: *revision,
-            },
-            (Request::Subscribe { service }, Reply::Snapshot(snapshot)) => {
-                let (now, reader) = (
-                    self.hosts[host].now(self.now),
-                    self.hosts[host].reader().expect("it answered"),
-                );
+        match *request {
+            Request::Publish {
+                service, revision, ..
+            } => Answer::Published { service, revision },
+            Request::Withdraw { service, revision } => Answer::Withdrawn { service, revision },
+            Request::Subscribe { service } => {
+                let Reply::Snapshot(snapshot) = reply else {
+                    return Answer::Failed;
+                };
+                let now = self.hosts[host].now(self.now);
+                let reader = self.hosts[host].reader().expect("it answered");
                 let list = reader
                     .list(now.tick, &snapshot, usize::MAX)
                     .expect("a short list");
                 Answer::Subscribed {
                     list: List {
-                        service: *service,
+                        service,
                         stamp: list.stamp,
                         hosts: list.hosts,
                     },
                 }
             }
-            (Request::Unsubscribe { service }, _) => Answer::Unsubscribed { service: *service },
-            _ => Answer::Failed,
+            Request::Unsubscribe { service } => Answer::Unsubscribed { service },
+            Request::Beat { .. } => Answer::Failed,
         }
     }
 }

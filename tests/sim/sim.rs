@@ -126,14 +126,14 @@ fn the_same_seed_gives_the_same_run() {
 fn notice(bugs: &[DeliberateBug], seeds: u64) {
     for bug in bugs {
         let noticed = run::notices(*bug, seeds);
-        let told = noticed.map(|(seed, failure)| {
+        let finding = noticed.map(|(seed, failure)| {
             format!(
                 "seed {seed}, {}",
                 failure.chars().take(80).collect::<String>()
             )
         });
-        println!("{bug:?}: {told:?}");
-        assert!(told.is_some(), "{bug:?} is not found in {seeds} seeds");
+        println!("{bug:?}: {finding:?}");
+        assert!(finding.is_some(), "{bug:?} is not found in {seeds} seeds");
     }
 }
 

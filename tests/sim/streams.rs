@@ -18,51 +18,34 @@ impl World {
         let Some((to, incarnation)) = self.network.leads_to(from, to) else {
             return;
         };
+
         let message = match self.bug {
-            Some(bug) => bug.carry(message, &mut self.told),
+            Some(bug) => bug.carry(message, &mut self.sent_states),
             None => Some(message),
         };
         let Some(message) = message else { return };
-        self.take_for_taken(from, to, &message);
-        let sender = self.hosts[from]
-            .process
-            .as_ref()
-            .expect("it speaks")
-            .node
-            .cluster()
-            .this;
+        self.fake_sync_ack(from, to, &message);
+
+        let process = self.hosts[from].process.as_ref().expect("it speaks");
+        let sender = process.node.cluster().this;
         let stream = self.network.link(from, to).number;
-        let arrives = |message| AtHost::Arrive {
-            from,
-            stream,
-            incarnation,
-            sender,
-            message,
-            buffered: false,
+        let arrival = |message| Event::Host {
+            host: to,
+            what: AtHost::Arrive {
+                from,
+                stream,
+                incarnation,
+                sender,
+                message,
+                buffered: false,
+            },
         };
+
         match self.network.send(self.now, from, to) {
-            Fate::Arrives(at) => self.at(
-                at,
-                Event::Host {
-                    host: to,
-                    what: arrives(message),
-                },
-            ),
+            Fate::Arrives(at) => self.at(at, arrival(message)),
             Fate::Twice(first, second) => {
-                self.at(
-                    first,
-                    Event::Host {
-                        host: to,
-                        what: arrives(message.clone()),
-                    },
-                );
-                self.at(
-                    second,
-                    Event::Host {
-                        host: to,
-                        what: arrives(message),
-                    },
-                );
+                self.at(first, arrival(message.clone()));
+                self.at(second, arrival(message));
             }
             Fate::Held => self.network.link_mut(from, to).held.push((sender, message)),
             Fate::Lost => self.note(|| format!("lost {from} to {to}")),
@@ -71,8 +54,9 @@ impl World {
     }
 
     /// A deliberate bug: the sender believes that its publications have arrived.
-    fn take_for_taken(&mut self, from: usize, to: usize, message: &Message) {
-        let (Some(DeliberateBug::LostMark), Message::Sync { number, .. }) = (self.bug, message)
+    fn fake_sync_ack(&mut self, from: usize, to: usize, message: &Message) {
+        let (Some(DeliberateBug::LostDirtyFlag), Message::Sync { number, .. }) =
+            (self.bug, message)
         else {
             return;
         };
@@ -145,6 +129,7 @@ impl World {
         else {
             return;
         };
+
         let link = self.network.link_mut(from, host);
         let current = link.number == stream;
         if current {
@@ -154,6 +139,7 @@ impl World {
         if self.hosts[host].incarnation != incarnation || !(current || buffered || self.plan.wild) {
             return;
         }
+
         let address = self.hosts[from].address.clone();
         self.feed(
             host,
@@ -167,42 +153,35 @@ impl World {
 
     pub fn dial(&mut self, host: usize, incarnation: u32, to: usize) {
         let is_free = matches!(self.network.link(host, to).stream, Stream::Closed);
-        if self.hosts[host].incarnation != incarnation
-            || self.hosts[host].process.is_none()
-            || !self.hosts[host].knows(to)
-            || !is_free
-        {
+        if !self.is_running(host, incarnation) || !self.hosts[host].knows(to) || !is_free {
             return;
         }
-        let trip = self.network.round_trip(host, to);
+
+        let mut after = self.network.round_trip(host, to);
         self.network.link_mut(host, to).stream = Stream::Dialling;
         let stream = self.network.link(host, to).number;
+
+        let target = &self.hosts[to];
+        let mut outcome = None;
         let mut vacant = false;
-        let (after, outcome) = match &self.hosts[to] {
-            target if self.network.is_cut(host, to) || target.paused > 0 => (3 * SECOND, None),
-            target if !target.knows(host) => (trip, None),
-            target => {
-                vacant = target.process.is_none();
-                (
-                    trip,
-                    target
-                        .process
-                        .as_ref()
-                        .map(|process| (target.incarnation, process.node.cluster().this)),
-                )
+        if self.network.is_cut(host, to) || target.paused > 0 {
+            // Nothing answers, so the attempt times out.
+            after = 3 * SECOND;
+        } else if target.knows(host) {
+            match &target.process {
+                Some(process) => outcome = Some((target.incarnation, process.node.cluster().this)),
+                None => vacant = true,
             }
+        }
+
+        let dialled = AtHost::Dialled {
+            incarnation,
+            to,
+            stream,
+            outcome,
+            vacant,
         };
-        self.later_at_host(
-            after,
-            host,
-            AtHost::Dialled {
-                incarnation,
-                to,
-                stream,
-                outcome,
-                vacant,
-            },
-        );
+        self.later_at_host(after, host, dialled);
     }
 
     /// An attempt to connect that hung during a cut may succeed as soon as the path works.
@@ -237,14 +216,16 @@ impl World {
         {
             return;
         }
-        let target = &self.hosts[to];
-        let there = outcome.filter(|(incarnation, _)| {
-            target.incarnation == *incarnation && target.process.is_some() && target.knows(host)
+
+        // The peer may have ended, or removed this host, since it answered.
+        let outcome = outcome.filter(|(incarnation, _)| {
+            self.is_running(to, *incarnation) && self.hosts[to].knows(host)
         });
-        let Some((peer_incarnation, peer)) = there else {
+        let Some((peer_incarnation, peer)) = outcome else {
             self.unlinked(host, (incarnation, to), vacant);
             return;
         };
+
         let link = self.network.link_mut(host, to);
         link.stream = Stream::Open {
             peer,

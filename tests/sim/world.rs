@@ -11,7 +11,7 @@ use roster_engine::{
 use crate::{
     client::Client,
     databases::Databases,
-    deliberate_bug::{DeliberateBug, Told},
+    deliberate_bug::{DeliberateBug, SentStates},
     event::{AtClient, AtHost, Event, List, MILLI, Micros, SECOND},
     host::{DUTY_PERIOD, Host},
     network::Network,
@@ -44,7 +44,7 @@ pub struct World {
     /// The deliberate bug of all nodes, if there is one.
     pub bug: Option<DeliberateBug>,
     /// The sent publications, for bugs that need them.
-    pub told: Told,
+    pub sent_states: SentStates,
     outputs: Vec<Output>,
     last_number: u64,
 }
@@ -95,11 +95,12 @@ impl World {
             trace: traced.then(Vec::new),
             failure: None,
             bug,
-            told: Told::new(),
+            sent_states: SentStates::new(),
             outputs: Vec::new(),
             last_number: 0,
             plan: plan.clone(),
         };
+
         for host in 0..hosts {
             world.at(10_000 * (host as u64 + 1), Event::Start(host));
         }
@@ -135,7 +136,7 @@ impl World {
                 self.oracle.disturbed(self.now);
             }
             Event::Check => {
-                Properties::look(self);
+                Properties::check(self);
                 self.at(self.now + CHECK_PERIOD, Event::Check);
             }
             Event::Host { host, what } => self.at_host(host, what),
@@ -192,6 +193,7 @@ impl World {
             self.at(self.now + SECOND, Event::Start(host));
             return;
         }
+
         let members = self.members_at_start(host);
         let peers: Vec<_> = members
             .iter()
@@ -199,11 +201,14 @@ impl World {
             .collect();
         let started = &mut self.hosts[host];
         started.start(self.now, peers, self.bug);
-        let (incarnation, entries) = (started.incarnation, started.disk.entries.len());
+        let incarnation = started.incarnation;
+        let entries = started.disk.entries.len();
         self.note(|| {
             format!("host {host} starts, incarnation {incarnation}, with {entries} entries")
         });
         self.oracle.started(host, self.now);
+
+        // The new process has no streams, and dials all members.
         for to in (0..self.hosts.len()).filter(|to| *to != host) {
             self.network.link_mut(host, to).close();
         }
@@ -214,7 +219,8 @@ impl World {
         for to in members {
             self.later_at_host(1_000, host, AtHost::Dial { incarnation, to });
         }
-        self.later_told(host);
+
+        self.schedule_members(host);
         self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { incarnation });
         self.arm(host);
         self.observe();
@@ -292,61 +298,26 @@ impl World {
         self.arm(host);
     }
 
+    /// Does what a node asks for with one of its outputs.
     fn carry_out(&mut self, host: usize, output: Output) {
         if self.trace.is_some() {
             self.note(|| format!("host {host} > {output:?}"));
         }
+
+        let incarnation = self.hosts[host].incarnation;
         match output {
             Output::Encode(task) => {
-                let (incarnation, tick) = (
-                    self.hosts[host].incarnation,
-                    self.hosts[host].now(self.now).tick,
-                );
-                let Some(input) = self.hosts[host]
-                    .reader()
-                    .map(|reader| reader.encode(tick, task))
-                else {
-                    return;
-                };
-                if self.plan.seed.is_multiple_of(3) {
-                    // As long as for a large service. Results overtake each other.
-                    self.later_at_host(
-                        self.now % 23 * MILLI,
-                        host,
-                        AtHost::Encoded {
-                            incarnation,
-                            input: Box::new(input),
-                        },
-                    );
-                } else {
-                    self.feed(host, input);
+                let tick = self.hosts[host].now(self.now).tick;
+                if let Some(reader) = self.hosts[host].reader() {
+                    let encoded = reader.encode(tick, task);
+                    self.return_encoded(host, encoded);
                 }
             }
-            Output::Push(Push {
-                client,
-                number,
-                content,
-                ..
-            }) => match content {
-                PushContent::List { service, list, .. } => {
-                    let list = List {
-                        service: service_number(&service),
-                        stamp: list.stamp,
-                        hosts: list.hosts,
-                    };
-                    self.push(host, &client, number, list);
-                }
-                PushContent::Names(news) => self.tell_names(host, &client, number, &news),
-                PushContent::Config { .. } => self.fail("outputs", "nobody listens"),
-            },
+            Output::Push(push) => self.carry_out_push(host, push),
             Output::Peer { to, message } => self.send(host, to, message),
             Output::Ceiling(asked) => {
-                let incarnation = self.hosts[host].incarnation;
-                self.later_at_host(
-                    DISK_SYNC,
-                    host,
-                    AtHost::CeilingStored { incarnation, asked },
-                );
+                let stored = AtHost::CeilingStored { incarnation, asked };
+                self.later_at_host(DISK_SYNC, host, stored);
             }
             Output::Resumed(_) => self.detect_all(host),
             Output::Loaded => {
@@ -354,21 +325,42 @@ impl World {
                 self.observe();
             }
             Output::Left => {
-                let incarnation = self.hosts[host].incarnation;
-                self.later_at_host(
-                    0,
-                    host,
-                    AtHost::Drain {
-                        incarnation,
-                        slice: 0,
-                    },
-                );
+                self.drain_later(0, host, 0);
             }
             Output::Probe(_) | Output::HealthChanged(_) => self.carry_out_probe(host, &output),
             Output::ServiceChanged(_) | Output::ConfigChanged(_) => {
                 self.fail("outputs", "nobody watches or listens");
             }
             Output::LargeList(list) => self.fail("limits", format!("{list:?}")),
+        }
+    }
+
+    /// Passes encoded lists back to their node. In every third run that takes as long as for a
+    /// large service, so that results overtake each other.
+    fn return_encoded(&mut self, host: usize, input: Input) {
+        if self.plan.seed.is_multiple_of(3) {
+            let encoded = AtHost::Encoded {
+                incarnation: self.hosts[host].incarnation,
+                input: Box::new(input),
+            };
+            self.later_at_host(self.now % 23 * MILLI, host, encoded);
+        } else {
+            self.feed(host, input);
+        }
+    }
+
+    fn carry_out_push(&mut self, host: usize, push: Push) {
+        match push.content {
+            PushContent::List { service, list, .. } => {
+                let list = List {
+                    service: service_number(&service),
+                    stamp: list.stamp,
+                    hosts: list.hosts,
+                };
+                self.push(host, &push.client, push.number, list);
+            }
+            PushContent::Names(news) => self.tell_names(host, &push.client, push.number, &news),
+            PushContent::Config { .. } => self.fail("outputs", "nobody listens"),
         }
     }
 

@@ -107,24 +107,24 @@ impl World {
 
     pub fn returned(&mut self, client: usize, ticket: u64, answer: Option<&Answer>) {
         let (now, next) = (self.now, self.server_behind(self.clients[client].server));
-        let told = &mut self.clients[client];
-        if told.ticket != Some(ticket) {
+        let caller = &mut self.clients[client];
+        if caller.ticket != Some(ticket) {
             return;
         }
-        told.ticket = None;
+        caller.ticket = None;
         match answer {
             None => {
-                told.server = next;
+                caller.server = next;
                 return;
             }
             Some(Answer::Published { service, revision }) => {
-                if let Some(publishing) = told.publishes.get_mut(service) {
+                if let Some(publishing) = caller.publishes.get_mut(service) {
                     publishing.confirmed = Some((*revision, now));
                     publishing.beaten = Some(now);
                 }
             }
             Some(Answer::Withdrawn { service, revision }) => {
-                if let Some(publishing) = told.publishes.get_mut(service) {
+                if let Some(publishing) = caller.publishes.get_mut(service) {
                     publishing.confirmed = None;
                     publishing.withdrawn = Some(now);
                     publishing.leftover =
@@ -132,7 +132,7 @@ impl World {
                 }
             }
             Some(Answer::Beat { service, known }) => {
-                if let Some(publishing) = told.publishes.get_mut(service) {
+                if let Some(publishing) = caller.publishes.get_mut(service) {
                     publishing.beaten = Some(now);
                     publishing.confirmed = publishing.confirmed.filter(|_| *known);
                 }

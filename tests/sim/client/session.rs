@@ -443,10 +443,10 @@ impl World {
 
     fn answered(&mut self, client: usize, answer: Answer) {
         let now = self.now;
-        let told = &mut self.clients[client];
+        let caller = &mut self.clients[client];
         match answer {
             Answer::Published { service, revision } => {
-                if let Some(publishing) = told.publishes.get_mut(&service) {
+                if let Some(publishing) = caller.publishes.get_mut(&service) {
                     if publishing.confirmed.is_none() {
                         publishing.answered = Some(now);
                     }
@@ -458,7 +458,7 @@ impl World {
                 }
             }
             Answer::Withdrawn { service, revision } => {
-                if let Some(publishing) = told.publishes.get_mut(&service) {
+                if let Some(publishing) = caller.publishes.get_mut(&service) {
                     publishing.confirmed = None;
                     publishing.withdrawn = Some(now);
                     if publishing.first_withdrawn <= publishing.answered {
@@ -469,18 +469,18 @@ impl World {
                 }
             }
             Answer::Subscribed { list } => {
-                if let Some(subscribing) = told.subscribes.get_mut(&list.service) {
+                if let Some(subscribing) = caller.subscribes.get_mut(&list.service) {
                     subscribing.confirmed = Some(now);
                 }
                 self.offer(client, &list);
             }
             Answer::Unsubscribed { service } => {
-                if told
+                if caller
                     .subscribes
                     .get(&service)
                     .is_some_and(|subscribing| !subscribing.wanted)
                 {
-                    told.subscribes.remove(&service);
+                    caller.subscribes.remove(&service);
                 }
             }
             Answer::Beat { .. } | Answer::Failed => {}
@@ -489,15 +489,15 @@ impl World {
 
     fn pushed(&mut self, client: usize, push: PushNo, list: &List) {
         self.offer(client, list);
-        let told = &mut self.clients[client];
+        let caller = &mut self.clients[client];
         let Link::Open {
             connection, host, ..
-        } = told.link
+        } = caller.link
         else {
             return;
         };
-        if told.answering_since().is_some() {
-            let after = told.delay();
+        if caller.answering_since().is_some() {
+            let after = caller.delay();
             self.later_at_host(
                 after,
                 host,

@@ -15,7 +15,7 @@ use roster_wire::peer::Message;
 
 use super::PROCESSES;
 use crate::{
-    deliberate_bug::{DeliberateBug, Told},
+    deliberate_bug::{DeliberateBug, SentStates},
     service,
 };
 
@@ -228,7 +228,7 @@ impl Histories {
             return None;
         }
         if let Some(bug) = self.bug {
-            message = bug.carry(message, &mut Told::new())?;
+            message = bug.carry(message, &mut SentStates::new())?;
         }
         let inputs = vec![Input::Peer {
             address: address(from),

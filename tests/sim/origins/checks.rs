@@ -82,9 +82,10 @@ impl Seen {
 }
 
 impl Origins {
-    pub(super) fn look(&mut self, world: &mut World, host: usize) {
+    pub(super) fn check(&mut self, world: &mut World, host: usize) {
         for (service, name) in SERVICES.iter().enumerate() {
-            let (at, key) = (&world.hosts[host], key(name));
+            let at = &world.hosts[host];
+            let key = key(name);
             let Some(reader) = at.reader().filter(|reader| !reader.origins().is_empty()) else {
                 return;
             };
@@ -97,13 +98,17 @@ impl Origins {
                 .remove(&(host, service))
                 .filter(|seen| seen.incarnation == at.incarnation)
                 .unwrap_or_default();
-            let both = view.as_ref().zip(before.view.as_ref());
-            if both.is_some_and(|(a, b)| {
-                a.revision == b.revision && a.publications.ptr_eq(&b.publications)
-            }) {
+
+            // An unchanged service needs no check.
+            if let (Some(new), Some(old)) = (&view, &before.view)
+                && new.revision == old.revision
+                && new.publications.ptr_eq(&old.publications)
+            {
                 self.seen.insert((host, service), before);
                 continue;
             }
+
+            // The weight of an instance names its source.
             let all = view
                 .iter()
                 .flat_map(|view| view.publications.values())
@@ -127,16 +132,16 @@ impl Origins {
                 listed,
                 callable,
             };
-            let is_repeated = hosts
-                .iter()
-                .map(|one| one.port)
-                .collect::<BTreeSet<_>>()
-                .len()
-                < hosts.len();
-            let violated = is_repeated
-                .then_some("no address twice")
-                .or_else(|| self.violated(world, (host, service), &before, &seen));
-            if let Some(property) = violated.filter(|_| at.serves()) {
+
+            let ports: BTreeSet<_> = hosts.iter().map(|listed| listed.port).collect();
+            let violated = if ports.len() < hosts.len() {
+                Some("no address twice")
+            } else {
+                self.violated(world, (host, service), &before, &seen)
+            };
+            if let Some(property) = violated
+                && at.serves()
+            {
                 let [before, now] =
                     [&before, &seen].map(|one| format!("{:?} of {:?}", one.listed, one.published));
                 world.fail(
@@ -148,6 +153,18 @@ impl Origins {
         }
     }
 
+    /// Whether an instance is imported from a provider that runs and has not just changed.
+    fn must_be_kept(&self, service: usize, (source, port): (usize, u16)) -> bool {
+        source != DIRECT
+            && self.sources[source].providers.iter().any(|provider| {
+                provider.service == service
+                    && provider.instance.port == port
+                    && provider.runs
+                    && provider.unsettled.is_none()
+            })
+    }
+
+    /// The first property that the change from `before` to `seen` violates.
     fn violated(
         &self,
         world: &World,
@@ -155,18 +172,29 @@ impl Origins {
         before: &Seen,
         seen: &Seen,
     ) -> Option<&'static str> {
-        let is_running = |(source, port): &(usize, u16)| {
-            let mut all = self.sources[*source]
-                .providers
-                .iter()
-                .filter(|_| *source != DIRECT);
-            all.any(|one| {
-                (one.service, one.instance.port) == (service, *port)
-                    && one.runs
-                    && one.unsettled.is_none()
-            })
-        };
         let origins = world.hosts[host].reader()?.origins();
+        for instance in before.published.keys() {
+            if !seen.published.contains_key(instance) && self.must_be_kept(service, *instance) {
+                return Some("kept");
+            }
+        }
+
+        let winners = winners(&seen.published);
+        if !seen
+            .listed
+            .keys()
+            .all(|listed| winners.contains_key(listed))
+        {
+            return Some("direct wins");
+        }
+        if seen.listed != list_of(&seen.published, seen.site()) {
+            return Some("one site");
+        }
+        if !seen.callable.is_empty() && !seen.callable.contains_key(&seen.site()) {
+            return Some("never empty");
+        }
+
+        // Callers leave a site that works only for one that has been callable for the delay.
         let could_stay = origins
             .get(NAMES[before.site()])
             .is_some_and(|origin| origin.stale_since.is_none())
@@ -175,37 +203,10 @@ impl Origins {
             .callable
             .get(&seen.site())
             .is_none_or(|since| world.now / MILLI < since / MILLI + HOLD);
-        let properties = [
-            (
-                "kept",
-                before
-                    .published
-                    .keys()
-                    .all(|one| seen.published.contains_key(one) || !is_running(one)),
-            ),
-            (
-                "direct wins",
-                seen.listed
-                    .keys()
-                    .all(|one| winners(&seen.published).contains_key(one)),
-            ),
-            (
-                "one site",
-                seen.listed == list_of(&seen.published, seen.site()),
-            ),
-            (
-                "never empty",
-                seen.callable.is_empty() || seen.callable.contains_key(&seen.site()),
-            ),
-            (
-                "hold",
-                seen.site() == before.site() || !could_stay || !is_early,
-            ),
-        ];
-        properties
-            .into_iter()
-            .find(|(_, holds)| !holds)
-            .map(|(property, _)| property)
+        if seen.site() != before.site() && could_stay && is_early {
+            return Some("failback delay");
+        }
+        None
     }
 
     /// Imports outlive a rolling restart and a restart of all nodes, also if their origin is
@@ -230,6 +231,7 @@ impl Origins {
         if !is_due || changes_members || world.now < FAULTS_FROM || !world.hosts[host].serves() {
             return;
         }
+
         for source in &self.sources {
             for one in source
                 .providers
@@ -252,6 +254,7 @@ impl Origins {
         let members: Vec<_> = (0..world.hosts.len())
             .filter(|host| world.hosts[*host].serves() && world.oracle.members[*host])
             .collect();
+
         for (service, name) in SERVICES.iter().enumerate() {
             let all = self
                 .sources
@@ -263,17 +266,13 @@ impl Origins {
             let best = healthy(&winners(&living))
                 .next()
                 .map_or(0, |(source, _)| site(source));
+
             let mut states = BTreeSet::new();
             for host in &members {
-                let (
-                    Seen {
-                        published, listed, ..
-                    },
-                    scope,
-                ) = (
-                    &self.seen[&(*host, service)],
-                    WatchScope::parse("", "", name),
-                );
+                let Seen {
+                    published, listed, ..
+                } = &self.seen[&(*host, service)];
+                let scope = WatchScope::parse("", "", name);
                 let views = world.hosts[*host].reader().expect("it serves").views();
                 states.insert(Watcher::new(scope.expect("legal")).next(views).state);
                 if *published != living || *listed != list_of(&living, best) || states.len() > 1 {

@@ -67,7 +67,7 @@ struct Follower {
     importer: Importer,
     connection: u32,
     /// By service. None until this connection has listed it.
-    told: [Option<Vec<Instance>>; 2],
+    last_lists: [Option<Vec<Instance>>; 2],
     confirmed: Micros,
 }
 
@@ -177,63 +177,61 @@ impl Origins {
         }
     }
 
-    fn follow(&mut self, world: &mut World, host: usize, number: usize) {
-        let (incarnation, tick, how) = (
-            world.hosts[host].incarnation,
-            world.hosts[host].now(world.now).tick,
-            self.how,
-        );
-        let (source, reader) = (
-            &self.sources[number],
-            world.hosts[host]
-                .process
-                .as_ref()
-                .expect("it runs")
-                .node
-                .reader()
-                .clone(),
-        );
-        let rules = if how == Following::TrustsARestartedOrigin {
+    /// Takes out the follower of a source at a host. A new process gets a new one.
+    fn take_follower(&mut self, world: &World, host: usize, number: usize) -> Follower {
+        let incarnation = world.hosts[host].incarnation;
+        if let Some(follower) = self.followers.remove(&(host, number))
+            && follower.incarnation == incarnation
+        {
+            return follower;
+        }
+
+        let rules = if self.how == Following::TrustsARestartedOrigin {
             ImportRules { hold: 0, ..RULES }
         } else {
             RULES
         };
-        let known = self
-            .followers
-            .remove(&(host, number))
-            .filter(|follower| follower.incarnation == incarnation);
-        let mut follower = known.unwrap_or_else(|| {
-            let importer = Importer::new(tick, NAMES[number], "us", rules);
-            Follower {
-                incarnation,
-                importer,
-                connection: 0,
-                told: [None, None],
-                confirmed: 0,
-            }
-        });
-        if source.answers(world.now) || how == Following::TakesSilenceForAbsence {
-            if std::mem::replace(&mut follower.connection, source.connection) != source.connection {
+        let tick = world.hosts[host].now(world.now).tick;
+        Follower {
+            incarnation,
+            importer: Importer::new(tick, NAMES[number], "us", rules),
+            connection: 0,
+            last_lists: [None, None],
+            confirmed: 0,
+        }
+    }
+
+    /// Lets a host read the source `number` once, and write what its importer asks for.
+    fn follow(&mut self, world: &mut World, host: usize, number: usize) {
+        let mut follower = self.take_follower(world, host, number);
+        let source = &self.sources[number];
+        let tick = world.hosts[host].now(world.now).tick;
+        let process = world.hosts[host].process.as_ref().expect("it runs");
+        let reader = process.node.reader().clone();
+
+        if source.answers(world.now) || self.how == Following::TakesSilenceForAbsence {
+            if follower.connection != source.connection {
+                follower.connection = source.connection;
                 follower.importer.reset(tick);
-                follower.told = [None, None];
+                follower.last_lists = [None, None];
             }
-            let updates = follower.read(source, world.now, how);
+
+            let updates = follower.read(source, world.now, self.how);
             // A site at rest says something only every 10 s.
-            let confirms = !updates.is_empty()
-                || world.now
-                    >= follower.confirmed
-                        + if source.is_site() {
-                            10 * SECOND
-                        } else {
-                            SECOND
-                        };
-            updates
-                .into_iter()
-                .for_each(|update| follower.importer.update(tick, update));
-            if confirms && how != Following::NeverConfirms {
+            let interval = if source.is_site() {
+                10 * SECOND
+            } else {
+                SECOND
+            };
+            let confirms = !updates.is_empty() || world.now >= follower.confirmed + interval;
+            for update in updates {
+                follower.importer.update(tick, update);
+            }
+            if confirms && self.how != Following::NeverConfirms {
                 follower.confirmed = world.now;
                 while follower.importer.confirm(tick, reader.views()) {}
             }
+
             while let Some(write) = follower.importer.next_write(reader.views()) {
                 self.write(world, host, write);
             }
@@ -249,7 +247,7 @@ impl Origins {
             .feed(host, write)
             .expect("it runs")
             .expect("never refused");
-        self.look(world, host);
+        self.check(world, host);
     }
 }
 
@@ -264,7 +262,7 @@ impl Follower {
             {
                 one.metadata = one.metadata.with("read", &(now / MILLI / HOLD).to_string());
             }
-            let before = self.told[service].replace(listed.clone());
+            let before = self.last_lists[service].replace(listed.clone());
             (before.as_ref() != Some(&listed)).then(|| {
                 let removed = before.filter(|_| source.is_site()).map(|before| {
                     let gone = before
@@ -292,21 +290,21 @@ impl World {
         let Some(mut origins) = self.origins.take() else {
             return;
         };
-        origins
-            .sources
-            .iter_mut()
-            .for_each(|source| source.advance(self));
+        for source in &mut origins.sources {
+            source.advance(self);
+        }
+
         for host in 0..self.hosts.len() {
-            let Some(process) = self.hosts[host]
-                .process
-                .as_ref()
-                .filter(|_| self.hosts[host].paused == 0)
-            else {
+            let Some(process) = &self.hosts[host].process else {
                 continue;
             };
+            if self.hosts[host].paused > 0 {
+                continue;
+            }
+
             let cluster = process.node.cluster().clone();
             origins.tell_links(self, host);
-            origins.look(self, host);
+            origins.check(self, host);
             for (number, name) in NAMES.iter().enumerate() {
                 match cluster.rank_for(name) {
                     Some(0) if number == DIRECT => origins.register(self, host),
@@ -316,6 +314,7 @@ impl World {
             }
             origins.check_restored(self, host);
         }
+
         if self.now + PERIOD > self.plan.ends_at {
             origins.check_converged(self);
         }
@@ -328,7 +327,7 @@ impl World {
         let Some(mut origins) = self.origins.take() else {
             return;
         };
-        origins.look(self, host);
+        origins.check(self, host);
         self.origins = Some(origins);
     }
 }
@@ -361,7 +360,7 @@ fn each_property_can_fail() {
         (Following::NeverConfirms, "imports converged"),
         (Following::WritesAgain, "rest"),
         (Following::RanksDirectAsImport, "direct wins"),
-        (Following::ReturnsAtOnce, "hold"),
+        (Following::ReturnsAtOnce, "failback delay"),
         (Following::WithPolicy("merge"), "one site"),
         (Following::WithPolicy("local"), "never empty"),
     ] {

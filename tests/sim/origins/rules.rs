@@ -79,10 +79,10 @@ impl Site {
 
     fn feed(&mut self, input: Input) {
         self.node.handle(self.now, input).expect("accepted");
-        self.look();
+        self.check();
     }
 
-    fn look(&mut self) {
+    fn check(&mut self) {
         self.node.assert_invariants();
         while self.watched.read(self.node.reader().views()) {}
         self.lists.push(self.ports());
@@ -102,7 +102,7 @@ impl Site {
                 return;
             }
             self.node.poll(self.now, &mut Vec::new());
-            self.look();
+            self.check();
         }
     }
 

@@ -45,7 +45,7 @@ struct Claim {
 }
 
 /// Checks what a host shows.
-pub fn look(world: &mut World, host: usize) {
+pub fn check(world: &mut World, host: usize) {
     if world.hosts[host].paused > 0 || !world.hosts[host].serves() {
         return;
     }
@@ -87,7 +87,10 @@ fn follow(
     let Some(wanted) = wanted else {
         return Ok(None);
     };
-    let (incarnation, held_since) = (world.hosts[host].incarnation, wanted.held_since);
+    let incarnation = world.hosts[host].incarnation;
+    let held_since = wanted.held_since;
+
+    // While an earlier claim stands, the instance must be there.
     let stands = |claim: &Claim| {
         claim.incarnation == incarnation || outlives_restart(world, (host, service, client), claim)
     };
@@ -96,6 +99,7 @@ fn follow(
     if before.is_some() && !shows(view, client, wanted) {
         return Err("nothing-vanishes");
     }
+
     // From now on, a new process only has the leases that others told it.
     let before = before.filter(|claim| claim.incarnation == incarnation);
     let (ip, port) = wanted.addresses(client).next().expect("it has an address");
@@ -111,6 +115,8 @@ fn follow(
     }) {
         return Err("never-back");
     }
+
+    // The instance is shown, which extends the claim.
     let renewed = |host| {
         lease_end(world, (host, service, client), entry).filter(|_| entry.revision >= held_since)
     };
@@ -192,6 +198,7 @@ fn lease_end(
                 + BEAT_LEASE,
         );
     }
+
     let Link::Open {
         connection,
         host: owner,
@@ -205,14 +212,14 @@ fn lease_end(
         .as_ref()?
         .sessions
         .get(&connection)?;
-    let is_everyday = world.plan.theme == Theme::Everyday;
-    (session.id == entry.client).then(|| {
-        if is_everyday {
-            Micros::MAX
-        } else {
-            in_touch(owner) + publisher.kind.lease() - SLACK
-        }
-    })
+    if session.id != entry.client {
+        return None;
+    }
+
+    if world.plan.theme == Theme::Everyday {
+        return Some(Micros::MAX);
+    }
+    Some(in_touch(owner) + publisher.kind.lease() - SLACK)
 }
 
 /// A host notices the end of a connection. If the client did not close it, its instances get the

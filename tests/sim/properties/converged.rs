@@ -7,7 +7,7 @@ use crate::{host::Entry, properties::Views, world::World};
 
 type Address = (String, u16);
 
-pub fn look(world: &mut World, views: &Views) {
+pub fn check(world: &mut World, views: &Views) {
     let members = world.oracle.members.clone();
     if world
         .hosts
@@ -18,6 +18,7 @@ pub fn look(world: &mut World, views: &Views) {
         // Only a shortened plan has a member that never returns.
         return;
     }
+
     let of_members = || views.serving().filter(|(host, _)| members[*host]);
     if of_members().count() < members.iter().filter(|is_one| **is_one).count() {
         world.fail("converged", "not all nodes serve".to_owned());
@@ -26,6 +27,8 @@ pub fn look(world: &mut World, views: &Views) {
     if !world.network.is_whole(&world.oracle.members) {
         world.fail("converged", "not all streams are there".to_owned());
     }
+
+    // Each member must show what is expected, and exactly what the first member shows.
     for service in 0..world.plan.services {
         let expected = expected(world, service);
         let mut first: Option<Vec<Entry>> = None;

@@ -8,12 +8,14 @@ use roster_model::{Cause, Event, EventKind, HybridTime, ServiceKey};
 
 use crate::{properties::Views, world::World};
 
-pub fn look(world: &mut World, views: &Views) {
+/// Merges the records of all hosts, as `roster explain` does.
+fn merge_records(world: &World) -> Timeline {
     // An emptied disk may have had the only record of an end.
     let witnesses = world
         .hosts
         .iter()
         .flat_map(|host| host.wiped.iter().cloned().chain([host.witness()]));
+
     // The records of a host that is down can only be read after its next start. A start on an empty
     // disk may have an earlier time than the records of before.
     let start = Event {
@@ -31,7 +33,10 @@ pub fn look(world: &mut World, views: &Views) {
         events: vec![start.clone()],
         ..host.witness()
     });
-    let story = Timeline::new(witnesses.chain(starts).collect(), []);
+    Timeline::new(witnesses.chain(starts).collect(), [])
+}
+
+pub fn check(world: &mut World, views: &Views) {
     let mut shown = BTreeSet::new();
     for (_, services) in views.serving() {
         for (service, entries) in services.iter().enumerate() {
@@ -42,29 +47,30 @@ pub fn look(world: &mut World, views: &Views) {
             );
         }
     }
-    let is_ours = |service: &ServiceKey| crate::SERVICES.contains(&service.name.as_str());
-    let unexplained = story.ends().iter().find(|((service, address), end)| {
-        let is_gone = || {
-            !shown.contains(&(
-                crate::service_number(service),
-                address.ip.clone(),
-                address.port,
-            ))
-        };
-        is_ours(service) && !is_explained(end) && is_gone()
-    });
-    if let Some((place, end)) = unexplained {
-        let told = story
+
+    let story = merge_records(world);
+    for (place, end) in story.ends() {
+        let (service, address) = place;
+        if !crate::SERVICES.contains(&service.name.as_str()) || is_explained(end) {
+            continue;
+        }
+        let number = crate::service_number(service);
+        if shown.contains(&(number, address.ip.clone(), address.port)) {
+            continue;
+        }
+
+        let records = story
             .moments
             .iter()
             .filter(|moment| moment.address.as_ref() == Some(&place.1));
-        let told: Vec<String> = told
+        let records: Vec<String> = records
             .map(|moment| format!("{} {}", moment.at.millis(), story.describe(moment)))
             .collect();
         world.fail(
             "explained",
-            format!("{place:?} is gone: {end:?}. This was recorded: {told:#?}"),
+            format!("{place:?} is gone: {end:?}. This was recorded: {records:#?}"),
         );
+        return;
     }
 }
 

@@ -21,7 +21,7 @@ const SLACK: Micros = 15 * SECOND;
 /// Without a heartbeat for this time, an instance is removed.
 const SILENCE: Micros = 30 * SECOND;
 
-pub fn look(world: &mut World, views: &Views) {
+pub fn check(world: &mut World, views: &Views) {
     for (host, views) in views.serving() {
         for (service, view) in views.iter().enumerate() {
             if let Some(what) = view
@@ -90,8 +90,10 @@ fn replaced(
     entry: &Entry,
     connection: &Connection,
 ) -> Option<String> {
-    let (client, oracle) = (&world.clients[connection.client], &world.oracle);
-    let (lost, publishing) = (connection.orphaned?, client.publishes.get(&service)?);
+    let oracle = &world.oracle;
+    let client = &world.clients[connection.client];
+    let lost = connection.orphaned?;
+    let publishing = client.publishes.get(&service)?;
     let Link::Open {
         host: owner,
         since: connected,
@@ -100,12 +102,16 @@ fn replaced(
     else {
         return None;
     };
-    let (answered, withdrawn) = (publishing.answered?, publishing.first_withdrawn?);
+
+    // The client has registered the same revision again, and then withdrawn it.
+    let answered = publishing.answered?;
+    let withdrawn = publishing.first_withdrawn?;
     let again = publishing.stood?.0 == entry.revision
         && lost < connected
         && connected < answered
         && answered < withdrawn;
     let done = again && publishing.wanted.is_none() && publishing.leftover.is_none();
+
     // By then the node of the client knew the old instance, and that it was lost.
     // If it had not heard the lost node for a while, a third one must first reconnect and tell it.
     let was_apart = oracle.trouble_from(owner, connection.host) + CONFIRMATION < lost;
@@ -114,7 +120,7 @@ fn replaced(
         < withdrawn
         && oracle.has_majority(owner, lost)
         && !world.network.is_cut(owner, connection.host);
-    let bound = if host == owner { 0 } else { settles(world) };
+
     // A node that is lost with two connections of a program cannot say whether there were two
     // programs.
     let is_twin = |other: &&Connection| {
@@ -123,9 +129,13 @@ fn replaced(
     };
     let is_single = oracle.connections.values().filter(is_twin).count() == 1
         && !connection.twin_services.contains(&service);
+
     // If the client comes after its lease, its node knows no predecessor. A host that was away
     // meanwhile lets its own lease run out.
     let could_end = host == owner || answered.min(oracle.disturbed_at) < lost + client.kind.lease();
+
+    // The removal had a path to this host, directly or over a relay.
+    let bound = if host == owner { 0 } else { settles(world) };
     let works = |a, b| {
         a == b
             || oracle
@@ -133,6 +143,7 @@ fn replaced(
                 .is_some_and(|well| well > bound)
     };
     let could_hear = (0..world.hosts.len()).any(|relay| works(host, relay) && works(relay, owner));
+
     let late = done
         && known
         && is_single
@@ -156,22 +167,25 @@ fn ended(
     end: Micros,
 ) -> Option<String> {
     let (now, oracle) = (world.now, &world.oracle);
-    let told = connection.orphaned.is_none();
-    if told && host == connection.host && now > end && oracle.began[host] < end {
+    let owner_knows = connection.orphaned.is_none();
+    if owner_knows && host == connection.host && now > end && oracle.began[host] < end {
         return Some(format!(
             "{entry:?} ended {} µs ago, at this node",
             now - end
         ));
     }
+
     let well = oracle
         .well(host, connection.host, now)
         .is_some_and(|well| well > now - end);
-    if told && well && now - end > settles(world) {
+    if owner_knows && well && now - end > settles(world) {
         return Some(format!(
             "{entry:?} ended {} s ago, and nothing was in the way",
             (now - end) / SECOND
         ));
     }
+
+    // Whatever was in the way, the lease ends.
     let lease = world.clients[connection.client].kind.lease();
     let longest = if oracle.has_majority(host, end) {
         lease
@@ -229,6 +243,7 @@ fn beating_ghost(world: &World, host: usize, service: u8, entry: &Entry) -> Opti
     if publishing.is_some_and(|publishing| publishing.wanted.is_some()) {
         return None;
     }
+
     let last = world.oracle.beats.get(&client).copied().unwrap_or(0);
     // While a deregistration is on its way, the time is that of an earlier one.
     let withdrawn = publishing
@@ -237,6 +252,7 @@ fn beating_ghost(world: &World, host: usize, service: u8, entry: &Entry) -> Opti
     // Heartbeats for other services may continue. For this one, the last heartbeat was before the
     // deregistration.
     let last = withdrawn.map_or(last, |withdrawn| last.min(withdrawn));
+
     let longest = if world.oracle.has_majority(host, last) {
         world.clients[client].kind.lease()
     } else {

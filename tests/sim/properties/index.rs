@@ -3,7 +3,7 @@
 
 use crate::{databases::DATABASES, origins::Origins, world::World};
 
-pub fn look(world: &mut World) {
+pub fn check(world: &mut World) {
     let clients = world.oracle.connections.len()
         + world.clients.len()
         + usize::from(DATABASES)
@@ -15,8 +15,8 @@ pub fn look(world: &mut World) {
         // A panic ends the run as a failure.
         process.node.assert_invariants();
         let stats = process.node.stats();
-        let marks = stats.size.subscribers + world.plan.services as usize;
-        if stats.pending_pushes > marks || stats.size.clients > clients {
+        let dirty_flags = stats.size.subscribers + world.plan.services as usize;
+        if stats.pending_pushes > dirty_flags || stats.size.clients > clients {
             world.fail("limits", format!("host {host}: {stats:?}"));
         }
     }

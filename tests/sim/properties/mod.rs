@@ -16,12 +16,12 @@ mod versions;
 mod watched;
 mod written;
 
-pub use continuity::{closing, host_lost, look as changed, proxy_restarts};
+pub use continuity::{check as changed, closing, host_lost, proxy_restarts};
 pub use probes::probed;
 use roster_model::{Millis, limits};
 pub use stamps::dropped;
 pub use watched::Moves;
-pub use written::look as written;
+pub use written::check as written;
 
 use crate::{
     client::Held,
@@ -39,7 +39,7 @@ pub struct Properties {
     pushed: pushed::Pushed,
     versions: versions::Versions,
     pub watchers: watched::Watchers,
-    looks: u64,
+    checks: u64,
 }
 
 /// The instances that all serving nodes show, by host and service.
@@ -51,27 +51,28 @@ const SELDOM: u64 = 5;
 
 impl Properties {
     /// Checks all properties.
-    pub fn look(world: &mut World) {
+    pub fn check(world: &mut World) {
         world.observe();
-        (0..world.hosts.len()).for_each(|host| continuity::look(world, host));
+        (0..world.hosts.len()).for_each(|host| continuity::check(world, host));
         let views = Views::read(world);
         let mut properties = std::mem::take(&mut world.properties);
-        properties.looks += 1;
+        properties.checks += 1;
         let at_end = world.now + SECOND > world.plan.ends_at;
-        properties.presence.look(world, &views);
-        ghosts::look(world, &views);
-        restored::look(world, &views);
-        properties.pushed.look(world);
-        properties.watchers.look(world, properties.looks);
-        if properties.looks.is_multiple_of(SELDOM) || at_end {
-            index::look(world);
-            properties.versions.look(world);
+
+        properties.presence.check(world, &views);
+        ghosts::check(world, &views);
+        restored::check(world, &views);
+        properties.pushed.check(world);
+        properties.watchers.check(world, properties.checks);
+        if properties.checks.is_multiple_of(SELDOM) || at_end {
+            index::check(world);
+            properties.versions.check(world);
         }
-        probes::look(world, &views, at_end);
+        probes::check(world, &views, at_end);
         if at_end {
-            converged::look(world, &views);
-            explained::look(world, &views);
-            names::look(world);
+            converged::check(world, &views);
+            explained::check(world, &views);
+            names::check(world);
         }
         world.properties = properties;
     }
@@ -81,8 +82,8 @@ impl Views {
     fn read(world: &mut World) -> Self {
         let services = world.plan.services;
         let view = |host: &mut crate::host::Host| {
-            let looks = host.paused == 0 && host.serves();
-            looks.then(|| (0..services).map(|service| host.view(service)).collect())
+            let is_serving = host.paused == 0 && host.serves();
+            is_serving.then(|| (0..services).map(|service| host.view(service)).collect())
         };
         Self(world.hosts.iter_mut().map(view).collect())
     }
@@ -110,7 +111,7 @@ pub fn settles(world: &World) -> Micros {
 /// has not reached it yet only has the leases that the rest told it.
 fn last_news(world: &World, other: usize, host: usize) -> Micros {
     let (oracle, now) = (&world.oracle, world.now);
-    let heard_by = |by: usize| {
+    let last_contact = |by: usize| {
         let removed = [other, by]
             .into_iter()
             .filter_map(|one| oracle.removed_at(one, now));
@@ -119,13 +120,13 @@ fn last_news(world: &World, other: usize, host: usize) -> Micros {
             Micros::min,
         )
     };
-    let (own, began) = (heard_by(host), oracle.began[host]);
+    let (own, began) = (last_contact(host), oracle.began[host]);
     if own >= began || oracle.reachable_since(other, host) <= began {
         return own;
     }
     (0..world.hosts.len())
         .filter(|by| world.hosts[*by].serves())
-        .map(heard_by)
+        .map(last_contact)
         .fold(own, Micros::min)
 }
 

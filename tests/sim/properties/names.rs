@@ -2,7 +2,7 @@
 
 use crate::{names::shown, world::World};
 
-pub fn look(world: &mut World) {
+pub fn check(world: &mut World) {
     for host in 0..world.hosts.len() {
         let Some(names) = shown(&world.hosts[host]).filter(|_| world.hosts[host].paused == 0)
         else {

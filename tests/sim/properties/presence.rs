@@ -35,11 +35,11 @@ struct Shown {
     stored: (u32, bool),
     /// When the owner was last heard. The next process of its host only counts if it has the
     /// instance from the journal.
-    heard: Micros,
+    last_contact: Micros,
 }
 
 impl Presence {
-    pub fn look(&mut self, world: &mut World, views: &Views) {
+    pub fn check(&mut self, world: &mut World, views: &Views) {
         let Self(claims) = self;
         claims.retain(|(client, service, host), shown| {
             stands(world, *client, *service, *host, shown)
@@ -49,7 +49,7 @@ impl Presence {
             for (service, view) in views.iter().enumerate() {
                 for client in 0..world.clients.len() {
                     let key = (client, service as u8, host);
-                    if let Some(what) = judge(world, claims, key, view) {
+                    if let Some(what) = check_instance(world, claims, key, view) {
                         let what =
                             format!("host {host}, service {service}, client {client}: {what}");
                         failure.get_or_insert((client, service as u8, host, what));
@@ -83,10 +83,12 @@ fn known(world: &mut World, client: usize, service: u8, host: usize) -> String {
 
 /// Whether an instance must still be shown.
 fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Shown) -> bool {
-    let (owner, (incarnation, is_stored)) = (&world.hosts[shown.owner], shown.stored);
+    let owner = &world.hosts[shown.owner];
+    let (incarnation, is_stored) = shown.stored;
     if owner.wiped.len() == shown.wipes && (owner.incarnation == incarnation || is_stored) {
-        shown.heard = last_news(world, shown.owner, host);
+        shown.last_contact = last_news(world, shown.owner, host);
     }
+
     let publisher = &world.clients[client];
     let wanted = publisher
         .publishes
@@ -96,10 +98,11 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Sh
         publisher.alive && wanted.is_some_and(|wanted| wanted.revision == shown.revision);
     let lease = publisher.kind.lease();
     // Nodes count whole milliseconds.
-    let is_given_up = world.now + MILLI >= shown.heard + lease;
+    let is_given_up = world.now + MILLI >= shown.last_contact + lease;
     if !unchanged || is_given_up || world.hosts[host].incarnation != shown.incarnation {
         return false;
     }
+
     let held = world.hosts[shown.owner]
         .process
         .as_ref()
@@ -131,7 +134,9 @@ fn at_own_address(entry: &Entry, client: usize, content: &Content) -> bool {
         .any(|(ip, port)| entry.address.0 == ip && entry.address.1 == port)
 }
 
-fn judge(
+/// Describes why `view` must have the instances of a client, if it lacks them. If it has them,
+/// records the claim that they stay.
+fn check_instance(
     world: &World,
     claims: &mut BTreeMap<(usize, u8, usize), Shown>,
     (client, service, host): (usize, u8, usize),
@@ -144,6 +149,8 @@ fn judge(
     if !shown && claims.contains_key(&(client, service, host)) {
         return Some(format!("{:?} vanished", claims[&(client, service, host)]));
     }
+
+    // Only a confirmed revision must appear.
     let (revision, at) = publishing
         .confirmed
         .filter(|(revision, _)| *revision == wanted.revision)?;
@@ -158,6 +165,8 @@ fn judge(
             && world.now.saturating_sub(quiet_since) > 40 * SECOND;
         return (calm && !shown).then(|| format!("revision {revision} beats and is not shown"));
     }
+
+    // A connected client's own revision starts or renews the claim.
     let Link::Open {
         connection,
         host: owner,
@@ -173,31 +182,40 @@ fn judge(
         .get(&connection)?;
     let own = |entry: &Entry| entry.client == session.id && entry.revision == revision;
     if shown && view.iter().any(own) {
-        let (incarnation, wipes, heard) = (
-            world.hosts[host].incarnation,
-            world.hosts[owner].wiped.len(),
-            last_news(world, owner, host),
-        );
         let was_stored = claims
             .get(&(client, service, host))
             .is_some_and(|old| old.connection == connection && old.stored.1);
         let is_stored =
             was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
-        let stored = (world.hosts[owner].incarnation, is_stored);
-        claims.insert(
-            (client, service, host),
-            Shown {
-                connection,
-                owner,
-                revision,
-                incarnation,
-                wipes,
-                stored,
-                heard,
-            },
-        );
+        let claim = Shown {
+            connection,
+            owner,
+            revision,
+            incarnation: world.hosts[host].incarnation,
+            wipes: world.hosts[owner].wiped.len(),
+            stored: (world.hosts[owner].incarnation, is_stored),
+            last_contact: last_news(world, owner, host),
+        };
+        claims.insert((client, service, host), claim);
         return None;
     }
+
+    check_overdue(world, publisher, wanted, at, (owner, host), view)
+}
+
+/// Describes why the content that `owner` has confirmed at the time `at` should be in the view of
+/// `host` by now. `None` if it is there, or may still be on its way.
+fn check_overdue(
+    world: &World,
+    publisher: &Client,
+    wanted: &Content,
+    at: Micros,
+    (owner, host): (usize, usize),
+    view: &[Entry],
+) -> Option<String> {
+    let client = publisher.number;
+    let revision = wanted.revision;
+    let shown = shows(view, client, wanted);
     if !shown
         && !world.plan.wild
         && is_known_by_another(world, owner, host, at, publisher.kind.lease())
@@ -207,6 +225,7 @@ fn judge(
              began"
         ));
     }
+
     let age = world.now - at;
     let well = world.oracle.well(owner, host, world.now)?;
     let arrived = owner == host || age.min(well) > settles(world);
@@ -220,6 +239,7 @@ fn judge(
             age / 1_000
         ));
     }
+
     // A node that has just started to serve has everything that existed before it started.
     let began = world.oracle.began[host];
     let before = at + settles(world) < began
@@ -281,6 +301,7 @@ pub fn kept_by_subscriber(
             .iter()
             .any(|(ip, port, _)| (ip, port) == (&address.0, &address.1))
     };
+
     let lost = world
         .clients
         .iter()
@@ -303,6 +324,7 @@ pub fn kept_by_subscriber(
                 .find(lost)
                 .map(|address| (client.number, address))
         });
+
     if let Some((client, address)) = lost {
         let what = format!(
             "client {subscriber} at host {host}: the list of service {} loses {address:?}",

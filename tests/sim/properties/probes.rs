@@ -41,14 +41,16 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
 /// Notes what makes nodes disagree on who is responsible.
 fn observe(world: &mut World) {
     let hosts = 0..world.hosts.len();
-    let mut pairs = hosts
-        .clone()
-        .flat_map(|a| hosts.clone().map(move |b| (a, b)));
-    let is_bad =
-        |(a, b): (usize, usize)| world.network.is_cut(a, b) || world.network.link(a, b).slowed > 0;
+    let mut has_bad_link = false;
+    for a in hosts.clone() {
+        for b in hosts.clone().filter(|b| *b != a) {
+            has_bad_link |= world.network.is_cut(a, b) || world.network.link(a, b).slowed > 0;
+        }
+    }
+
     // A paused node does not recover from lost messages, and does not follow the clock of a node
     // that restarts.
-    let is_recovering = world.plan.wild || world.now - world.databases.troubled_at < RECOVERY;
+    let is_recovering = world.plan.wild || world.now - world.databases.disrupted_at < RECOVERY;
     let mut paused = world.hosts.iter().filter(|host| host.paused > 0);
     let is_delayed = paused.any(|host| {
         is_recovering
@@ -58,6 +60,7 @@ fn observe(world: &mut World) {
                 .iter()
                 .any(|began| *began + RECOVERY > host.paused_at)
     });
+
     // A host that is added after the death of another one never knew that one, and does not confirm
     // its death.
     let mut dead = hosts
@@ -65,34 +68,31 @@ fn observe(world: &mut World) {
         .filter(|host| world.oracle.members[*host])
         .filter_map(|host| world.databases.down_since[host]);
     let is_unconfirmed = dead.any(|since| world.hosts.iter().any(|host| host.members_at > since));
-    if is_delayed
-        || is_unconfirmed
-        || pairs.any(|(a, b)| a != b && is_bad((a, b)))
-        || world.hosts.iter().any(|host| host.away > 0)
+
+    if is_delayed || is_unconfirmed || has_bad_link || world.hosts.iter().any(|host| host.away > 0)
     {
-        world.databases.troubled_at = world.now;
+        world.databases.disrupted_at = world.now;
     }
+
     for host in hosts {
         let runs = world.hosts[host].process.is_some() && world.hosts[host].paused == 0;
         let since = &mut world.databases.down_since[host];
-        if runs && since.is_some() {
+        if !runs {
+            since.get_or_insert(world.now);
+        } else if since.is_some() {
+            *since = None;
             world.databases.returned_at = world.now;
         }
-        *since = if runs {
-            None
-        } else {
-            since.or(Some(world.now))
-        };
     }
 }
 
 /// Whether all nodes had the time to follow the fastest clock, and to hear each other.
 fn nodes_agree(world: &World) -> bool {
-    let troubled = world.oracle.clocks_set_at.max(world.databases.troubled_at);
-    world.now - troubled > settles(world) && follow_one_clock(world)
+    let disrupted_at = world.oracle.clocks_set_at.max(world.databases.disrupted_at);
+    world.now - disrupted_at > settles(world) && follow_one_clock(world)
 }
 
-pub fn look(world: &mut World, views: &Views, at_end: bool) {
+pub fn check(world: &mut World, views: &Views, at_end: bool) {
     observe(world);
     if nodes_agree(world)
         && views
@@ -124,9 +124,9 @@ fn is_forgotten(world: &World, last: Option<(Micros, usize)>) -> Option<&'static
         // before.
         let is_alone = calm_since <= down + SECOND && world.databases.returned_at + RECOVERY < down;
         // Its last sign of life may arrive after its death.
-        let heard = down + if world.plan.wild { OVERTAKEN } else { 0 };
+        let last_contact = down + if world.plan.wild { OVERTAKEN } else { 0 };
         // Only a majority can know of a death, and after a cut it must first connect again.
-        let known = heard.max(world.databases.troubled_at + RECOVERY);
+        let known = last_contact.max(world.databases.disrupted_at + RECOVERY);
         return (is_alone && world.now > known + TAKE_OVER && at <= down)
             .then_some("is not taken over");
     }

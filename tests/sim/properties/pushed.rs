@@ -30,7 +30,7 @@ pub struct Pushed {
 }
 
 impl Pushed {
-    pub fn look(&mut self, world: &mut World) {
+    pub fn check(&mut self, world: &mut World) {
         let now = world.now;
         for host in 0..world.hosts.len() {
             for of in 0..world.plan.services {
@@ -80,6 +80,7 @@ impl Pushed {
             else {
                 continue;
             };
+
             for (service, subscribing) in &client.subscribes {
                 let Some((_, hosts, since)) = self.shown.get(&(host, *service)) else {
                     continue;
@@ -97,6 +98,7 @@ impl Pushed {
                 if is_foreign && (held.is_out_of_reach || !can_follow(world, held.stamp)) {
                     continue;
                 }
+
                 let (number, shown) = (client.number, String::from_utf8_lossy(hosts));
                 let text = String::from_utf8_lossy(&held.hosts);
                 let what = format!(

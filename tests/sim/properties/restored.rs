@@ -14,7 +14,7 @@ const SOON: Micros = 10 * SECOND;
 /// Changes may be this old before they are stored.
 const KEPT: Micros = 6 * SECOND;
 
-pub fn look(world: &mut World, views: &Views) {
+pub fn check(world: &mut World, views: &Views) {
     for (host, views) in views.serving() {
         for (service, view) in views.iter().enumerate() {
             let missing = world.clients.iter().find_map(|client| {
@@ -55,10 +55,14 @@ fn restored(
         .connections
         .values()
         .find(|one| one.client == client.number && one.orphaned == Some(left_at))?;
+
+    // The same node has returned soon, and the lease still runs.
     let same = connection.host == host && connection.owner.node == world.hosts[host].disk.node;
     let began = oracle.began[host];
     let soon =
         began > left_at && began - left_at < SOON && now + KEPT < left_at + client.kind.lease();
+
+    // There was time to store the instance.
     let publishing = client.publishes.get(&service)?;
     let wanted = publishing.wanted.as_ref()?;
     let ((revision, at), answered) = (publishing.stood?, publishing.answered?);
@@ -68,14 +72,18 @@ fn restored(
     let clocks = oracle.clocks_set_at == 0 || oracle.clocks_set_at + 60 * SECOND < left_at;
     // If a node was just removed, the leases of its clients started at that time.
     let member = oracle.removed_at(host, left_at).is_none();
+
     // The others had taken the host for dead, so its instances were removed before it ended.
     let others = (0..world.hosts.len()).filter(|other| *other != host);
-    let heard = |other: &usize| {
+    let was_reachable = |other: &usize| {
         oracle
             .trouble_past(host, *other, left_at, now)
             .is_none_or(|trouble| trouble < client.kind.lease())
     };
-    let heard = others.clone().filter(heard).count() * 2 >= others.count();
-    (client.alive && same && soon && kept && clocks && member && heard)
-        .then(|| wanted.addresses(client.number).collect())
+    let was_reachable = others.clone().filter(was_reachable).count() * 2 >= others.count();
+
+    if !(client.alive && same && soon && kept && clocks && member && was_reachable) {
+        return None;
+    }
+    Some(wanted.addresses(client.number).collect())
 }

@@ -21,34 +21,39 @@ pub fn dropped(
     // This may happen if the nodes did not hear each other, or if a clock was just changed.
     let knew = oracle.was_well(from, to, now) > settles(world)
         && now - oracle.clocks_set_at > settles(world);
+
     // A restart sets the clock ahead, too. The second host may not have heard the restarted one
     // yet.
-    let is_unheard = |other: usize| {
+    let is_unreachable = |other: usize| {
         oracle
             .trouble(other, to, now)
             .is_some_and(|trouble| oracle.began[other] + trouble > now)
     };
     let missed_restart = (0..world.hosts.len())
         .filter(|other| *other != to)
-        .any(is_unheard);
+        .any(is_unreachable);
+
     // A node follows the clock of another one with the delay of a message. This client has moved
     // faster than that.
     let is_overtaking = from != to
         && stamp < held
         && (held - stamp) * MILLI < world.network.link(from, to).usual_delay();
+
     // With an emptied disk, and nobody to ask, a node starts from its wall clock.
     let is_alone =
         (0..world.hosts.len()).all(|other| other == to || world.hosts[other].process.is_none());
     let has_forgotten = is_alone && !world.hosts[to].wiped.is_empty();
+
     // A node that restarts has lost the lead of its clock. The first host may have died before it
     // was heard again.
-    let never_heard = from != to
+    let never_reached = from != to
         && oracle.well(from, to, now).is_none()
         && oracle
             .trouble(from, to, now)
             .is_some_and(|trouble| oracle.began[to] + trouble > now);
+
     if knew
-        && !never_heard
+        && !never_reached
         && !has_forgotten
         && !is_overtaking
         && can_follow(world, held)

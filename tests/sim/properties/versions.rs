@@ -17,111 +17,147 @@ use crate::{
     world::World,
 };
 
+/// A host, the number of its process, and a publication.
+type CopyKey = (usize, u32, PublicationId);
+
 /// The newest version of each publication in one run of a host, since when it is, and whether it is
 /// a removal.
 #[derive(Debug, Default)]
 pub struct Versions {
-    newest: BTreeMap<(usize, u32, PublicationId), (Version, Micros, bool)>,
+    newest: BTreeMap<CopyKey, (Version, Micros, bool)>,
     /// Those of them that the host has forgotten since.
-    forgotten: BTreeSet<(usize, u32, PublicationId)>,
-    looked: Micros,
+    forgotten: BTreeSet<CopyKey>,
+    last_check: Micros,
 }
 
 /// How long a removed publication is remembered.
 const REMEMBERED: Micros = limits::TOMBSTONE_MILLIS * MILLI;
 
 impl Versions {
-    pub fn look(&mut self, world: &mut World) {
-        let looked = std::mem::replace(&mut self.looked, world.now);
-        let recent = |connection: &Connection| {
-            let end = connection.ended.or(connection.orphaned);
-            end.is_none_or(|end| world.now - end < 60 * SECOND)
-        };
-        let sessions = world
-            .oracle
-            .connections
-            .iter()
-            .filter(|(_, connection)| recent(connection));
-        let mut ids: Vec<(ClientId, Option<Connection>)> = sessions
-            .map(|(id, connection)| (id.clone(), Some(connection.clone())))
-            .collect();
-        let beating = world.clients.iter().filter(|client| client.kind.beats());
-        ids.extend(beating.map(|client| (crate::forwarding::address_id(client.number), None)));
-        let services = 0..SERVICES.len() as u8;
-        let each = |(client, connection): (ClientId, Option<Connection>)| {
-            services
-                .clone()
-                .map(move |service| (publication(&client, service), connection.clone()))
-        };
-        for (id, connection) in ids.into_iter().flat_map(each) {
-            let states: Vec<_> = (0..world.hosts.len())
-                .map(|host| state(world, host, &id))
-                .collect();
-            let owner = connection.and_then(|connection| {
-                let process = world.hosts[connection.host].process.as_ref()?;
-                let same = process.node.cluster().this == connection.owner;
-                states[connection.host].as_ref().filter(|_| same)
-            });
-            for (host, state) in states.iter().enumerate() {
-                let key = (host, world.hosts[host].incarnation, id.clone());
-                // A node without members keeps no tombstones. It may have got members since the
-                // last check.
-                let was_alone = world.hosts[host].alone_until > looked;
-                let Some(state) = state else {
-                    let forgotten = self
-                        .newest
-                        .get(&key)
-                        .is_some_and(|(_, since, _)| world.now - since >= REMEMBERED);
-                    if forgotten || was_alone || world.hosts[host].is_alone() {
-                        self.newest.remove(&key);
-                    } else if self
-                        .newest
-                        .get(&key)
-                        .is_some_and(|(_, _, was_gone)| *was_gone)
-                    {
-                        self.forgotten.insert(key);
-                    }
-                    continue;
-                };
-                // An owner that has forgotten a removal makes up a version for it. Then both say
-                // that the publication is gone.
-                let agrees = |owner: &PublicationState| {
-                    owner.ended == Some(roster_model::Cause::Unknown) && state.publication.is_none()
-                };
-                if owner.is_some_and(|owner| state.version > owner.version && !agrees(owner)) {
-                    world.fail(
-                        "versions",
-                        format!("host {host} has {state:?}, its owner {owner:?}"),
-                    );
-                }
-                // A host that has forgotten a removal may hear of an older one. An older
-                // registration would be a ghost.
-                let is_older = self
-                    .newest
-                    .get(&key)
-                    .is_some_and(|(last, ..)| *last > state.version);
-                if is_older && state.publication.is_none() && self.forgotten.contains(&key) {
-                    continue;
-                }
-                self.forgotten.remove(&key);
-                let (last, since, was_gone) =
-                    self.newest
-                        .entry(key)
-                        .or_insert((state.version, world.now, false));
-                let is_made_up =
-                    std::mem::replace(was_gone, state.publication.is_none()) && agrees(state);
-                if *last > state.version && !is_made_up && !was_alone {
-                    world.fail(
-                        "versions",
-                        format!("host {host} had {last:?} and has {state:?}"),
-                    );
-                }
-                if *last != state.version {
-                    (*last, *since) = (state.version, world.now);
-                }
+    pub fn check(&mut self, world: &mut World) {
+        let last_check = std::mem::replace(&mut self.last_check, world.now);
+        for (client, connection) in recent_clients(world) {
+            for service in 0..SERVICES.len() as u8 {
+                let id = publication(&client, service);
+                self.check_publication(world, &id, connection.as_ref(), last_check);
             }
         }
     }
+
+    /// Compares the copy at each host with the state of the owner, and with the host's last copy.
+    fn check_publication(
+        &mut self,
+        world: &mut World,
+        id: &PublicationId,
+        connection: Option<&Connection>,
+        last_check: Micros,
+    ) {
+        let states: Vec<_> = (0..world.hosts.len())
+            .map(|host| state(world, host, id))
+            .collect();
+        let mut owner = None;
+        if let Some(connection) = connection
+            && let Some(process) = &world.hosts[connection.host].process
+            && process.node.cluster().this == connection.owner
+        {
+            owner = states[connection.host].as_ref();
+        }
+
+        for (host, state) in states.iter().enumerate() {
+            let key = (host, world.hosts[host].incarnation, id.clone());
+            // A node without members keeps no tombstones. It may have got members since the last
+            // check.
+            let was_alone = world.hosts[host].alone_until > last_check;
+            let Some(state) = state else {
+                if was_alone || world.hosts[host].is_alone() {
+                    self.newest.remove(&key);
+                } else {
+                    self.record_absence(world.now, key);
+                }
+                continue;
+            };
+
+            // An owner that has forgotten a removal makes up a version for it. Then both say that
+            // the publication is gone.
+            if let Some(owner) = owner
+                && state.version > owner.version
+                && !(has_made_up_version(owner) && state.publication.is_none())
+            {
+                world.fail(
+                    "versions",
+                    format!("host {host} has {state:?}, its owner {owner:?}"),
+                );
+            }
+
+            let replaced = self.record_state(world.now, key, state);
+            if let Some(last) = replaced
+                && !was_alone
+            {
+                world.fail(
+                    "versions",
+                    format!("host {host} had {last:?} and has {state:?}"),
+                );
+            }
+        }
+    }
+
+    /// Notes that a host has no state of a publication.
+    fn record_absence(&mut self, now: Micros, key: CopyKey) {
+        let Some(&(_, since, was_gone)) = self.newest.get(&key) else {
+            return;
+        };
+        if now - since >= REMEMBERED {
+            self.newest.remove(&key);
+        } else if was_gone {
+            self.forgotten.insert(key);
+        }
+    }
+
+    /// Notes the state at a host. Returns the host's previous version if that was newer, and should
+    /// not have been replaced.
+    fn record_state(
+        &mut self,
+        now: Micros,
+        key: CopyKey,
+        state: &PublicationState,
+    ) -> Option<Version> {
+        let is_gone = state.publication.is_none();
+        let previous = self.newest.get(&key).copied();
+        let (last, since, was_gone) = previous.unwrap_or((state.version, now, false));
+        let is_older = last > state.version;
+
+        // A host that has forgotten a removal may hear of an older one. An older registration
+        // would be a ghost.
+        if is_older && is_gone && self.forgotten.contains(&key) {
+            return None;
+        }
+
+        let since = if last == state.version { since } else { now };
+        self.forgotten.remove(&key);
+        self.newest.insert(key, (state.version, since, is_gone));
+
+        let is_made_up = was_gone && is_gone && has_made_up_version(state);
+        (is_older && !is_made_up).then_some(last)
+    }
+}
+
+fn has_made_up_version(state: &PublicationState) -> bool {
+    state.ended == Some(roster_model::Cause::Unknown)
+}
+
+/// The clients of the last minute with their connections, and all clients with heartbeats.
+fn recent_clients(world: &World) -> Vec<(ClientId, Option<Connection>)> {
+    let mut clients = Vec::new();
+    for (id, connection) in &world.oracle.connections {
+        let end = connection.ended.or(connection.orphaned);
+        if end.is_none_or(|end| world.now - end < 60 * SECOND) {
+            clients.push((id.clone(), Some(connection.clone())));
+        }
+    }
+    for client in world.clients.iter().filter(|client| client.kind.beats()) {
+        clients.push((crate::forwarding::address_id(client.number), None));
+    }
+    clients
 }
 
 fn state(world: &mut World, host: usize, id: &PublicationId) -> Option<Arc<PublicationState>> {

@@ -1,8 +1,7 @@
 //! Property 10: a watcher that applies all events knows exactly what a query shows, also after it
 //! went on at another node.
 
-use roster_engine::registry::WatchScope;
-use roster_engine::test_support::Watched;
+use roster_engine::{registry::WatchScope, test_support::Watched};
 
 use crate::{host::Host, world::World};
 
@@ -34,7 +33,7 @@ pub struct Watchers {
 }
 
 impl Watchers {
-    pub fn look(&mut self, world: &World, looks: u64) {
+    pub fn check(&mut self, world: &World, checks: u64) {
         if self.all.is_empty() {
             let scope = |name| WatchScope::parse("", "", name).expect("legal");
             self.all = WATCHED
@@ -45,7 +44,7 @@ impl Watchers {
             let serves = |host: &Host| host.paused == 0 && host.serves();
             let is_there =
                 serves(&world.hosts[*host]) && world.hosts[*host].incarnation == *incarnation;
-            if !is_there || (looks + number as u64).is_multiple_of(STAYS) {
+            if !is_there || (checks + number as u64).is_multiple_of(STAYS) {
                 let others = (1..=world.hosts.len()).map(|step| (*host + step) % world.hosts.len());
                 let Some(next) = others.into_iter().find(|host| serves(&world.hosts[*host])) else {
                     continue;

@@ -6,7 +6,7 @@ use crate::{
     event::Request, forwarding::address_id, properties::continuity::are_concurrent, world::World,
 };
 
-pub fn look(world: &mut World, host: usize, id: &ClientId, request: &Request) {
+pub fn check(world: &mut World, host: usize, id: &ClientId, request: &Request) {
     let Request::Publish {
         service,
         revision,
