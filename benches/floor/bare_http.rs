@@ -93,7 +93,8 @@ fn encoded(query: &str) -> String {
 fn host(name: &str, ip: &str) -> String {
     format!(
         concat!(
-            r#"{{"instanceId":"{ip}#8080#DEFAULT#{name}","ip":"{ip}","port":8080,"weight":1.0,"healthy":true,"#,
+            r#"{{"instanceId":"{ip}#8080#DEFAULT#{name}","ip":"{ip}","port":8080,"#,
+            r#""weight":1.0,"healthy":true,"#,
             r#""enabled":true,"ephemeral":true,"clusterName":"DEFAULT","serviceName":"{name}","#,
             r#""metadata":{{"version":"1","zone":"a"}},"instanceHeartBeatInterval":5000,"#,
             r#""instanceHeartBeatTimeOut":15000,"ipDeleteTimeout":30000}}"#

@@ -102,7 +102,8 @@ pub struct ChaosArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
     nodes: u16,
     /// Number of additional nodes that do not vote. Their numbers follow those of the voters
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=8), conflicts_with = "previous")]
+    #[arg(long, default_value_t = 0, conflicts_with = "previous")]
+    #[arg(value_parser = clap::value_parser!(u16).range(0..=8))]
     non_voters: u16,
     /// How long to inject faults; longer if that is needed to inject each one once
     #[arg(long, default_value = "120s", value_parser = humantime::parse_duration)]

@@ -134,7 +134,10 @@ pub fn disk_space(path: &Path) -> Option<DiskSpace> {
     cfg_select! {
         unix => {
             let disk = rustix::fs::statvfs(path).ok()?;
-            Some(DiskSpace { free: disk.f_bavail * disk.f_frsize, total: disk.f_blocks * disk.f_frsize })
+            Some(DiskSpace {
+                free: disk.f_bavail * disk.f_frsize,
+                total: disk.f_blocks * disk.f_frsize,
+            })
         }
         windows => None,
     }

@@ -17,7 +17,10 @@ impl StopSignals {
     /// From now on these requests do not end the process, and none of them is missed.
     pub fn listen() -> io::Result<Self> {
         cfg_select! {
-            unix => Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? }),
+            unix => Ok(Self {
+                interrupt: signal(SignalKind::interrupt())?,
+                terminate: signal(SignalKind::terminate())?,
+            }),
             windows => Ok(Self { interrupt: ctrl_c()?, terminate: ctrl_close()? }),
         }
     }
@@ -55,8 +58,10 @@ pub fn use_own_process_group(command: &mut Command) {
     cfg_select! {
         unix => { std::os::unix::process::CommandExt::process_group(command, 0); }
         windows => {
+            use std::os::windows::process::CommandExt;
+
             const CREATE_NEW_PROCESS_GROUP: u32 = 0x200;
-            std::os::windows::process::CommandExt::creation_flags(command, CREATE_NEW_PROCESS_GROUP);
+            command.creation_flags(CREATE_NEW_PROCESS_GROUP);
         }
     }
 }
@@ -73,7 +78,9 @@ pub fn open_file_limit() -> Option<u64> {
 /// system throttles the process. On Windows it is the elapsed time since the first call.
 pub fn thread_cpu_time() -> Duration {
     cfg_select! {
-        unix => rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default(),
+        unix => rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime)
+            .try_into()
+            .unwrap_or_default(),
         windows => {
             static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
             START.get_or_init(std::time::Instant::now).elapsed()

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
     Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, config, eventually, group,
-    leader, publish_patiently, put, put_done, roster, run_command, same_state, until, voters,
+    leader, publish_with_retries, put, put_done, roster, run_command, same_state, until, voters,
 };
 
 /// Runs `roster cluster` and returns its output, or its error.
@@ -85,7 +85,7 @@ async fn a_restored_backup_is_a_new_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
-    publish_patiently(&cluster.nodes[0], "db", "secret").await;
+    publish_with_retries(&cluster.nodes[0], "db", "secret").await;
     let dir = tempfile::tempdir().expect("a directory");
     let old = [
         "2001-01-01T000000Z",
@@ -303,7 +303,7 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
         "same&tenant=shop",
         "other",
     ] {
-        publish_patiently(&node, name, "old").await;
+        publish_with_retries(&node, name, "old").await;
     }
     let instance =
         "/nacos/v2/ns/instance?namespaceId=shop&serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
@@ -322,7 +322,7 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     );
 
     for name in ["changed&tenant=shop", "added&tenant=shop", "other"] {
-        publish_patiently(&node, name, "new").await;
+        publish_with_retries(&node, name, "new").await;
     }
     node.ok(
         "DELETE",

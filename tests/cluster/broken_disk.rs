@@ -11,8 +11,8 @@ use roster_chaos::shim::{self, ShimFault};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, PATIENT, Ports, WriteOutcome, all_show, eventually, group, leader,
-    metric, put, put_done, read, same_state, until,
+    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Node, Ports, WriteOutcome, all_show, eventually, group,
+    leader, metric, put, put_done, read, same_state, until,
 };
 
 const SERVICE: &str = "ledger";
@@ -114,7 +114,7 @@ async fn check_serves_everything_else(node: &Node, others: &[&Node], port: u16) 
 async fn a_broken_disk_only_stops_persistent_writes_on_its_own_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let shim = shim::install(dir.path()).expect("a library");
-    let mut cluster = Cluster::launch_with(&[PATIENT; 3], Some(&shim));
+    let mut cluster = Cluster::launch_with(&[LONG_WRITE_DEADLINE; 3], Some(&shim));
     cluster.wait_until_whole().await;
     let mut from = 0;
     for (round, (how, leads)) in ROUNDS.iter().enumerate() {

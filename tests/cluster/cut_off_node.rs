@@ -9,7 +9,7 @@ use roster_harness::proxy::LinkCondition;
 use tokio::time::timeout;
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, PATIENCE, Ports, client, group, instance, register,
+    Cluster, DEADLINE, MACHINE, Node, Ports, TIMEOUT_FACTOR, client, group, instance, register,
     same_state, subscribe, until,
 };
 
@@ -134,7 +134,7 @@ async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     links.set(&around, LinkCondition::default());
     until(
         "the providers are back at the first node",
-        DEADLINE * PATIENCE,
+        DEADLINE * TIMEOUT_FACTOR,
         async || (first.connections().await >= providers.len()).then_some(()),
     )
     .await;

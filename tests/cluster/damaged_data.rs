@@ -46,7 +46,7 @@ fn damage_value(node: &Node, text: &str) {
 async fn node_with_configs(dir: &Path) -> Node {
     let node = Node::start_in(dir.join("data"), None);
     for number in 0..CONFIGS {
-        publish_patiently(
+        publish_with_retries(
             &node,
             &format!("name-{number}-"),
             &random_text(if number % 20 == 0 { 20_000 } else { 20 }),
@@ -174,7 +174,7 @@ async fn after_a_crash_damage_is_noticed_and_recover_saves_the_rest() {
     );
     node.launch.more.clear();
     assert_eq!(start_and_count(&mut node).await, Ok(99));
-    publish_patiently(&node, "later", "x").await;
+    publish_with_retries(&node, "later", "x").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -204,7 +204,7 @@ async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
     // Only the leader that got the acknowledgements can notice, so a busy machine must not cause an
     // election.
     let mut cluster = Cluster::start_with(&["--raft-election", "5s"]).await;
-    publish_patiently(&cluster.nodes[0], "app", "first").await;
+    publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
     let follower = (leader(&cluster.nodes).await + 1) % 3;
     let node = &mut cluster.nodes[follower];
@@ -213,7 +213,7 @@ async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
     let copy = save(node);
     for content in ["second", "third"] {
         node.start_again();
-        publish_patiently(node, "app", content).await;
+        publish_with_retries(node, "app", content).await;
         node.stop().await;
     }
     roll_back(node, &copy);
@@ -252,7 +252,7 @@ async fn a_rolled_back_follower_keeps_its_copy_and_rejoins_as_a_new_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it() {
     let mut cluster = Cluster::start().await;
-    publish_patiently(&cluster.nodes[0], "app", "common").await;
+    publish_with_retries(&cluster.nodes[0], "app", "common").await;
     same_state(&cluster.all(), DEADLINE).await;
     let [away, rolled_back, lagging] = &mut cluster.nodes[..] else {
         unreachable!()
@@ -261,13 +261,13 @@ async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it(
     rolled_back.kill();
     let copy = save(rolled_back);
     rolled_back.start_again();
-    publish_patiently(away, "app", "lost").await;
+    publish_with_retries(away, "app", "lost").await;
     rolled_back.kill();
     away.stop().await;
     roll_back(rolled_back, &copy);
     rolled_back.start_again();
     lagging.start_again();
-    publish_patiently(lagging, "app", "majority").await;
+    publish_with_retries(lagging, "app", "majority").await;
 
     for _restart in 0..2 {
         away.start_again();
@@ -306,25 +306,25 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
 
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::launch_with(
-        &[PATIENT; 3],
+        &[LONG_WRITE_DEADLINE; 3],
         Some(&shim::install(dir.path()).expect("a library")),
     );
     cluster.wait_until_whole().await;
     let [broken, healthy, _] = &mut cluster.nodes[..] else {
         unreachable!()
     };
-    publish_patiently(broken, "app", "first-value").await;
+    publish_with_retries(broken, "app", "first-value").await;
     let subscriber = broken.connect("consumer").await;
     subscriber.subscribe("ledger").await;
     broken.start_fault(ShimFault::Full);
-    publish_patiently(healthy, "app", "second").await;
+    publish_with_retries(healthy, "app", "second").await;
     eventually("the store has failed", async || {
         group(broken)
             .await
             .is_some_and(|raft| raft["part"] == "broken")
     })
     .await;
-    publish_patiently(healthy, "new", "third").await;
+    publish_with_retries(healthy, "new", "third").await;
     has_config(broken, "new", "third").await;
     put_done(healthy, "ledger", 1, 1).await;
     eventually("its subscriber gets a push", async || {

@@ -17,8 +17,8 @@ use serde_json::json;
 use crate::{
     backup::{self, path},
     support::{
-        Cluster, DEADLINE, Launch, Node, PATIENT, eventually, group, has_config, publish_patiently,
-        random_text, roster, run_command, same_state, until,
+        Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, eventually, group, has_config,
+        publish_with_retries, random_text, roster, run_command, same_state, until,
     },
 };
 
@@ -131,7 +131,7 @@ async fn refusal(launch: Launch) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_has_a_secret() {
-    let mut cluster = Cluster::start_with(PATIENT).await;
+    let mut cluster = Cluster::start_with(LONG_WRITE_DEADLINE).await;
     let root = cluster.nodes[0]
         .launch
         .data
@@ -141,9 +141,9 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     let keys = root.join("keys");
     let [former, current, password, later] = [(); 4].map(|()| random_text(24));
     // A snapshot, the history and the log each get a secret.
-    publish_patiently(&cluster.nodes[0], "db", &former).await;
+    publish_with_retries(&cluster.nodes[0], "db", &former).await;
     write_snapshot(&cluster.nodes[0]).await;
-    publish_patiently(&cluster.nodes[0], "db", &current).await;
+    publish_with_retries(&cluster.nodes[0], "db", &current).await;
     // The audit trail gets these writes by other paths.
     let native =
         json!({"group": "g", "dataId": "db", "content": former, "expectedMd5": md5_of(&current)});
@@ -158,7 +158,7 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
         .call("ConfigPublishRequest", gray)
         .await
         .expect("is published");
-    publish_patiently(&cluster.nodes[0], "db", &current).await;
+    publish_with_retries(&cluster.nodes[0], "db", &current).await;
     let link = json!({"site": "west", "urls": "http://127.0.0.1:1", "login": format!("reader:{password}"), "force": true});
     cluster.nodes[0]
         .ok("POST", "/roster/v1/sites", &link.to_string())
@@ -198,14 +198,14 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
                 round == 0 && number < 2,
                 "{findings}"
             );
-            publish_patiently(
+            publish_with_retries(
                 &cluster.nodes[number],
                 &format!("later-{round}-{number}"),
                 &later,
             )
             .await;
             // Large enough for a stored batch of changes.
-            publish_patiently(
+            publish_with_retries(
                 &cluster.nodes[number],
                 "large",
                 &format!("{later}{}", random_text(300_000)),
@@ -328,7 +328,7 @@ async fn a_start_with_a_wrong_key_or_before_the_upgrade_changes_nothing() {
     };
     let run = async |launch: Launch| {
         let mut node = Node::start(launch);
-        publish_patiently(&node, "db", "secret").await;
+        publish_with_retries(&node, "db", "secret").await;
         node.stop().await;
     };
     run(held_back.clone()).await;
@@ -375,7 +375,7 @@ async fn kills_during_rotations_lose_nothing_and_a_node_with_another_key_can_joi
     ));
     let contents = [(); 6].map(|()| random_text(100_000));
     for (number, content) in contents.iter().enumerate() {
-        publish_patiently(&node, &format!("config-{number}"), content).await;
+        publish_with_retries(&node, &format!("config-{number}"), content).await;
         if number == 2 {
             write_snapshot(&node).await;
         }

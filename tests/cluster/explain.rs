@@ -10,7 +10,9 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::support::{Cluster, DEADLINE, Node, PATIENCE, Ports, RawClient, all_show, call, until};
+use crate::support::{
+    Cluster, DEADLINE, Node, Ports, RawClient, TIMEOUT_FACTOR, all_show, call, until,
+};
 
 /// An SDK with a short lease.
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
@@ -46,7 +48,7 @@ async fn explain(node: &Node, service: &str) -> Value {
 /// Waits until these nodes all say that the instance of a service is missing because of this, also
 /// in a sentence.
 async fn all_blame(nodes: &[&Node], service: &str, cause: &str, words: &str) {
-    all_show(nodes, service, &Ports::new(), DEADLINE * PATIENCE).await;
+    all_show(nodes, service, &Ports::new(), DEADLINE * TIMEOUT_FACTOR).await;
     for node in nodes {
         let mut last = Value::Null;
         let blames = async || {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    CONFIRMATION, Cluster, Node, PATIENCE, Poller, Ports, all_show, connect_to_all, register_all,
-    subscribe_to_all, until,
+    CONFIRMATION, Cluster, Node, Poller, Ports, TIMEOUT_FACTOR, all_show, connect_to_all,
+    register_all, subscribe_to_all, until,
 };
 
 /// SDKs as they name themselves, with their leases in seconds (`engine/distro/lease.rs`).
@@ -72,7 +72,7 @@ async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_l
     let back = async {
         until(
             "all clients have reconnected",
-            RECONNECT * PATIENCE,
+            RECONNECT * TIMEOUT_FACTOR,
             async || {
                 (left[0].connections().await + left[1].connections().await >= all).then_some(())
             },
@@ -90,7 +90,7 @@ async fn clients_that_reconnect_stay_listed_and_others_are_removed_after_their_l
                 &left,
                 number as u16 + 1,
                 killed,
-                (CONFIRMATION + lease) * PATIENCE,
+                (CONFIRMATION + lease) * TIMEOUT_FACTOR,
             )
             .await;
             eprintln!(

@@ -17,7 +17,7 @@ async fn large_configs_get_over_a_slow_link_and_a_follower_catches_up() {
     let (follower, away) = ((led + 1) % 3, (led + 2) % 3);
     cluster.nodes[away].kill();
     for number in 0..100 {
-        publish_patiently(
+        publish_with_retries(
             &cluster.nodes[led],
             &number.to_string(),
             &random_text(20_000),
@@ -27,8 +27,8 @@ async fn large_configs_get_over_a_slow_link_and_a_follower_catches_up() {
     set_all(&links, LinkCondition::NARROW);
     cluster.nodes[away].start_again();
     let large = random_text(1_000_000);
-    publish_patiently(&cluster.nodes[follower], "large", &large).await;
-    publish_patiently(&cluster.nodes[led], "small", "x").await;
+    publish_with_retries(&cluster.nodes[follower], "large", &large).await;
+    publish_with_retries(&cluster.nodes[led], "small", "x").await;
     same_state(&cluster.all(), 4 * DEADLINE).await;
     has_config(&cluster.nodes[away], "large", &large).await;
 }
@@ -39,7 +39,7 @@ async fn a_snapshot_that_takes_longer_than_a_join_arrives() {
     let _shared = MACHINE.read().await;
     let (mut cluster, links) = Cluster::start_linked().await;
     for number in 0..24 {
-        publish_patiently(
+        publish_with_retries(
             &cluster.nodes[0],
             &number.to_string(),
             &random_text(1_000_000),
@@ -113,7 +113,7 @@ async fn a_slow_follower_does_not_keep_the_leader_from_purging_its_log() {
     links.set(&[(led, (led + 1) % 3)], LinkCondition::NARROW);
     let (node, text) = (&cluster.nodes[led], random_text(1_000_000));
     for version in 0..120 {
-        publish_patiently(node, "app", &format!("{version}{text}")).await;
+        publish_with_retries(node, "app", &format!("{version}{text}")).await;
     }
     eventually("the log is purged", async || {
         group(node)
@@ -135,7 +135,7 @@ async fn many_versions_of_a_large_config_need_bounded_disk_and_memory() {
     let mut node = Node::start_in(dir.path().join("data"), None);
     let (text, mut disk) = (random_text(500_000), 0);
     for version in 0..1_600 {
-        publish_patiently(&node, "app", &format!("{version}{text}")).await;
+        publish_with_retries(&node, "app", &format!("{version}{text}")).await;
         disk = disk.max(file_bytes(&node.launch.data));
     }
     node.stop().await;

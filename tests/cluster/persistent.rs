@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::support::{
-    Cluster, DEADLINE, PATIENCE, PATIENT, Ports, WriteOutcome, all_show, call, client, delete,
-    eventually, group, leader, metric, put, put_done, read, same_state, subscribe, until, voters,
+    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Ports, TIMEOUT_FACTOR, WriteOutcome, all_show, call,
+    client, delete, eventually, group, leader, metric, put, put_done, read, same_state, subscribe,
+    until, voters,
 };
 
 /// How long writes through another node may fail after the leader died.
@@ -53,7 +54,7 @@ async fn acknowledged_writes_are_on_all_nodes_and_survive_killing_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_waits_for_the_next_leader_instead_of_failing() {
-    let mut cluster = Cluster::launch(&[PATIENT; 3]);
+    let mut cluster = Cluster::launch(&[LONG_WRITE_DEADLINE; 3]);
     cluster.wait_until_whole().await;
     let led = leader(&cluster.nodes).await;
     for number in 1..=3 {
@@ -65,7 +66,7 @@ async fn a_write_waits_for_the_next_leader_instead_of_failing() {
     put_done(other, "ledger", 4, 1).await;
     let took = killed.elapsed();
     println!("first write after the leader's death: {took:?}");
-    assert!(took < FAILOVER * PATIENCE, "{took:?}");
+    assert!(took < FAILOVER * TIMEOUT_FACTOR, "{took:?}");
     assert_eq!(other.ports("ledger").await, Some(Ports::from([1, 2, 3, 4])));
     cluster.nodes[led].start_again();
     cluster.wait_until_whole().await;
@@ -88,7 +89,7 @@ async fn without_a_majority_only_persistent_writes_and_strong_reads_fail() {
         "{outcome:?}"
     );
     assert!(
-        began.elapsed() < Duration::from_millis(2_500) * PATIENCE,
+        began.elapsed() < Duration::from_millis(2_500) * TIMEOUT_FACTOR,
         "{:?}",
         began.elapsed()
     );
@@ -148,7 +149,7 @@ async fn a_node_with_an_emptied_disk_joins_as_a_new_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
-    let mut cluster = Cluster::launch(&[PATIENT; 3]);
+    let mut cluster = Cluster::launch(&[LONG_WRITE_DEADLINE; 3]);
     cluster.wait_until_whole().await;
     put_done(&cluster.nodes[0], "ledger", 1, 1).await;
     cluster.nodes[2].kill();

@@ -31,8 +31,8 @@ use tokio_util::io::InspectReader;
 use tonic::Streaming;
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, MACHINE, Node, PATIENT, Ports, RawClient, all_show, client,
-    eventually, metric, roster, same_state, subscribe, until,
+    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Launch, MACHINE, Node, Ports, RawClient, all_show,
+    client, eventually, metric, roster, same_state, subscribe, until,
 };
 
 const AGENT: &str = "Nacos-Java-Client:v3.1.1";
@@ -40,7 +40,7 @@ const AGENT: &str = "Nacos-Java-Client:v3.1.1";
 /// A site of one node.
 async fn start(data: &TempDir, settings: &str) -> Node {
     let port = free_ports(1).expect("a free port")[0];
-    let more = PATIENT
+    let more = LONG_WRITE_DEADLINE
         .iter()
         .copied()
         .chain(settings.split_whitespace())
@@ -644,7 +644,10 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_takes_over_a_link_without_a_gap() {
     let data = tempdir().expect("a directory");
-    let (mut east, west) = (Cluster::start_with(PATIENT).await, start(&data, "").await);
+    let (mut east, west) = (
+        Cluster::start_with(LONG_WRITE_DEADLINE).await,
+        start(&data, "").await,
+    );
     let remote = provider(&west, [11, 12]).await;
     same_state(&east.all(), DEADLINE).await;
     let follower = link(&east.nodes[0], &west.address, "--hold 0s").await["node"].clone();

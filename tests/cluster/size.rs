@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{
-    Cluster, DEADLINE, MACHINE, Node, PATIENCE, call, eventually, metric, roster, until,
+    Cluster, DEADLINE, MACHINE, Node, TIMEOUT_FACTOR, call, eventually, metric, roster, until,
 };
 
 const CONNECTIONS: usize = 100;
@@ -134,7 +134,7 @@ async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_nod
     for node in &cluster.nodes {
         until(
             "the node has all instances",
-            DEADLINE * PATIENCE,
+            DEADLINE * TIMEOUT_FACTOR,
             async || holds_all(node).await.then_some(()),
         )
         .await;
@@ -154,7 +154,7 @@ async fn an_idle_cluster_with_100_000_instances_costs_little_and_a_restarted_nod
     );
     // A ready node accepts clients.
     cluster.nodes[2].connect("Nacos-Rust-Client:0.8.3").await;
-    assert!(took < READY * PATIENCE, "ready after {took:?}");
+    assert!(took < READY * TIMEOUT_FACTOR, "ready after {took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -182,5 +182,5 @@ async fn a_change_reaches_subscribers_of_other_nodes_quickly() {
     );
     assert!(output.status.success(), "{run}");
     let p99 = run["latency_us"]["p99"].as_u64().expect("a number");
-    assert!(p99 < CONVERGENCE * u64::from(PATIENCE), "{p99} µs");
+    assert!(p99 < CONVERGENCE * u64::from(TIMEOUT_FACTOR), "{p99} µs");
 }

@@ -33,13 +33,13 @@ async fn check_is_stray(node: &Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_named() {
     let mut cluster = Cluster::start().await;
-    publish_patiently(&cluster.nodes[0], "app", "first").await;
+    publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
     let [first, second, dead] = &mut cluster.nodes[..] else {
         unreachable!()
     };
     dead.kill();
-    publish_patiently(first, "app", "second").await;
+    publish_with_retries(first, "app", "second").await;
     for command in [&["leave"][..], &["remove", &second.address]] {
         let refused =
             run(&[command, &["--server", &first.address]].concat()).expect_err("is refused");
@@ -48,7 +48,7 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
             "{refused}"
         );
     }
-    publish_patiently(first, "app", "third").await;
+    publish_with_retries(first, "app", "third").await;
 
     empty(second);
     assert!(
@@ -78,7 +78,7 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_cluster() {
     let mut cluster = Cluster::start().await;
-    publish_patiently(&cluster.nodes[0], "app", "first").await;
+    publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
     let file = cluster.nodes[0].launch.data.with_extension("backup");
     run(&["backup", path(&file), "--server", &cluster.nodes[0].address]).expect("copies");
@@ -98,7 +98,7 @@ async fn restored_nodes_beside_each_other_are_not_ready_and_stop_no_healthy_clus
     restore(&mut cluster.nodes[2]);
     check_is_stray(&cluster.nodes[2]).await;
     for healthy in &cluster.nodes[..2] {
-        publish_patiently(healthy, "app", "second").await;
+        publish_with_retries(healthy, "app", "second").await;
         assert!(!healthy.log().contains("does not serve"));
     }
 
@@ -135,7 +135,7 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
     let [mut first, mut second] =
         ["first", "second"].map(|name| Node::start_in(dir.path().join(name), None));
     for node in [&first, &second] {
-        publish_patiently(node, "app", "own").await;
+        publish_with_retries(node, "app", "own").await;
     }
     let address = second.address.clone();
     restart_with(

@@ -44,7 +44,7 @@ impl World {
             Fault::ProxyRestart => {
                 properties::proxy_restarts(self);
                 (0..self.clients.len()).for_each(|client| {
-                    self.end_connection(client, CloseReason::ProxiedTransportBroke)
+                    self.end_connection(client, CloseReason::ProxiedTransportBroke);
                 });
             }
             Fault::Cut { from, to } => self.cut(from, to),

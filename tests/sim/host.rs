@@ -179,6 +179,7 @@ impl Host {
             self.disk.ceiling = 0;
         }
         self.ticks_from = now / MILLI;
+
         let membership = Membership {
             this: self.disk.node,
             address: self.address.clone(),
@@ -207,10 +208,9 @@ impl Host {
             restless: (0, 0),
         });
         self.raise_ceiling(now, 0);
-        let at = self
-            .process
-            .as_ref()
-            .map_or(0, |process| process.node.time(self.now(now)));
+
+        let process = self.process.as_ref().expect("just started");
+        let at = process.node.time(self.now(now));
         let kind = EventKind::Started;
         self.recorded.push(Event {
             at: HybridTime::at(at),
@@ -219,6 +219,8 @@ impl Host {
             address: None,
             kind,
         });
+
+        // Load what is on the disk: the persistent instances, and the journal.
         self.take(now, databases::registered());
         let input = Input::Restore {
             at: self.disk.kept_at,

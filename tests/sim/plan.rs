@@ -185,6 +185,7 @@ impl Plan {
             85..95 => Theme::Clocks,
             _ => Theme::Sleep,
         };
+
         let hosts = match (theme, chance.below(100)) {
             (Theme::Rolling | Theme::Cuts | Theme::Everyday, _) => 3,
             (Theme::Handover, 0..70) => 3,
@@ -205,6 +206,8 @@ impl Plan {
         } else {
             5
         });
+
+        // The clocks are spread over this many milliseconds.
         let furthest = match theme {
             Theme::Clocks => [40_000, 2 * DAY_MILLIS][chance.index(2)],
             _ => [50, 2_000, 20_000][chance.index(3)],
@@ -212,6 +215,7 @@ impl Plan {
         let skews = (0..hosts)
             .map(|_| chance.below(furthest) as i64 - furthest as i64 / 2)
             .collect();
+
         // Most hosts of a large cluster have a client too.
         let count = chance.within(4, 9) + hosts.saturating_sub(5) as u64 / 2;
         let kind = |_| match theme {
@@ -219,6 +223,7 @@ impl Plan {
             _ => Kind::SDKS[chance.index(Kind::SDKS.len())],
         };
         let clients = (0..count).map(kind).collect();
+
         let fault_time = chance.within(40, 150) * SECOND;
         let mut plan = Self {
             seed,
@@ -278,7 +283,7 @@ impl fmt::Display for Plan {
             match deed {
                 Deed::Act { client, act } => writeln!(out, "client {client}: {act:?}")?,
                 Deed::Fault { lasts, fault } => {
-                    writeln!(out, "{fault:?} for {:.1} s", *lasts as f64 / SECOND as f64)?
+                    writeln!(out, "{fault:?} for {:.1} s", *lasts as f64 / SECOND as f64)?;
                 }
             }
         }

@@ -87,12 +87,13 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     bar.set_style(
         ProgressStyle::with_template("{wide_bar} {pos}/{len} {msg}").expect("a template"),
     );
-    let (next, seconds, failures) = (
-        AtomicU64::new(from),
-        AtomicU64::new(0),
-        Mutex::new(Vec::new()),
-    );
+
+    let next = AtomicU64::new(from);
+    let seconds = AtomicU64::new(0);
+    let failures = Mutex::new(Vec::new());
     let moves = Mutex::new(Moves::default());
+
+    // Each thread takes the next seed until none is left.
     let threads = thread::available_parallelism().map_or(2, usize::from);
     quietly(|| {
         thread::scope(|scope| {
@@ -118,11 +119,14 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
             }
         });
     });
+
     let mut failures = failures.into_inner().expect("nobody panics here");
     failures.sort();
     bar.finish_and_clear();
-    let (seconds, real) = (seconds.into_inner(), bar.elapsed().as_secs_f64().max(0.001));
-    let (rate, failed) = (seconds as f64 / real, failures.len());
+
+    let seconds = seconds.into_inner();
+    let rate = seconds as f64 / bar.elapsed().as_secs_f64().max(0.001);
+    let failed = failures.len();
     let text = format!(
         "sim: {count} seeds, {seconds} simulated cluster-seconds, {rate:.0} per real second, \
          {failed} failed"

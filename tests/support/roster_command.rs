@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-/// The program at `built`, without settings from the environment. `ROSTER_TEST_BINARY` names another
-/// build of it.
+/// The program at `built`, without settings from the environment. `ROSTER_TEST_BINARY` names
+/// another build of it.
 ///
 /// Tests make up the addresses of instances, so its nodes check only those on this machine.
 pub fn roster_command(built: &str) -> Command {

@@ -13,7 +13,9 @@ use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
 use self::nacos::{PASSWORD, ScriptedNacos, TOKEN};
-use crate::support::{DEADLINE, Launch, Node, PATIENT, all_show, eventually, metric, roster};
+use crate::support::{
+    DEADLINE, LONG_WRITE_DEADLINE, Launch, Node, all_show, eventually, metric, roster,
+};
 
 /// The password of Roster's admin.
 const OWN_PASSWORD: &str = "own-password";
@@ -145,7 +147,7 @@ async fn with_versions(
         let node = Node::start(Launch {
             port: roster_process::free_ports(1).expect("a free port")[0],
             data: data.path().join("node"),
-            more: PATIENT
+            more: LONG_WRITE_DEADLINE
                 .iter()
                 .chain(more)
                 .map(|word| (*word).to_owned())

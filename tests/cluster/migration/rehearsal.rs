@@ -17,8 +17,8 @@ use tokio::{
 
 use super::{Operator, nacos::ScriptedNacos};
 use crate::support::{
-    Cluster, DEADLINE, Listener, MACHINE, Node, PATIENT, Ports, client, eventually, subscribe,
-    until,
+    Cluster, DEADLINE, LONG_WRITE_DEADLINE, Listener, MACHINE, Node, Ports, client, eventually,
+    subscribe, until,
 };
 
 const SERVICE: &str = "orders";
@@ -276,7 +276,7 @@ async fn lists_all(registry: &str, apps: &Applications) {
 
 async fn rehearse(mut source: Source) {
     let (mut cluster, port) = (
-        Cluster::start_with(PATIENT).await,
+        Cluster::start_with(LONG_WRITE_DEADLINE).await,
         free_ports(1).expect("a free port")[0],
     );
     let (mut line, old) = (

@@ -22,7 +22,7 @@ pub async fn publish(node: &Node, name: &str, content: &str) -> (u16, String) {
 }
 
 /// Publishes a config, again until that is acknowledged.
-pub async fn publish_patiently(node: &Node, name: &str, content: &str) {
+pub async fn publish_with_retries(node: &Node, name: &str, content: &str) {
     eventually(&format!("{} takes {name}", node.address), async || {
         publish(node, name, content).await.0 == 200
     })

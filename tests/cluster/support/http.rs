@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Ports;
 
 /// A paused node never answers.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends a request and returns the status and body. Fails if there is no response within 5 s.
 pub async fn call(
@@ -18,7 +18,7 @@ pub async fn call(
     target: &str,
     body: &str,
 ) -> reqwest::Result<(u16, String)> {
-    call_within(PATIENCE, address, method, target, body).await
+    call_within(CALL_TIMEOUT, address, method, target, body).await
 }
 
 /// The same with another timeout.

@@ -13,9 +13,9 @@ mod sdk;
 use std::{collections::BTreeSet, time::Duration};
 
 pub use commands::{doctor, first_finding, run_command};
-pub use configs::{config, has_config, publish, publish_patiently, random_text};
+pub use configs::{config, has_config, publish, publish_with_retries, random_text};
 pub use http::{call, call_within, metric, shown};
-pub use nodes::{Cluster, Launch, Node, PATIENT};
+pub use nodes::{Cluster, LONG_WRITE_DEADLINE, Launch, Node};
 pub use persistent::{
     WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters,
 };
@@ -39,7 +39,7 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// How long the other nodes may take to confirm that a node is down.
 pub const CONFIRMATION: Duration = Duration::from_secs(5);
 /// The factor by which promised times may be exceeded, because all processes share one machine.
-pub const PATIENCE: u32 = 3;
+pub const TIMEOUT_FACTOR: u32 = 3;
 /// The pause between two checks of a condition.
 pub const POLL_PAUSE: Duration = Duration::from_millis(20);
 

@@ -24,7 +24,7 @@ use super::{DEADLINE, Ports, RawClient, call, eventually, metric, roster, shown,
 const SHOWN_LINES: usize = 40;
 
 /// Settings with which a slow machine does not make writes fail.
-pub const PATIENT: &[&str] = &["--write-deadline", "10s"];
+pub const LONG_WRITE_DEADLINE: &[&str] = &["--write-deadline", "10s"];
 
 /// How a node is started.
 #[derive(Clone, Debug, Default)]

@@ -40,6 +40,7 @@ impl RawClient {
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         let calls = RequestClient::new(channel.clone());
+
         let pushed = Arc::new(Mutex::new(Vec::new()));
         let redirected = Arc::new(AtomicBool::new(false));
         let on_request = {
@@ -55,6 +56,7 @@ impl RawClient {
                 _ => {}
             }
         };
+
         let options = HandshakeOptions {
             client_version: agent.to_owned(),
             token: None,
@@ -98,7 +100,8 @@ impl RawClient {
     }
 
     pub async fn register(&self, service: &str, port: u16) {
-        let instance = json!({"ip": "10.0.0.1", "port": port, "weight": 1.0, "healthy": true, "enabled": true,
+        let instance = json!({"ip": "10.0.0.1", "port": port, "weight": 1.0,
+            "healthy": true, "enabled": true,
             "ephemeral": true, "clusterName": "DEFAULT", "serviceName": service, "metadata": {}});
         self.ask(
             "InstanceRequest",

@@ -49,7 +49,11 @@ impl Issuer {
         let document = get(move || {
             let IssuerState { key, is_down } = &*shared.lock();
             let key = json!({"kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key.public_key())});
-            let document = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys"), "keys": [{"kty": "new"}, key]});
+            let document = json!({
+                "issuer": issuer,
+                "jwks_uri": format!("{issuer}/keys"),
+                "keys": [{"kty": "new"}, key],
+            });
             std::future::ready(if *is_down {
                 Err(StatusCode::BAD_GATEWAY)
             } else {
@@ -85,7 +89,10 @@ impl Issuer {
             .duration_since(UNIX_EPOCH)
             .expect("after 1970")
             .as_secs();
-        json!({"iss": self.url, "sub": subject, "aud": "roster", "iat": now, "exp": now + 3_600, "groups": [group]})
+        json!({
+            "iss": self.url, "sub": subject, "aud": "roster",
+            "iat": now, "exp": now + 3_600, "groups": [group],
+        })
     }
 
     pub fn sign(&self, claims: &Value) -> String {

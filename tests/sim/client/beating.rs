@@ -67,13 +67,15 @@ impl World {
         let hosts = self.hosts.len();
         let ticket = self.number();
         let asker = &mut self.clients[client];
-        let Some(request) = asker
-            .next_request(beats)
-            .filter(|_| asker.alive && asker.ticket.is_none())
-        else {
+        let Some(request) = asker.next_request(beats) else {
             return;
         };
+        // A client has one request in flight at a time.
+        if !asker.alive || asker.ticket.is_some() {
+            return;
+        }
         asker.ticket = Some(ticket);
+
         if asker.roams {
             asker.server = asker.chance.index(hosts);
         }
@@ -85,24 +87,19 @@ impl World {
         };
         let asker = &mut self.clients[client];
         asker.server = host;
+
         let after = asker.delay();
-        self.later_at_host(
-            after,
-            host,
-            AtHost::Http {
-                client,
-                ticket,
-                request,
-            },
-        );
-        self.later_at_client(
-            RESPONSE_TIMEOUT,
+        let request = AtHost::Http {
             client,
-            AtClient::Returned {
-                ticket,
-                answer: None,
-            },
-        );
+            ticket,
+            request,
+        };
+        self.later_at_host(after, host, request);
+        let timeout = AtClient::Returned {
+            ticket,
+            answer: None,
+        };
+        self.later_at_client(RESPONSE_TIMEOUT, client, timeout);
     }
 
     pub fn returned(&mut self, client: usize, ticket: u64, answer: Option<&Answer>) {

@@ -85,17 +85,21 @@ impl Client {
                 shared,
             } => {
                 self.revision += 1;
-                let (revision, beats) = (self.revision, self.kind.beats());
-                let (ports, shared) = if beats {
+                let revision = self.revision;
+                let (ports, shared) = if self.kind.beats() {
                     (vec![80], false)
                 } else {
                     (ports.clone(), *shared)
                 };
+
+                // A new revision at the same addresses continues the earlier one.
                 let wanted = &mut self.publishes.entry(*service).or_default().wanted;
-                let same = wanted
-                    .as_ref()
-                    .filter(|before| (&before.ports, before.shared) == (&ports, shared));
-                let held_since = same.map_or(revision, |before| before.held_since);
+                let held_since = match wanted {
+                    Some(before) if before.ports == ports && before.shared == shared => {
+                        before.held_since
+                    }
+                    _ => revision,
+                };
                 *wanted = Some(Content {
                     revision,
                     held_since,
@@ -273,14 +277,14 @@ impl World {
         let is_current = |connection| self.clients[client].connection() == Some(connection);
         match what {
             AtClient::Opened { connection } if is_current(connection) => {
-                self.opened(client, connection)
+                self.opened(client, connection);
             }
             AtClient::Opened { .. } => {}
             AtClient::Update => self.update(client),
             AtClient::Refused { connection } if is_current(connection) => self.refused(client),
             AtClient::Lost { connection } if is_current(connection) => self.lost(client),
             AtClient::Answered { connection, answer } if is_current(connection) => {
-                self.answered(client, answer)
+                self.answered(client, answer);
             }
             AtClient::Pushed {
                 connection,
@@ -451,10 +455,9 @@ impl World {
                         publishing.answered = Some(now);
                     }
                     publishing.confirmed = Some((revision, now));
-                    publishing.stood = publishing
-                        .stood
-                        .filter(|(stood, _)| *stood == revision)
-                        .or(Some((revision, now)));
+                    if publishing.stood.is_none_or(|(stood, _)| stood != revision) {
+                        publishing.stood = Some((revision, now));
+                    }
                 }
             }
             Answer::Withdrawn { service, revision } => {
@@ -520,7 +523,7 @@ impl World {
         let offer = subscribing.offer(host, list);
         match offer {
             Offer::Taken(before) => {
-                crate::properties::taken(self, (client, host), list, before.as_ref())
+                crate::properties::taken(self, (client, host), list, before.as_ref());
             }
             Offer::Older(from, held) | Offer::Equal(from, held) => {
                 let what = format!("client {client}, host {host}, service {}", list.service);

@@ -483,12 +483,10 @@ fn self_preservation_counts_no_imports() {
         },
         RULES,
     );
-    (1..=2).for_each(|port| {
-        site.write(
-            port,
-            WriteOperation::RegisterBeating(Box::new(instance(port))),
-        )
-    });
+    for port in 1..=2 {
+        let register = WriteOperation::RegisterBeating(Box::new(instance(port)));
+        site.write(port, register);
+    }
     site.hear("west", &[11, 12]);
     site.wait(31_000);
     assert_eq!(site.view().instances, 3);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use roster_engine::timeline::{InstanceEnd, InstanceEndReason, NodeEvents, Timeline};
-use roster_model::{Cause, Event, EventKind, HybridTime, ServiceKey};
+use roster_model::{Cause, Event, EventKind, HybridTime};
 
 use crate::{properties::Views, world::World};
 

@@ -98,7 +98,7 @@ pub fn body(kind: &str, body: &[u8]) -> Outcome {
     assert!(!kind.name().is_empty() && !kind.response().is_empty());
     match wire::decode(kind, body) {
         Ok(request) => {
-            accepted(&request);
+            assert_accepted(&request);
             Outcome::Accepted
         }
         Err(refusal) => {
@@ -129,47 +129,47 @@ fn refused(refusal: &RequestError) {
     }
 }
 
-fn accepted(request: &Request) {
+fn assert_accepted(request: &Request) {
     match request {
         Request::HealthCheck | Request::NotImplemented(_) => {}
         Request::Instance(service, operation) => {
-            named(service);
+            assert_named(service);
             if let InstanceOperation::Register(instance) = operation {
-                legal(instance);
-                shown(service, std::slice::from_ref(instance));
+                assert_legal(instance);
+                assert_shown(service, std::slice::from_ref(instance));
             }
         }
         Request::PersistentInstance(service, operation) => {
-            named(service);
+            assert_named(service);
             match operation {
                 PersistentInstanceOperation::Register(instance) => {
-                    legal(instance);
-                    shown(service, std::slice::from_ref(instance));
+                    assert_legal(instance);
+                    assert_shown(service, std::slice::from_ref(instance));
                 }
                 PersistentInstanceOperation::Deregister { ip, .. } => {
-                    assert!(length(ip) <= limits::IP, "{ip}")
+                    assert!(length(ip) <= limits::IP, "{ip}");
                 }
             }
         }
         Request::Batch(service, content) => {
-            named(service);
-            content.instances().iter().for_each(legal);
-            shown(service, content.instances());
+            assert_named(service);
+            content.instances().iter().for_each(assert_legal);
+            assert_shown(service, content.instances());
         }
         Request::Subscribe {
             service, clusters, ..
         } => {
-            named(service);
-            filtered(clusters);
+            assert_named(service);
+            assert_filtered(clusters);
         }
         Request::Query {
             service, clusters, ..
         } => {
-            bounded(service);
-            filtered(clusters);
+            assert_bounded(service);
+            assert_filtered(clusters);
         }
         Request::List { group, page, size } => {
-            bounded(group);
+            assert_bounded(group);
             assert!(
                 *page >= 1 && i32::try_from(*size).is_ok(),
                 "page {page} of {size}"
@@ -178,14 +178,12 @@ fn accepted(request: &Request) {
         Request::Config(request) => about_configs(request),
         Request::Names(request) => {
             assert!(request.pattern.text.len() <= limits::PATTERN, "{request:?}");
-            request
-                .watch
-                .iter()
-                .flat_map(|watch| &watch.known)
-                .for_each(|name| match name {
-                    WatchedName::Service(service) => bounded(service),
+            for name in request.watch.iter().flat_map(|watch| &watch.known) {
+                match name {
+                    WatchedName::Service(service) => assert_bounded(service),
                     WatchedName::Config(key) => config(key),
-                });
+                }
+            }
         }
     }
 }
@@ -225,7 +223,7 @@ fn length(text: &str) -> usize {
     text.encode_utf16().count()
 }
 
-fn bounded(service: &ServiceKey) {
+fn assert_bounded(service: &ServiceKey) {
     assert!(
         length(&service.namespace) <= limits::NAMESPACE && !service.namespace.trim().is_empty(),
         "{service:?}"
@@ -237,12 +235,12 @@ fn bounded(service: &ServiceKey) {
     assert!(length(&service.name) <= limits::SERVICE_NAME, "{service:?}");
 }
 
-fn named(service: &ServiceKey) {
-    bounded(service);
+fn assert_named(service: &ServiceKey) {
+    assert_bounded(service);
     assert!(!service.name.trim().is_empty(), "a name must not be blank");
 }
 
-fn filtered(clusters: &str) {
+fn assert_filtered(clusters: &str) {
     assert!(
         clusters
             .split(',')
@@ -251,7 +249,7 @@ fn filtered(clusters: &str) {
     );
 }
 
-fn legal(instance: &Instance) {
+fn assert_legal(instance: &Instance) {
     assert!(length(&instance.ip) <= limits::IP, "{instance:?}");
     assert!(
         length(&instance.cluster) <= limits::CLUSTER && !instance.cluster.trim().is_empty(),
@@ -261,7 +259,7 @@ fn legal(instance: &Instance) {
 }
 
 /// Encodes the instances like a list for readers, and decodes it again.
-fn shown(service: &ServiceKey, instances: &[Instance]) {
+fn assert_shown(service: &ServiceKey, instances: &[Instance]) {
     let mut hosts = b"[".to_vec();
     for instance in instances {
         if hosts.len() > 1 {

@@ -76,6 +76,7 @@ impl Server {
         let membership = Membership::alone(NodeId(1), "127.0.0.1:8848");
         let runtime =
             Runtime::start(NodeSettings::DEFAULT, membership, &directory).expect("a node");
+
         runtime
             .handle(Input::Connect("c1".into(), Attributes::default()))
             .expect("never refused");
@@ -92,13 +93,12 @@ impl Server {
                 port: 8_080,
                 ..Instance::default()
             });
-            let (service, content) = (
-                ServiceKey::new("", "", name).expect("legal"),
-                Published::Batch(all.collect()),
-            );
+            let service = ServiceKey::new("", "", name).expect("legal");
+            let content = Published::Batch(all.collect());
             let write = Input::write("c1".into(), service, WriteOperation::Register(content));
             runtime.handle(write).expect("registers");
         }
+
         let settings = DnsSettings {
             port: 0,
             namespaces: vec!["public".into()],
@@ -136,6 +136,7 @@ impl Server {
         let mut out = Vec::new();
         self.answers
             .answer(moment, question, transport, &mut self.dice, &mut out)?;
+
         assert!(out.len() <= most, "{} bytes", out.len());
         assert_eq!(out[..2], question[..2], "the same id");
         let message = Message::from_slice(&out).expect("a header");
@@ -149,6 +150,7 @@ impl Server {
                 "the same question"
             );
         }
+
         for record in answer.chain(authority).chain(additional) {
             let record = record.expect("a record");
             let is_readable = match record.rtype() {

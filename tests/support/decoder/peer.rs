@@ -67,72 +67,22 @@ fn status() -> InstanceHealth {
 
 /// One message of each type, as nodes write them.
 pub fn samples() -> Vec<Vec<u8>> {
-    let instance = Instance {
-        ip: "10.0.0.1".into(),
-        port: 80,
-        ..Instance::default()
-    };
-    let state = |client: ClientId, owner: Incarnation, publishes: bool| {
-        let publication = Publication {
-            published: HybridTime::at(EPOCH),
-            rank: SteadyTime(0),
-            beating: client.is_address(),
-            content: Published::One(instance.clone()),
-        };
-        let version = Version {
-            time: SteadyTime(HybridTime::at(EPOCH).0),
-            heard: HybridTime::at(EPOCH),
-            node: owner.node,
-        };
-        let publication = publishes.then_some(publication);
-        let (attributes, lease) = (Attributes::default(), None);
-        Arc::new(PublicationState {
-            id: id(client),
-            version,
-            owner,
-            lease,
-            attributes,
-            publication,
-            ended: None,
-            successor: None,
-        })
-    };
-    let own = || ClientId::address("10.0.0.1", 80);
-    let theirs = || ClientId::from("1700000000000_10.0.0.2_80");
-    let version = Version {
-        time: SteadyTime(HybridTime::at(EPOCH).0),
-        heard: HybridTime::at(EPOCH),
-        node: NodeId(3),
-    };
-    let known = MemberGossip {
-        address: "n3:1".into(),
-        incarnation: Some(incarnation(3)),
-        is_relayed: true,
-    };
-    let heartbeat = |phase, receiver_state| {
-        let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], vec![known.clone()]);
-        Message::Heartbeat(Heartbeat {
-            time: EPOCH,
-            steady: SteadyTime(0),
-            wall: EPOCH,
-            phase,
-            missed,
-            receiver_state,
-            lacks,
-            known,
-            status_digest: 7,
-            stale_for: 9,
-            peer_count: 0,
-        })
+    let own = ClientId::address("10.0.0.1", 80);
+    let theirs = ClientId::from("1700000000000_10.0.0.2_80");
+    let version = sample_version(NodeId(3));
+    let removal = PublicationState {
+        publication: None,
+        ..sample_state(own.clone(), incarnation(2))
     };
     let states = vec![
-        state(own(), incarnation(2), true),
-        state(theirs(), incarnation(3), true),
-        state(own(), incarnation(2), false),
+        Arc::new(sample_state(own.clone(), incarnation(2))),
+        Arc::new(sample_state(theirs.clone(), incarnation(3))),
+        Arc::new(removal),
     ];
+
     let messages = [
-        heartbeat(Phase::Serving, MemberState::Up),
-        heartbeat(Phase::Leaving, MemberState::Suspect),
+        sample_heartbeat(Phase::Serving, MemberState::Up),
+        sample_heartbeat(Phase::Leaving, MemberState::Suspect),
         Message::Sync { number: 1, states },
         Message::SyncTaken { number: 1 },
         Message::Digest(Digest {
@@ -147,11 +97,11 @@ pub fn samples() -> Vec<Vec<u8>> {
             at: HybridTime(u64::MAX),
             buckets: vec![BucketContents {
                 bucket: 146,
-                states: vec![(id(theirs()), version, 7)],
+                states: vec![(id(theirs.clone()), version, 7)],
             }],
         },
         Message::Want {
-            wanted: vec![(id(own()), None), (id(theirs()), Some(version))],
+            wanted: vec![(id(own), None), (id(theirs), Some(version))],
         },
         Message::LeaveTaken,
         Message::HealthStatuses(vec![status()]),
@@ -162,13 +112,134 @@ pub fn samples() -> Vec<Vec<u8>> {
         .collect()
 }
 
+fn sample_version(node: NodeId) -> Version {
+    Version {
+        time: SteadyTime(HybridTime::at(EPOCH).0),
+        heard: HybridTime::at(EPOCH),
+        node,
+    }
+}
+
+/// The state of a client that has registered one instance at `owner`.
+fn sample_state(client: ClientId, owner: Incarnation) -> PublicationState {
+    let instance = Instance {
+        ip: "10.0.0.1".into(),
+        port: 80,
+        ..Instance::default()
+    };
+    let publication = Publication {
+        published: HybridTime::at(EPOCH),
+        rank: SteadyTime(0),
+        beating: client.is_address(),
+        content: Published::One(instance),
+    };
+
+    PublicationState {
+        id: id(client),
+        version: sample_version(owner.node),
+        owner,
+        lease: None,
+        attributes: Attributes::default(),
+        publication: Some(publication),
+        ended: None,
+        successor: None,
+    }
+}
+
+fn sample_heartbeat(phase: Phase, receiver_state: MemberState) -> Message {
+    let third_node = MemberGossip {
+        address: "n3:1".into(),
+        incarnation: Some(incarnation(3)),
+        is_relayed: true,
+    };
+    Message::Heartbeat(Heartbeat {
+        time: EPOCH,
+        steady: SteadyTime(0),
+        wall: EPOCH,
+        phase,
+        missed: vec![NodeId(3)],
+        receiver_state,
+        lacks: vec!["n3:1".into()],
+        known: vec![third_node],
+        status_digest: 7,
+        stale_for: 9,
+        peer_count: 0,
+    })
+}
+
 /// A message with publications that are valid one by one, but may contradict each other.
 pub fn contradictions(choices: &[u8]) -> Vec<u8> {
-    let mut choices = choices.iter().copied();
-    let mut choose = |most: u8| choices.next().unwrap_or_default() % (most + 1);
-    let mut states = Vec::new();
-    for _ in 0..=choose(3) {
-        let client = [
+    let mut choices = Choices(choices.iter());
+    let states = (0..=choices.up_to(3)).map(|_| choices.state()).collect();
+    let sync = proto::Sync { number: 1, states };
+    let frame = Frame {
+        message: Some(proto::frame::Message::Sync(sync)),
+    };
+    frame.encode_to_vec()
+}
+
+/// Builds odd parts of a message. Each byte makes one choice, and missing bytes count as 0.
+struct Choices<'a>(std::slice::Iter<'a, u8>);
+
+impl Choices<'_> {
+    fn up_to(&mut self, most: u8) -> u8 {
+        self.0.next().unwrap_or(&0) % (most + 1)
+    }
+
+    fn pick<T: Copy>(&mut self, options: &[T]) -> T {
+        options[usize::from(self.up_to(options.len() as u8 - 1))]
+    }
+
+    fn time(&mut self) -> u64 {
+        self.pick(&[
+            0,
+            1,
+            EPOCH << 20,
+            (EPOCH + 100_000) << 20,
+            u64::MAX >> 1,
+            u64::MAX,
+        ])
+    }
+
+    fn instance(&mut self) -> proto::Instance {
+        let label = self.pick(&[
+            Some(("preserved.heart.beat.timeout", "0")),
+            Some(("preserved.ip.delete.timeout", "18446744073709551615")),
+            Some(("enableClientBeat", "true")),
+            None,
+        ]);
+        let label = label.map(|(key, value)| proto::Label {
+            key: key.into(),
+            value: value.into(),
+        });
+        proto::Instance {
+            ip: "10.0.0.1".into(),
+            port: 80,
+            metadata: label.into_iter().collect(),
+            ..Default::default()
+        }
+    }
+
+    fn publication(&mut self) -> proto::Publication {
+        let instances = (0..self.up_to(2)).map(|_| self.instance()).collect();
+        let batch = self.pick(&[false, true]);
+        proto::Publication {
+            published: self.time(),
+            rank: self.time(),
+            beating: self.pick(&[false, true]),
+            content: Some(proto::Content { batch, instances }),
+        }
+    }
+
+    fn node(&mut self) -> proto::Node {
+        proto::Node {
+            high: 0,
+            low: self.up_to(4).into(),
+        }
+    }
+
+    fn state(&mut self) -> proto::PublicationState {
+        const CLIENTS: [&str; 6] = [
             "10.0.0.1:80#true",
             "10.0.0.2:80#true",
             "1_10.0.0.1_80",
@@ -176,85 +247,42 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
             "10.0.0.1:80#false",
             "#",
         ];
+
         let service = proto::Service {
             namespace: "".into(),
             group: "".into(),
-            name: ["a", "orders"][usize::from(choose(1))].into(),
+            name: self.pick(&["a", "orders"]).into(),
         };
-        let number = |choice: u8| {
-            [
-                0,
-                1,
-                EPOCH << 20,
-                (EPOCH + 100_000) << 20,
-                u64::MAX >> 1,
-                u64::MAX,
-            ][usize::from(choice)]
-        };
-        let node = |choice: u8| proto::Node {
-            high: 0,
-            low: u64::from(choice),
-        };
-        let instance = |choice: u8| {
-            let labels = [
-                ("preserved.heart.beat.timeout", "0"),
-                ("preserved.ip.delete.timeout", "18446744073709551615"),
-                ("enableClientBeat", "true"),
-            ];
-            let metadata = labels
-                .get(usize::from(choice))
-                .map(|(key, value)| proto::Label {
-                    key: (*key).into(),
-                    value: (*value).into(),
-                });
-            proto::Instance {
-                ip: "10.0.0.1".into(),
-                port: 80,
-                metadata: metadata.into_iter().collect(),
-                ..Default::default()
-            }
-        };
-        let instances = (0..choose(2)).map(|_| instance(choose(3))).collect();
-        let content = proto::Content {
-            batch: choose(1) == 1,
-            instances,
-        };
-        let publication = proto::Publication {
-            published: number(choose(5)),
-            rank: number(choose(5)),
-            beating: choose(1) == 1,
-            content: Some(content),
-        };
+        let publication = self.publication();
+
         // The owner must have written the version. Other messages are refused, so they are rare
         // here.
-        let writer = choose(4);
-        let owner = if choose(7) == 0 { choose(4) } else { writer };
-        states.push(proto::PublicationState {
+        let writer = self.node();
+        let owner = if self.up_to(7) == 0 {
+            self.node()
+        } else {
+            writer
+        };
+
+        proto::PublicationState {
             id: Some(proto::PublicationId {
-                client: client[usize::from(choose(5))].into(),
+                client: self.pick(&CLIENTS).into(),
                 service: Some(service),
             }),
             version: Some(proto::Version {
-                time: number(choose(5)),
-                node: Some(node(writer)),
-                heard: number(choose(5)),
+                time: self.time(),
+                node: Some(writer),
+                heard: self.time(),
             }),
             owner: Some(proto::Incarnation {
-                node: Some(node(owner)),
-                since: u64::from(choose(2)),
+                node: Some(owner),
+                since: self.up_to(2).into(),
             }),
-            lease: [None, Some(0), Some(u64::MAX)][usize::from(choose(2))],
-            publication: (choose(3) > 0).then_some(publication),
+            lease: self.pick(&[None, Some(0), Some(u64::MAX)]),
+            publication: (self.up_to(3) > 0).then_some(publication),
             ..Default::default()
-        });
+        }
     }
-    Frame {
-        message: Some(proto::frame::Message::Sync(proto::Sync {
-            number: 1,
-            states,
-        })),
-    }
-    .encode_to_vec()
 }
 
 /// Gives `bytes` to a node, and returns whether they are a valid message. All calls of a thread
