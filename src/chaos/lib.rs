@@ -21,11 +21,6 @@
 //! A run passes if each `journal::Promise` was kept and each requested fault really happened. The
 //! same seed requests the same faults in the same order. Start at `break_cluster` below.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "real processes are measured in real time"
-)]
-
 mod beats;
 mod checker;
 mod compare_and_set;

@@ -42,7 +42,7 @@ async fn configs_are_managed_from_the_command_line() {
     applies_a_directory(&cluster.nodes[1], dir.path()).await;
 
     let run = async |words, succeeds, texts: &[&str]| {
-        expect(&cluster.nodes[2], dir.path(), words, succeeds, texts).await
+        expect(&cluster.nodes[2], dir.path(), words, succeeds, texts).await;
     };
     run("export all.zip --namespace copy", false, &["no configs"]).await;
     run("export all.zip", true, &["wrote"]).await;
@@ -102,7 +102,7 @@ fn an_error_of_diff_has_another_exit_code_than_a_difference() {
 
 async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
     let run = async |words: &str, succeeds, texts: &[&str]| {
-        expect(node, dir, words, succeeds, texts).await
+        expect(node, dir, words, succeeds, texts).await;
     };
     node.ok(
         "POST",
@@ -156,7 +156,7 @@ async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {
 
 async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     let run = async |words, succeeds, texts: &[&str]| {
-        expect(&cluster.nodes[0], dir, words, succeeds, texts).await
+        expect(&cluster.nodes[0], dir, words, succeeds, texts).await;
     };
     let listener = cluster.nodes[2].connect("Slow-Client").await;
     let listen = json!({"configListenContexts": [{"dataId": "a.yaml", "md5": ""}]});
@@ -214,7 +214,7 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     let run =
         async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
     let write = |name: &str, content| {
-        fs::write(dir.join("repo/SHOP").join(name), content).expect("written")
+        fs::write(dir.join("repo/SHOP").join(name), content).expect("written");
     };
     write("a.txt", "a");
     write("b.json", "{");

@@ -114,7 +114,7 @@ fn dashboard_expressions() -> Vec<String> {
                 for (key, value) in fields {
                     match value.as_str() {
                         Some(text) if key == "expr" || key == "query" => {
-                            found.push(text.to_owned())
+                            found.push(text.to_owned());
                         }
                         _ => collect(value, found),
                     }

@@ -36,7 +36,7 @@ async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason()
         );
     }
     let says = async |node: usize, words: &str| {
-        eventually(words, async || cluster.nodes[node].log().contains(words)).await
+        eventually(words, async || cluster.nodes[node].log().contains(words)).await;
     };
     says(0, "this node is of cluster \"roster\", not of \"other\"").await;
     says(1, "this node is of cluster \"other\", not of \"roster\"").await;

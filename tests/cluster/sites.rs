@@ -154,7 +154,7 @@ impl Line {
                     let ((mut near_in, mut near_out), (far_in, mut far_out)) =
                         (near.split(), far.split());
                     let mut far_in = InspectReader::new(far_in, |bytes| {
-                        _ = received.fetch_add(bytes.len(), Relaxed)
+                        _ = received.fetch_add(bytes.len(), Relaxed);
                     });
                     tokio::select! {
                         biased;

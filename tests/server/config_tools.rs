@@ -190,7 +190,7 @@ async fn a_listener_is_outdated_until_it_reads_and_is_gone_with_its_connection()
 #[tokio::test]
 async fn a_bad_zip_imports_nothing() {
     let node = Node::start_with(|raw| {
-        (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(5_000))
+        (raw.config_bytes, raw.config_total_bytes) = (Some(1_000), Some(5_000));
     })
     .await;
     let (target, long, fits) = (

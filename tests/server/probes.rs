@@ -184,7 +184,7 @@ async fn an_http_check_needs_the_expected_status() {
             "check",
             json!({"service": "web", "checker": checker}),
         )
-        .await
+        .await;
     };
     set(json!({"type": "NONE"})).await;
     let unhealthy =

@@ -120,7 +120,7 @@ async fn a_login_ends_with_its_password() {
             "/v3/auth/user?username=ann&newPassword=pw",
             admin,
         )
-        .await
+        .await;
     })
     .await;
 }

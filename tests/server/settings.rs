@@ -92,7 +92,7 @@ async fn zero_and_the_largest_value_of_each_setting_work_or_are_refused() {
             };
             println!("--{flag} {value}");
             let node = Node::start_with(|settings| {
-                settings.update_from_arg_matches(&flags).expect("parsed")
+                settings.update_from_arg_matches(&flags).expect("parsed");
             })
             .await;
             use_node(&node).await;

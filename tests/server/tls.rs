@@ -231,7 +231,7 @@ async fn a_renewed_certificate_is_used_and_no_connection_closes() {
 async fn a_client_that_stops_sending_is_closed_in_time() {
     let certificates = Certificates::create(&["n1"]);
     let node = node(&certificates, "both", |settings| {
-        settings.setup_deadline = "300ms".parse().ok()
+        settings.setup_deadline = "300ms".parse().ok();
     })
     .await;
     for sent in [&b""[..], b"\x16", b"\x16\x03\x01\x02\x00\x01", b"G"] {

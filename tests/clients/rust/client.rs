@@ -72,7 +72,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ("watch", []) => {
             naming
                 .subscribe(service.clone(), None, Vec::new(), Arc::new(ListPrinter))
-                .await?
+                .await?;
         }
         _ => return Err("the role must be `publish` or `watch`".into()),
     }

@@ -145,7 +145,7 @@ async fn an_interrupted_start_continues() {
                }| {
             // More than a page of Nacos 2.
             nacos.change(|state| {
-                (0..210).for_each(|id| state.publish(&format!("c{id}"), "text", &Value::Null))
+                (0..210).for_each(|id| state.publish(&format!("c{id}"), "text", &Value::Null));
             });
             let mut start = cli
                 .command("migrate start URL --rate 50")

@@ -204,7 +204,7 @@ async fn other_values_stay_until_overwrite() {
         nacos.change(|state| {
             ["a", "b", "c"]
                 .iter()
-                .for_each(|name| state.publish(name, "theirs", PLAIN))
+                .for_each(|name| state.publish(name, "theirs", PLAIN));
         });
         cli.set_config("a", "ours").await;
         cli.set_config("own", "ours").await;
@@ -243,7 +243,7 @@ async fn a_lost_database_deletes_nothing() {
     with_both_versions(&[], async |sides| {
         let Sides { nacos, cli, .. } = &*sides;
         let publish = |state: &mut State, count| {
-            (0..count).for_each(|id: u8| state.publish(&format!("c{id}"), "kept", PLAIN))
+            (0..count).for_each(|id: u8| state.publish(&format!("c{id}"), "kept", PLAIN));
         };
         nacos.change(|state| publish(state, 12));
         cli.ok("migrate start URL --hold 0s", &[]).await;
@@ -291,7 +291,7 @@ async fn configs_change_their_direction() {
         nacos.change(|state| {
             ["app", "old"]
                 .iter()
-                .for_each(|name| state.publish(name, "first", PLAIN))
+                .for_each(|name| state.publish(name, "first", PLAIN));
         });
         cli.set_config("own", "early").await;
         cli.ok("migrate start URL", &[]).await;

@@ -213,7 +213,7 @@ async fn silence_is_not_absence() {
         let is_stale =
             async || metric(&node.metrics().await, "roster_origin_stale", "nacos") == 1.0;
         nacos.change(|state| {
-            (1..=2).for_each(|port| state.register("orders", json!({"port": port})))
+            (1..=2).for_each(|port| state.register("orders", json!({"port": port})));
         });
         client.register("orders", 3).await;
         cli.ok("migrate start URL --hold 1h", &[]).await;

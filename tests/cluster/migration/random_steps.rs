@@ -102,9 +102,9 @@ impl<'a> Walk<'a> {
         self.has_old_provider = runs;
         self.sides.nacos.change(|state| {
             if runs {
-                state.register("old", json!({"port": 1}))
+                state.register("old", json!({"port": 1}));
             } else {
-                state.deregister("old", 1)
+                state.deregister("old", 1);
             }
         });
     }
@@ -154,7 +154,7 @@ impl<'a> Walk<'a> {
                     .subscriber
                     .insert(node.connect("gateway").await)
                     .subscribe("old")
-                    .await
+                    .await;
             }
             "subscriber" => self.subscriber = None,
             step => return self.step(step).await.is_ok() && ["finish", "abort"].contains(&step),

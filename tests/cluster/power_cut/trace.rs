@@ -167,10 +167,10 @@ impl Files {
                 }
             }
             Step::Write { handle, at, bytes } => {
-                self.content(*handle).expect("is open").write(*at, bytes)
+                self.content(*handle).expect("is open").write(*at, bytes);
             }
             Step::Truncate { handle, length } => {
-                self.content(*handle).expect("is open").resize(*length)
+                self.content(*handle).expect("is open").resize(*length);
             }
             Step::Sync { handle, data_only } => {
                 if let Some(content) = self.content(*handle).filter(|_| data_syncs || !data_only) {

@@ -39,7 +39,7 @@ async fn a_request_without_a_setup_is_refused_after_a_while() {
 #[tokio::test]
 async fn a_connection_without_a_setup_is_closed() {
     let node = Node::start_with(|settings| {
-        settings.setup_deadline = Some("50ms".parse().expect("a span"))
+        settings.setup_deadline = Some("50ms".parse().expect("a span"));
     })
     .await;
     let Session { client, stream } = Session::open(&node).await;

@@ -97,12 +97,12 @@ impl<'a> Replay<'a> {
             }
             match (text(&line, "/ev"), text(&line, "/dir")) {
                 ("", "c2s") if line["rpc"] == "Request/request" => {
-                    self.request(connection, &line).await
+                    self.request(connection, &line).await;
                 }
                 ("", "c2s") => self.say(connection, &line).await,
                 ("", _) => self.hear(connection, &line).await,
                 ("rpc_status", _) if line["rpc"] != "Request/request" => {
-                    self.end_stream(connection).await
+                    self.end_stream(connection).await;
                 }
                 ("transport_close", _) => self.close(connection, &line).await,
                 _ => {}

@@ -194,7 +194,7 @@ impl Comparison<'_> {
                     match own.get(name).or_else(|| own.get(older(name))) {
                         Some(own) => found.extend(self.differences(value, own, &place)),
                         None => {
-                            found.push(format!("{place}: recorded {}, ours none", short(value)))
+                            found.push(format!("{place}: recorded {}, ours none", short(value)));
                         }
                     }
                 }

@@ -97,7 +97,7 @@ pub fn wire(request: &Request, values: &Placeholders) -> HttpRequest {
     match (&request.rawquery, &request.query) {
         (Some(raw), _) => target += &format!("?{}", values.fill(raw)),
         (None, Some(pairs)) if pairs.iter().next().is_some() => {
-            target += &format!("?{}", encoded(pairs, values))
+            target += &format!("?{}", encoded(pairs, values));
         }
         _ => {}
     }

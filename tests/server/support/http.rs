@@ -170,7 +170,7 @@ impl HttpRequest {
         match &self.body {
             Some(body) => head += &format!("Content-Length: {}\r\n", body.len()),
             None if ["POST", "PUT", "PATCH"].contains(&&*self.method) => {
-                head += "Content-Length: 0\r\n"
+                head += "Content-Length: 0\r\n";
             }
             None => {}
         }

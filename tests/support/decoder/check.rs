@@ -199,7 +199,7 @@ fn about_configs(request: &ConfigRequest) {
             assert!(!published.content.is_empty());
         }
         ConfigRequest::Listen(all) | ConfigRequest::Unlisten(all) => {
-            all.iter().for_each(|one| config(&one.key))
+            all.iter().for_each(|one| config(&one.key));
         }
     }
 }

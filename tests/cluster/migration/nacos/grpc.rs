@@ -187,7 +187,7 @@ impl State {
                 return Ok(json!({"changedConfigs": []}));
             }
             "InstanceRequest" | "BatchInstanceRequest" => {
-                self.write_instances(id, &service.join("/"), body)?
+                self.write_instances(id, &service.join("/"), body)?;
             }
             "ConfigPublishRequest" => {
                 self.publish(

@@ -220,7 +220,7 @@ impl State {
             "/v1/ns/service/names" => {
                 let mut all = BTreeMap::<_, Vec<_>>::new();
                 self.services.keys().for_each(|[id, group, name]| {
-                    all.entry(id).or_default().push(format!("{group}@@{name}"))
+                    all.entry(id).or_default().push(format!("{group}@@{name}"));
                 });
                 let name = if self.version < "2.2" {
                     "services"

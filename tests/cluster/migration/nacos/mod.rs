@@ -347,7 +347,7 @@ impl State {
         match self.is_v3() {
             true => entry["modifyTime"] = (1_798_161_805_000 + id).into(),
             false => {
-                entry["lastModifiedTime"] = format!("2026-12-25T01:23:25.{id:03}+00:00").into()
+                entry["lastModifiedTime"] = format!("2026-12-25T01:23:25.{id:03}+00:00").into();
             }
         }
         self.history.push((key.clone(), entry));
