@@ -1,6 +1,6 @@
 //! Pushes over UDP with real sockets: subscriptions, lists and acks. Repeated pushes and the end of
-//! subscriptions take seconds, so they are tested in simulated time: `src/engine/push/udp_test.rs`,
-//! `src/engine/node/polling_test.rs`.
+//! subscriptions take seconds, so they are tested in simulated time: `src/engine/push/tests/udp.rs`,
+//! `src/engine/node/tests/polling.rs`.
 
 mod recorded;
 

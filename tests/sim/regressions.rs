@@ -2,8 +2,8 @@
 //!
 //! The plans are written out, so that they do not change with the generator. Times are in
 //! microseconds. The seed chooses only the delays of messages and the nodes of clients. Rules that
-//! need no exact timing have their scenarios in the engine: `merge_test.rs` and
-//! `regressions_test.rs`.
+//! need no exact timing have their scenarios in the engine: `node/tests/merge.rs` and
+//! `node/tests/regressions.rs`.
 
 use crate::{
     client::Kind::{self, CSharp, Eager, Go, Java, Node, Python, Rust},

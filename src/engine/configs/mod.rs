@@ -3,7 +3,7 @@
 //! Only [`ConfigContent::text`](roster_model::ConfigContent::text) takes longer for a long content.
 
 #[cfg(test)]
-mod configs_test;
+mod tests;
 
 use std::{cmp::Reverse, collections::BTreeMap, mem::size_of, sync::Arc};
 

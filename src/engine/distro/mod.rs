@@ -16,21 +16,17 @@
 //! rules for clients that move. `journal.rs` selects what is persisted.
 
 mod digest;
-#[cfg(test)]
-mod distro_test;
 mod handover;
 mod journal;
 mod lease;
 mod ownership;
-#[cfg(test)]
-mod ownership_test;
 pub(crate) mod progress;
 mod record;
 pub(crate) mod responsible_node;
 mod sync;
-mod verify;
 #[cfg(test)]
-mod verify_test;
+mod tests;
+mod verify;
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -7,8 +7,7 @@
 //! while, all silence begins anew. This module never changes the registry.
 
 #[cfg(test)]
-#[path = "beats_test.rs"]
-mod beats_test;
+mod tests;
 
 use roster_model::{HeartBeat, Instance, Millis, Tick, limits};
 

@@ -803,3 +803,6 @@ impl Members {
 fn recent(time: Millis) -> HybridTime {
     HybridTime::at(time.saturating_sub(limits::RECENT_MILLIS))
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,8 +14,6 @@
 
 mod cluster;
 mod failure_detector;
-#[cfg(test)]
-mod failure_detector_test;
 mod gossip;
 
 pub use cluster::{Cluster, Peer};

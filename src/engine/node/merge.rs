@@ -2,7 +2,7 @@
 //! sent.
 //!
 //! The newer version wins, with seven exceptions. `docs/development/distro.md` numbers and explains
-//! them, and `merge_test.rs` has a scenario for each. Those that need only the record are in
+//! them, and `node/tests/merge.rs` has a scenario for each. Those that need only the record are in
 //! `Distro::compare_state`.
 
 use roster_model::{Incarnation, Now, PublicationState, limits};

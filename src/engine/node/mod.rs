@@ -5,73 +5,27 @@
 //! reply. Time is an argument and nothing is random, so that tests can simulate a node. It has no
 //! sockets, files or clocks.
 
-#[cfg(test)]
-mod absent_member_test;
-#[cfg(test)]
-mod acks_test;
 mod beat;
-#[cfg(test)]
-mod beat_test;
 mod cluster;
-#[cfg(test)]
-mod cluster_test;
 mod committed;
-#[cfg(test)]
-mod configs_test;
 mod disconnect;
-#[cfg(test)]
-mod disconnect_test;
-#[cfg(test)]
-mod drain_test;
 mod error;
 mod fuzzy_watch;
-#[cfg(test)]
-mod fuzzy_watch_test;
-#[cfg(test)]
-mod history_test;
-#[cfg(test)]
-mod hour_test;
 mod input;
 mod loading;
-#[cfg(test)]
-mod loading_test;
-#[cfg(test)]
-mod membership_test;
 mod merge;
-#[cfg(test)]
-mod merge_test;
-#[cfg(test)]
-mod node_test;
-#[cfg(test)]
-mod nodes_test;
-#[cfg(test)]
-mod non_voters_test;
 mod output;
-#[cfg(test)]
-mod overload_test;
-#[cfg(test)]
-mod overrides_test;
 mod pause;
 mod polling;
-#[cfg(test)]
-mod polling_test;
 mod probes;
-#[cfg(test)]
-mod probes_test;
 mod proxy_outage;
 mod publish;
 mod reader;
-#[cfg(test)]
-mod regressions_test;
-#[cfg(test)]
-mod replaced_test;
 mod replicas;
-#[cfg(test)]
-mod selector_test;
 mod self_preservation;
-#[cfg(test)]
-mod steps_test;
 mod subscribe;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -10,25 +10,19 @@
 mod ack_latency;
 mod backlog;
 mod encode;
-#[cfg(test)]
-mod encode_test;
 mod fan_out;
 mod fuzzy_watch;
 mod fuzzy_watcher;
 mod invariants;
 mod large;
-#[cfg(test)]
-mod large_test;
 mod message;
 mod name_log;
 mod pace;
-#[cfg(test)]
-mod push_test;
 mod refresh;
 mod retry;
 mod settings;
 #[cfg(test)]
-mod udp_test;
+mod tests;
 
 use std::{collections::BTreeMap, ops::Bound};
 

@@ -138,7 +138,7 @@ impl PushEngine {
 mod tests {
     use roster_model::Tick;
 
-    use crate::push::push_test::Scene;
+    use crate::push::tests::Scene;
 
     /// The last node of the subscriber was more than a minute ahead, and never came back.
     #[test]

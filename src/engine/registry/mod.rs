@@ -23,18 +23,12 @@ mod change;
 mod client;
 mod commit;
 mod committed;
-#[cfg(test)]
-mod committed_test;
 mod config_listeners;
 mod directory;
 mod encoded_service;
 mod encodings;
-#[cfg(test)]
-mod encodings_test;
 mod failover;
 mod health_status;
-#[cfg(test)]
-mod health_status_test;
 mod history;
 mod invariants;
 mod lifecycle;
@@ -45,19 +39,15 @@ mod proposals;
 mod publish;
 mod quota;
 mod record;
-#[cfg(test)]
-mod registry_test;
 mod selector;
 mod service;
 mod subscribe;
+#[cfg(test)]
+mod tests;
 mod trace;
 mod view;
 mod views;
-#[cfg(test)]
-mod views_test;
 mod watch;
-#[cfg(test)]
-mod watch_test;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

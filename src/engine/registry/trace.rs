@@ -466,7 +466,7 @@ mod tests {
     use super::*;
     use crate::{
         node::NodeSettings,
-        registry::registry_test::{instance, key},
+        registry::tests::{instance, key},
     };
 
     /// The events when a replica of the ports 1 and 2 is changed, each with its port.

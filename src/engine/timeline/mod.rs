@@ -11,7 +11,7 @@ mod end;
 mod operator;
 mod sentence;
 #[cfg(test)]
-mod timeline_test;
+mod tests;
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -5,8 +5,8 @@ use roster_wire::peer::{Heartbeat, Message, Phase};
 
 use crate::node::{
     Beat, Input, Membership, Node, NodeError, Output, Reply, Write, WriteOperation,
-    merge_test::{OWNER, REPLICA, THIRD, deliver, replicated, state_at},
-    nodes_test::{EPOCH, LEASE, Nodes, SETTINGS, address, key, one},
+    tests::merge::{OWNER, REPLICA, THIRD, deliver, replicated, state_at},
+    tests::nodes::{EPOCH, LEASE, Nodes, SETTINGS, address, key, one},
 };
 
 fn node(nodes: &mut Nodes, index: usize) -> &mut Node {

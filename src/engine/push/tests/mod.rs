@@ -1,5 +1,9 @@
 //! Unit tests of the push engine, with a registry but without a node.
 
+mod encode;
+mod large;
+mod udp;
+
 use roster_model::{
     Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published,
     ServiceKey,

@@ -10,7 +10,7 @@ use roster_model::{
 use roster_wire::peer::{Message, Phase};
 
 use super::{
-    nodes_test::{Nodes, address, key, one},
+    nodes::{Nodes, address, key, one},
     *,
 };
 use crate::health::ProbeCounts;

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use roster_model::{Attributes, ClientId, Millis, NodeId};
 use roster_wire::peer::{Digest, Message};
 
-use super::{
-    distro_test::{OTHER, OWN, Side, THIRD, incarnation, of, shown, state_of},
-    *,
-};
+use super::*;
 use crate::membership::Transition;
 
 #[test]

@@ -6,7 +6,7 @@ use roster_wire::peer::{MemberState, Message, Phase};
 use super::*;
 use crate::{
     membership::ALONE_MILLIS,
-    node::nodes_test::{LEASE, Nodes, SETTINGS, address},
+    node::tests::nodes::{LEASE, Nodes, SETTINGS, address},
 };
 
 /// Three nodes, with gRPC clients at two of them and with HTTP clients. Also returns the number of

@@ -2,11 +2,8 @@
 
 use roster_model::{Instance, limits};
 
-use crate::push::{
-    LargeList, Push,
-    large::AffectedSubscribers,
-    push_test::{Scene, instance, only},
-};
+use super::{Scene, instance, only};
+use crate::push::{LargeList, Push, large::AffectedSubscribers};
 
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 const PYTHON: &str = "Nacos-Python-Client:v3.2.0";

@@ -7,7 +7,8 @@ use roster_model::{
     ServiceMetadata,
 };
 
-use super::{directory::Directory, views::SCAN_BATCH, *};
+use super::*;
+use crate::registry::{directory::Directory, views::SCAN_BATCH};
 
 fn key(namespace: &str, group: &str, name: &str) -> ServiceKey {
     ServiceKey::new(namespace, group, name).expect("legal")

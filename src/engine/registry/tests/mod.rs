@@ -1,6 +1,12 @@
 //! Random operation sequences against a model that knows only who published what, and the rules of
 //! views one by one.
 
+mod committed;
+mod encodings;
+mod health_status;
+mod views;
+mod watch;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;

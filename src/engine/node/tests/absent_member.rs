@@ -4,7 +4,7 @@ use roster_model::{Attributes, ClientId, CloseReason, Millis, limits};
 
 use super::{
     Input,
-    nodes_test::{Nodes, key},
+    nodes::{Nodes, key},
 };
 use crate::membership::ALONE_MILLIS;
 

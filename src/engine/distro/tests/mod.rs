@@ -1,5 +1,8 @@
 //! Unit tests of sync tasks, versions, tombstones and the comparison of states.
 
+mod ownership;
+mod verify;
+
 use roster_model::{
     Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published,
     ServiceKey,

@@ -7,7 +7,7 @@ use roster_wire::peer::Message;
 
 use crate::node::{
     Input, Reply, WriteOperation,
-    nodes_test::{LEASE, Nodes, address, key},
+    tests::nodes::{LEASE, Nodes, address, key},
 };
 
 pub(super) const OWNER: usize = 0;

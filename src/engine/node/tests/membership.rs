@@ -8,7 +8,7 @@ use roster_wire::peer::{Heartbeat, MemberState, Message, Phase};
 use super::*;
 use crate::{
     membership::ALONE_MILLIS,
-    node::nodes_test::{Nodes, address, key, member_list, one},
+    node::tests::nodes::{Nodes, address, key, member_list, one},
 };
 
 fn list(members: &[usize]) -> Input {

@@ -3,8 +3,8 @@
 use roster_model::{ClientId, CloseReason, Published, limits};
 use roster_wire::peer::{MemberState, Message, Phase};
 
+use super::nodes::{LEASE, Nodes, SETTINGS, address, key, one};
 use super::*;
-use crate::node::nodes_test::{LEASE, Nodes, SETTINGS, address, key, one};
 
 #[test]
 fn registrations_and_removals_reach_all_nodes() {

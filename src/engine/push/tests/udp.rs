@@ -3,10 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{
-    push_test::{Scene, instance, only, ports},
-    *,
-};
+use super::*;
 
 const B: &str = "10.0.0.9:55000#true";
 

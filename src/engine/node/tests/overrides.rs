@@ -6,8 +6,8 @@ use roster_model::{
 };
 use roster_wire::peer::Message;
 
-use super::{nodes_test::*, *};
-use crate::{node::nodes_test::LEASE, state_machine::StandaloneMachine, task::steps};
+use super::{nodes::*, *};
+use crate::{node::tests::nodes::LEASE, state_machine::StandaloneMachine, task::steps};
 
 /// Three nodes. The client `old` of the first has an instance, which is disabled.
 fn disabled() -> (Nodes, StandaloneMachine) {

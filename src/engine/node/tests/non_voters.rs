@@ -3,7 +3,7 @@
 
 use roster_wire::peer::{MemberState, Phase};
 
-use super::nodes_test::{LEASE, Nodes, SETTINGS, address, member_list};
+use super::nodes::{LEASE, Nodes, SETTINGS, address, member_list};
 
 const VOTERS: [usize; 3] = [0, 1, 2];
 const NON_VOTERS: [usize; 4] = [3, 4, 5, 6];

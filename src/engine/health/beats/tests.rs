@@ -1,4 +1,4 @@
-//! The timers of heartbeats: when they expire, and how many one poll handles. `node/beat_test.rs`
+//! The timers of heartbeats: when they expire, and how many one poll handles. `node/tests/beat.rs`
 //! tests a whole node.
 
 use roster_model::{ClientId, HybridTime, Publication, Published, ServiceKey};

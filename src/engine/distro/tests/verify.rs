@@ -3,10 +3,7 @@
 use roster_model::HybridTime;
 use roster_wire::peer::{BucketContents, Digest, Message};
 
-use super::{
-    distro_test::{OTHER, Side, THIRD, instances, of, shown, state_of},
-    *,
-};
+use super::*;
 
 fn digest_to(side: &mut Side, index: usize) -> Digest {
     let find = |(to, message)| match message {

@@ -4,7 +4,7 @@ use roster_model::ClientId;
 
 use crate::node::{
     Input, WriteOperation,
-    nodes_test::{Nodes, key},
+    tests::nodes::{Nodes, key},
 };
 
 #[test]

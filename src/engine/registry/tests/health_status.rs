@@ -5,10 +5,7 @@ use roster_model::{
     HealthStatus, Instance, InstanceHealth, NodeId, Published,
 };
 
-use super::{
-    registry_test::{Checked, instance, key, one},
-    *,
-};
+use super::*;
 use crate::task::steps;
 
 fn status(healthy: bool, since: u64) -> HealthStatus {

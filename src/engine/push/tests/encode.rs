@@ -1,9 +1,6 @@
 //! What happens while lists are encoded.
 
-use super::{
-    push_test::{Scene, instance, only, ports},
-    *,
-};
+use super::*;
 
 fn task(scene: &mut Scene) -> EncodeTask {
     loop {

@@ -2,7 +2,7 @@
 
 use roster_model::{Attributes, CloseReason};
 
-use super::{nodes_test::*, *};
+use super::{nodes::*, *};
 
 /// The subscribers `fast`, at the first node, and `slow`. Only `fast` has acknowledged the last
 /// `changes`, one per second.

@@ -4,8 +4,8 @@
 use roster_model::{Attributes, CloseReason, Instance, Published, limits};
 use roster_wire::peer::Message;
 
+use super::nodes::{LEASE, Nodes, key, one};
 use super::*;
-use crate::node::nodes_test::{LEASE, Nodes, key, one};
 
 fn batch(ports: &[u16]) -> Published {
     let instance = |port: &u16| Instance {

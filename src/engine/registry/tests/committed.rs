@@ -6,10 +6,7 @@ use roster_model::{
     MetadataOperation, Published, RegistryError, ServiceMetadata,
 };
 
-use super::{
-    registry_test::{Checked, instance, key, one},
-    *,
-};
+use super::*;
 
 const MINUTE: u64 = 60_000;
 

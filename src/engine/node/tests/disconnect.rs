@@ -4,7 +4,7 @@ use roster_model::{Attributes, CloseReason, Millis, Sdk, limits};
 
 use crate::node::{
     Input, NodeSettings, WriteOperation,
-    nodes_test::{LEASE, Nodes, SETTINGS, key, one},
+    tests::nodes::{LEASE, Nodes, SETTINGS, key, one},
 };
 
 const RECONNECT_LEASE: Millis = SETTINGS.leases.reconnect.of(Sdk::Java);

@@ -13,7 +13,7 @@ use super::*;
 use crate::{
     acl::Visibility,
     distro::JournalBatch,
-    node::nodes_test::{EPOCH, SETTINGS, address},
+    node::tests::nodes::{EPOCH, SETTINGS, address},
     task::steps,
 };
 
@@ -499,7 +499,7 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     node.alive = vec![3];
     node.pass(40_000);
     node.begin("other members");
-    node.handle(nodes_test::member_list(&[3, 4], &[]));
+    node.handle(nodes::member_list(&[3, 4], &[]));
     node.pass(1_000);
 
     let mut again = Counted::new(SETTINGS, node.now.wall);

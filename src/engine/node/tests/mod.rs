@@ -1,0 +1,29 @@
+//! Scenarios that drive whole nodes through `handle` and `poll`. `nodes.rs` has the small cluster
+//! that many of them use.
+
+mod absent_member;
+mod acks;
+mod beat;
+mod cluster;
+mod configs;
+mod disconnect;
+mod drain;
+mod fuzzy_watch;
+mod history;
+mod hour;
+mod loading;
+mod membership;
+mod merge;
+mod nodes;
+mod non_voters;
+mod overload;
+mod overrides;
+mod polling;
+mod probes;
+mod regressions;
+mod replaced;
+mod selector;
+mod standalone;
+mod steps;
+
+use super::*;
