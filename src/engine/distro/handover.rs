@@ -10,14 +10,18 @@
 //! - A node that cannot know whether the client moved removes nothing. It *detaches* the
 //!   publication, which gets a lease.
 
-use std::{collections::BTreeMap, iter};
+use std::collections::BTreeMap;
 
 use roster_model::{
     Cause, ClientId, CloseReason, Incarnation, PublicationId, SteadyTime, Tick, limits,
 };
 
 use crate::{
-    distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
+    distro::{
+        Distro, Tombstone,
+        ownership::Lease,
+        record::{Location, RecordNo},
+    },
     membership::{Contact, Members},
     registry::{Publisher, Registry, ServiceNo},
 };
@@ -40,6 +44,16 @@ pub(super) struct DetachingClient {
     /// The last service whose publication is detached. None before the first.
     after: Option<ServiceNo>,
     hold: ClientHold,
+}
+
+impl DetachingClient {
+    /// Advances to the client's next publication. `None` after the last one.
+    fn next_publication(&mut self, registry: &Registry) -> Option<Location> {
+        let client = registry.client_no(&self.client)?;
+        let service = registry.next_published(client, self.after)?;
+        self.after = Some(service);
+        Some((service, client))
+    }
 }
 
 impl Distro {
@@ -66,25 +80,18 @@ impl Distro {
     /// the members.
     pub(super) fn detach_batch(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some(DetachingClient {
-                client,
-                after,
-                hold,
-            }) = self.detaching.front_mut()
-            else {
+            let Some(detaching) = self.detaching.front_mut() else {
                 return;
             };
-            let client = registry.client_no(client);
-            *after = client.and_then(|client| registry.next_published(client, *after));
-            let Some(number) = after
-                .zip(client)
-                .and_then(|location| self.records.at(location))
-            else {
+            let hold = detaching.hold;
+            let location = detaching.next_publication(registry);
+            let Some(number) = location.and_then(|location| self.records.at(location)) else {
                 self.detaching.pop_front();
                 continue;
             };
+
+            // Only the owner changes. The version stays, because the client has written nothing.
             let record = self.records.get(number);
-            let hold = *hold;
             let owner = Incarnation::detached(self.this.node, hold.since);
             self.records.put(
                 &record.id.clone(),
@@ -96,6 +103,7 @@ impl Distro {
             self.orphans
                 .add(number, Lease::new(hold.closed), hold.until.max(now));
             self.note_lease(now, number);
+
             // After a pause that was longer than the lease, the others may have forgotten it, and
             // must not list it again. This node keeps it only until it has caught up with them.
             if hold.until > now || hold.closed.is_some() {
@@ -136,32 +144,33 @@ impl Distro {
         let Some(number) = self.record_of(service, ended, registry) else {
             return;
         };
-        let Some(Tombstone {
-            successor: successor @ None,
-            ..
-        }) = self.tombstones.get_mut(number)
-        else {
+        let Some(tombstone) = self.tombstones.get_mut(number) else {
             return;
         };
+        if tombstone.successor.is_some() {
+            return;
+        }
+
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
-        let same = others
+        let newest_of_program = others
             .iter()
-            .filter(|other| other.client.attributes() == ended.client.attributes());
-        let shown = same
-            .max_by_key(|other| other.order())
-            .filter(|other| other.order() > ended.order());
-        *successor = shown.map(|other| other.client.id.clone());
-        if self
-            .successor(number)
-            .is_some_and(|successor| self.records.get(successor).owner() == self.this)
+            .filter(|other| other.client.attributes() == ended.client.attributes())
+            .max_by_key(|other| other.order());
+        if let Some(newest) = newest_of_program
+            && newest.order() > ended.order()
+        {
+            tombstone.successor = Some(newest.client.id.clone());
+        }
+
+        if let Some(successor) = self.successor(number)
+            && self.records.get(successor).owner() == self.this
         {
             // The successor may have ended too by the time the tombstone is sent. The cause still
             // shows that the client moved.
-            let cause = self
-                .tombstones
-                .get_mut(number)
-                .and_then(|tombstone| tombstone.cause.as_mut());
-            if let Some(cause) = cause.filter(|cause| cause.is_lease_over()) {
+            if let Some(tombstone) = self.tombstones.get_mut(number)
+                && let Some(cause) = &mut tombstone.cause
+                && cause.is_lease_over()
+            {
                 *cause = Cause::Replaced;
             }
             members.schedule_sync(now, number);
@@ -171,16 +180,16 @@ impl Distro {
     /// The publication that replaced a removed one when its client reconnected. Follows the chain
     /// of tombstones, because the client may have moved several times. `None` if no existing
     /// publication is found within [`limits::SUCCESSORS`] steps.
-    pub(super) fn successor(&self, number: RecordNo) -> Option<RecordNo> {
-        let next = |number: &RecordNo| {
-            let client = self.tombstones.get(*number)?.successor.clone()?;
-            self.records.find(&PublicationId {
-                client,
-                service: self.records.get(*number).id.service.clone(),
-            })
-        };
-        let mut successors = iter::successors(next(&number), next).take(limits::SUCCESSORS);
-        successors.find(|number| self.records.get(*number).location.is_some())
+    pub(super) fn successor(&self, mut number: RecordNo) -> Option<RecordNo> {
+        for _ in 0..limits::SUCCESSORS {
+            let client = self.tombstones.get(number)?.successor.clone()?;
+            let service = self.records.get(number).id.service.clone();
+            number = self.records.find(&PublicationId { client, service })?;
+            if self.records.get(number).location.is_some() {
+                return Some(number);
+            }
+        }
+        None
     }
 
     /// Ends the leases of what a local client published over earlier connections, because it has
@@ -221,6 +230,7 @@ impl Distro {
         if self.orphans.is_empty() && members.are_all_current() {
             return Vec::new();
         }
+
         let connected = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
         // The candidate of each former owner. None if it had several: a client has one connection
         // at a time, so some of them belong to another process, and it is unknown which.
@@ -230,28 +240,34 @@ impl Distro {
                 continue;
             };
             let owner = self.records.get(number).owner();
+
             let is_orphan =
                 self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
             // Without a majority the death of the owner is not confirmed. If it returns, it
             // corrects this.
-            let is_lost = is_orphan
-                || (!other.client.id.is_address()
-                    && members
-                        .contact(owner)
-                        .is_some_and(|contact| contact != Contact::Current));
+            let is_unreachable = !other.client.id.is_address()
+                && members
+                    .contact(owner)
+                    .is_some_and(|contact| contact != Contact::Current);
+            if !is_orphan && !is_unreachable {
+                continue;
+            }
+
+            // Two connections that were open at the same time belong to different processes.
             let served = owner
                 .detached_since()
                 .or_else(|| self.served.get(&owner).copied());
             let were_both_connected = served.is_some_and(|served| served > connected);
             let is_same_client =
                 other.client.attributes() == own.client.attributes() && !were_both_connected;
-            if is_lost && is_same_client && other.order() < own.order() {
+            if is_same_client && other.order() < own.order() {
                 by_owner
                     .entry(owner)
-                    .and_modify(|one| *one = None)
+                    .and_modify(|candidate| *candidate = None)
                     .or_insert(Some(number));
             }
         }
+
         by_owner.into_values().flatten().collect()
     }
 }

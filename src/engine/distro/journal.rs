@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use roster_model::{Incarnation, Millis, PublicationState, Tick, limits};
+use roster_model::{Incarnation, Millis, Tick, limits};
 use roster_wire::peer::{JournalEntry, JournalTime};
 
 use crate::{
@@ -56,16 +56,20 @@ impl DirtyRecords {
     /// Takes the next dirty record of this pass. None ends the pass. `end` is greater than all
     /// record numbers.
     fn pop(&mut self, end: RecordNo) -> Option<RecordNo> {
-        let marked = self.flagged.range(self.next..).next().copied();
-        let number = marked.or_else(|| (self.rest < end).then_some(self.rest));
-        match marked {
-            Some(number) => {
-                self.flagged.remove(&number);
-            }
-            None => self.rest = number.map_or(self.rest, next),
-        }
-        self.next = number.map(next).unwrap_or_default();
-        number
+        let number = if let Some(&flagged) = self.flagged.range(self.next..).next() {
+            self.flagged.remove(&flagged);
+            flagged
+        } else if self.rest < end {
+            let unwritten = self.rest;
+            self.rest = next(unwritten);
+            unwritten
+        } else {
+            self.next = RecordNo::default();
+            return None;
+        };
+
+        self.next = next(number);
+        Some(number)
     }
 }
 
@@ -88,6 +92,8 @@ impl Distro {
         if all {
             self.records.dirty = DirtyRecords::default();
         }
+
+        // Replicas that are no longer new must leave the journal.
         let dirty = &mut self.records.dirty;
         for _ in 0..limits::JOURNAL_BATCH {
             let Some((number, ())) = dirty.recent_replicas.pop_due(now) else {
@@ -95,6 +101,7 @@ impl Distro {
             };
             dirty.mark(number);
         }
+
         let time = JournalTime {
             hybrid: at,
             steady: members.clock.at(now),
@@ -102,63 +109,55 @@ impl Distro {
         };
         let mut entries = Vec::new();
         let mut instances = 0;
+        let mut more = true;
         while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
             let end = self.records.end();
             let Some(number) = self.records.dirty.pop(end) else {
-                let more = self
-                    .records
-                    .dirty
-                    .recent_replicas
-                    .next_due()
-                    .is_some_and(|due| due <= now);
-                return JournalBatch {
-                    at: time,
-                    entries,
-                    more,
-                };
+                let next_expiry = self.records.dirty.recent_replicas.next_due();
+                more = next_expiry.is_some_and(|due| due <= now);
+                break;
             };
-            let state = self
-                .is_persisted(number, now, at, members.cluster())
-                .then(|| {
-                    let state = self.read(now, number, registry);
-                    PublicationState {
-                        lease: state.lease.map(|left| time.leases + left),
-                        ..state
-                    }
-                });
-            let publication = state.as_ref().and_then(|state| state.publication.as_ref());
-            instances += publication.map_or(0, |publication| publication.content.weight());
-            entries.push((number.0, state));
+            if !self.is_persisted(number, now, at, members.cluster()) {
+                entries.push((number.0, None));
+                continue;
+            }
+
+            // The journal has the end of a lease, not the time that is left.
+            let mut state = self.read(now, number, registry);
+            state.lease = state.lease.map(|left| time.leases + left);
+            if let Some(publication) = &state.publication {
+                instances += publication.content.weight();
+            }
+            entries.push((number.0, Some(state)));
         }
+
         JournalBatch {
             at: time,
             entries,
-            more: true,
+            more,
         }
     }
 
     /// Whether a record belongs in the journal now. If it does only because it is a recent replica,
     /// this also schedules its removal. `at` is hybrid time.
     fn is_persisted(&mut self, number: RecordNo, now: Tick, at: Millis, cluster: &Cluster) -> bool {
-        let Some(record) = self
-            .records
-            .try_get(number)
-            .filter(|record| record.location.is_some())
-        else {
+        let Some(record) = self.records.try_get(number) else {
             return false;
         };
-        let owner = record.owner();
-        let new_until = record.version().heard.millis() + limits::JOURNAL_OF_ALL_MILLIS;
-        if self.persists(owner, cluster) {
+        if record.location.is_none() {
+            return false;
+        }
+        if self.persists(record.owner(), cluster) {
             return true;
         }
-        if new_until >= at {
-            self.records
-                .dirty
-                .recent_replicas
-                .add(number, (), now + (new_until - at + 1));
+
+        let new_until = record.version().heard.millis() + limits::JOURNAL_OF_ALL_MILLIS;
+        if at > new_until {
+            return false;
         }
-        new_until >= at
+        let expiry = now + (new_until - at + 1);
+        self.records.dirty.recent_replicas.add(number, (), expiry);
+        true
     }
 
     /// Whether this node journals the publications of `owner`: its own, and those of dead

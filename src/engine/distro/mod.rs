@@ -213,13 +213,14 @@ impl Distro {
         next: impl FnOnce(Version) -> Version,
     ) {
         let id = shared_id(location, registry);
-        let version = next(
-            self.version(&id)
-                .unwrap_or(Version::initial(self.this.node)),
-        );
+        let previous = self
+            .version(&id)
+            .unwrap_or(Version::initial(self.this.node));
+        let version = next(previous);
         let number = self
             .records
             .put(&id, Some(location), version, self.this, None);
+
         self.orphans.remove(number);
         self.tombstones.remove(number);
         self.takeovers.remove(number);
@@ -254,21 +255,23 @@ impl Distro {
         registry: &Registry,
     ) -> StateComparison {
         let client = &state.id.client;
-        let number = self.records.find(&state.id);
-        let record = number.map(|number| self.records.get(number));
-        if state.owner == self.this && !record.is_some_and(|record| record.owner().is_detached()) {
-            return StateComparison::Ours;
-        }
-        let is_connected = || match record {
-            Some(record) => record.owner() == self.this && record.location.is_some(),
-            None => self.has_connection(client, registry),
-        };
-        if !client.is_address() && is_connected() {
-            return StateComparison::Ours;
-        }
-        let Some((number, record)) = number.zip(record) else {
+        let Some(number) = self.records.find(&state.id) else {
+            if state.owner == self.this
+                || (!client.is_address() && self.has_connection(client, registry))
+            {
+                return StateComparison::Ours;
+            }
             return StateComparison::Newer;
         };
+        let record = self.records.get(number);
+
+        // No other node knows better what this incarnation wrote, or what its gRPC clients publish.
+        let is_own_write = state.owner == self.this && !record.owner().is_detached();
+        let is_published_here = record.owner() == self.this && record.location.is_some();
+        if is_own_write || (is_published_here && !client.is_address()) {
+            return StateComparison::Ours;
+        }
+
         match state.version.cmp(&record.version()) {
             std::cmp::Ordering::Less => StateComparison::Older,
             std::cmp::Ordering::Greater => StateComparison::Newer,
@@ -288,23 +291,25 @@ impl Distro {
     ) -> StateComparison {
         let record = self.records.get(number);
         let is_owned = !record.owner().is_detached();
+
         // The owner corrects a damaged copy, or returns after the lease.
         let is_corrected =
             is_owned && from_owner && record.hash() != Some(digest::fingerprint(state));
+        // The owner has lost the client's connection.
         let is_detached = is_owned && record.location.is_some() && state.owner.is_detached();
         // That a lease ran out elsewhere is not enough: that node may have lost the owner much
         // earlier than this one.
         let is_replaced = state.is_replaced() && self.orphans.get(number).is_some();
         if is_corrected || is_detached || is_replaced {
-            StateComparison::Newer
-        } else if state.publication.is_some()
-            && state.lease.is_some()
-            && self.end_cause(&state.id) == Some(&Cause::Replaced)
-        {
-            StateComparison::Older
-        } else {
-            StateComparison::Known
+            return StateComparison::Newer;
         }
+
+        // The sender still waits for a client that this node has seen move.
+        let is_leased = state.publication.is_some() && state.lease.is_some();
+        if is_leased && self.end_cause(&state.id) == Some(&Cause::Replaced) {
+            return StateComparison::Older;
+        }
+        StateComparison::Known
     }
 
     /// Whether a client that publishes something is connected to this node. All its publications
@@ -345,44 +350,48 @@ impl Distro {
         members: &mut Members,
     ) {
         self.counts.taken += 1;
-        let PublicationState {
-            id, version, owner, ..
-        } = state;
-        let number = if let Some(location) = location {
-            let number = self.records.put(
-                &shared_id(location, registry),
-                Some(location),
-                *version,
-                *owner,
-                Some(digest::fingerprint(state)),
-            );
-            self.tombstones.remove(number);
-            // Later news of a client never shorten its lease.
-            let mut lease_end = now + self.remaining_lease(state);
-            if let Some(known) = self.orphans.due(number) {
-                lease_end = lease_end.max(known);
-                self.orphans.remove(number);
-            }
-            self.reconcile(now, number, members.cluster(), |_, _| Some(lease_end));
-            if let Some(Cause::ReconnectLeaseOver(reason)) = state.ended
-                && let Some(lease) = self.orphans.get_mut(number)
-            {
-                lease.closed = Some(reason);
-            }
-            Some(number)
-        } else {
+        let Some(location) = location else {
             let tombstone = Tombstone {
                 cause: state.ended.clone(),
                 successor: state.successor.clone(),
             };
-            self.add_tombstone(now, id, *version, *owner, tombstone, members);
-            self.records.find(id)
+            self.add_tombstone(
+                now,
+                &state.id,
+                state.version,
+                state.owner,
+                tombstone,
+                members,
+            );
+            if let Some(number) = self.records.find(&state.id) {
+                members.cancel_sync(number);
+            }
+            return;
         };
-        if let Some(number) = number {
-            // The owner sends the newer state itself, so this node's pending sync tasks are
-            // obsolete.
-            members.cancel_sync(number);
+
+        let number = self.records.put(
+            &shared_id(location, registry),
+            Some(location),
+            state.version,
+            state.owner,
+            Some(digest::fingerprint(state)),
+        );
+        self.tombstones.remove(number);
+
+        // Later news of a client never shorten its lease.
+        let mut lease_end = now + self.remaining_lease(state);
+        if let Some(current_end) = self.orphans.due(number) {
+            lease_end = lease_end.max(current_end);
+            self.orphans.remove(number);
         }
+        self.reconcile(now, number, members.cluster(), |_, _| Some(lease_end));
+        if let Some(Cause::ReconnectLeaseOver(reason)) = state.ended
+            && let Some(lease) = self.orphans.get_mut(number)
+        {
+            lease.closed = Some(reason);
+        }
+
+        members.cancel_sync(number);
     }
 
     /// The state of a publication as it is sent to other nodes. Also enters its hash into the
@@ -424,12 +433,14 @@ impl Distro {
             self.forget(number, members);
             return;
         }
+
         self.tombstones.remove(number);
         self.tombstones
             .add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
         if owner == self.this {
             members.schedule_sync(now, number);
         }
+
         if self.tombstones.len() > limits::TOMBSTONES
             && let Some((oldest, _)) = self.tombstones.pop_due(Tick(u64::MAX))
         {
@@ -450,27 +461,31 @@ impl Distro {
     /// earliest takeover. At once while a scan of the records or the detaching of a client is
     /// unfinished.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let reconcile_from = (self.reconcile_from.is_some() || !self.detaching.is_empty())
-            .then_some(Tick::default());
+        if self.reconcile_from.is_some() || !self.detaching.is_empty() {
+            return Some(Tick(0));
+        }
+
         let tasks = [
             self.orphans.next_due(),
             self.next_tombstone_expiry(),
             self.takeovers.next_due(),
         ];
-        tasks.into_iter().chain([reconcile_from]).flatten().min()
+        tasks.into_iter().flatten().min()
     }
 
     /// Panics if records, tombstones and timers disagree with each other or with the registry.
     pub(crate) fn assert_invariants(&self, registry: &Registry) {
         self.records.assert_invariants();
+
         for (number, record) in self.records.all() {
             let has_tombstone = self.tombstones.get(number).is_some();
             assert_eq!(
                 has_tombstone,
                 record.location.is_none(),
-                "{} is gone and buried, or neither",
+                "{} has either a tombstone or a location",
                 record.id
             );
+
             let Some((service, client)) = record.location else {
                 continue;
             };
@@ -489,6 +504,7 @@ impl Distro {
                 "{} is published",
                 record.id
             );
+
             if let Some(hash) = record.hash() {
                 let state = self.read(Tick(0), number, registry);
                 assert_eq!(
@@ -499,6 +515,7 @@ impl Distro {
                 );
             }
         }
+
         self.orphans.assert_invariants();
         self.tombstones.assert_invariants();
         self.takeovers.assert_invariants();

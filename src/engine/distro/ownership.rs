@@ -101,13 +101,12 @@ impl Distro {
                 // The member has been silent for longer than any lease. Date its end back, so that
                 // no lease is left.
                 Transition::GivenUp(incarnation) => {
-                    self.ended.insert(
-                        incarnation,
-                        Tick(now.0.saturating_sub(self.leases.node.longest())),
-                    );
+                    let one_lease_ago = Tick(now.0.saturating_sub(self.leases.node.longest()));
+                    self.ended.insert(incarnation, one_lease_ago);
                 }
             }
         }
+
         let before = members.publish()?;
         self.last_disruption = now;
         if !before.has_same_owners(members.cluster()) {
@@ -124,27 +123,20 @@ impl Distro {
         let Some(from) = self.reconcile_from else {
             return;
         };
+
         let (batch, next) = self.records.batch_from(from);
         for number in batch {
-            let had_lease = self.orphans.get(number).is_some();
-            self.reconcile(now, number, cluster, |distro, record| {
-                let (_, client) = record
-                    .location
-                    .filter(|_| distro.orphans.get(number).is_none())?;
-                let lease = distro.node_lease(registry.client(client).attributes());
-                #[cfg(feature = "failpoints")]
-                let lease = if crate::failpoints::Bug::ForgetLease.is_planted() {
-                    0
-                } else {
-                    lease
-                };
-                let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
-                Some(now.max(ended + lease))
-            });
-            if !had_lease {
+            if self.orphans.get(number).is_some() {
+                // A lease that is running keeps its end.
+                self.reconcile(now, number, cluster, |_, _| None);
+            } else {
+                self.reconcile(now, number, cluster, |distro, record| {
+                    distro.node_lease_end(now, record, registry)
+                });
                 self.note_lease(now, number);
             }
         }
+
         self.reconcile_from = next;
         if next.is_none() {
             let records = &self.records;
@@ -153,6 +145,27 @@ impl Distro {
             self.served
                 .retain(|incarnation, _| records.totals(*incarnation).is_some());
         }
+    }
+
+    /// When the lease of a dead owner's publication ends. It counts from when this node learned of
+    /// the death. `None` for a tombstone.
+    fn node_lease_end(
+        &self,
+        now: Tick,
+        record: &PublicationRecord,
+        registry: &Registry,
+    ) -> Option<Tick> {
+        let (_, client) = record.location?;
+        let lease = self.node_lease(registry.client(client).attributes());
+        #[cfg(feature = "failpoints")]
+        let lease = if crate::failpoints::Bug::ForgetLease.is_planted() {
+            0
+        } else {
+            lease
+        };
+
+        let ended = self.ended.get(&record.owner()).copied().unwrap_or(now);
+        Some(now.max(ended + lease))
     }
 
     /// Appends the lease of a publication to `begun_leases`, for the flight recorder. Does nothing
@@ -187,21 +200,17 @@ impl Distro {
             return;
         }
         self.records.dirty.mark(number);
+
         let record = self.records.get(number);
         let is_alive = cluster.is_alive(record.owner());
         if record.id.client.is_address() {
-            let is_ours = cluster.responsible(&record.id.client) == self.this.node;
             self.takeovers.remove(number);
-            if is_ours || !is_alive {
-                self.takeovers.add(
-                    number,
-                    (),
-                    if is_ours {
-                        now
-                    } else {
-                        now + limits::TAKE_OVER_MILLIS
-                    },
-                );
+            if cluster.responsible(&record.id.client) == self.this.node {
+                self.takeovers.add(number, (), now);
+            } else if !is_alive {
+                // Check later that the responsible node has taken the client over.
+                self.takeovers
+                    .add(number, (), now + limits::TAKE_OVER_MILLIS);
             }
         } else if is_alive {
             self.orphans.remove(number);
@@ -284,13 +293,29 @@ impl Distro {
     ) -> Vec<LeaseAction> {
         self.reconcile_batch(now, members.cluster(), registry);
         self.detach_batch(now, registry, members);
-        let mut due = Vec::new();
+
+        let mut actions = Vec::new();
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.takeovers.pop_due(now) else {
                 break;
             };
-            due.extend(self.try_takeover(now, number, registry, members, &mut next));
+            actions.extend(self.try_takeover(now, number, registry, members, &mut next));
         }
+
+        self.end_due_leases(now, registry, members, &mut may_remove, &mut actions);
+        self.forget_expired(now, members);
+        actions
+    }
+
+    /// Ends or extends one batch of the leases that are due, and appends the removals to `actions`.
+    fn end_due_leases(
+        &mut self,
+        now: Tick,
+        registry: &Registry,
+        members: &mut Members,
+        may_remove: &mut dyn FnMut(Location) -> bool,
+        actions: &mut Vec<LeaseAction>,
+    ) {
         // The caller removes each instance under the lock, and one batch can have very many.
         let mut removed_instances = 0;
         for _ in 0..limits::EXPIRED_PER_POLL {
@@ -300,40 +325,43 @@ impl Distro {
             let Some((number, mut lease)) = self.orphans.pop_due(now) else {
                 break;
             };
+
             let record = self.records.get(number);
             let owner = record.owner();
-            // The owner may have returned, and the scan may not have reached this record yet.
-            let Some(location) = record
-                .location
-                .filter(|_| !members.cluster().is_alive(owner))
-            else {
+            let Some((service, client)) = record.location else {
                 continue;
             };
+            // The owner may have returned, and the scan may not have reached this record yet.
+            if members.cluster().is_alive(owner) {
+                continue;
+            }
+
+            // Wait longer if the client may have moved to a member that is unreachable from here.
             let leases = if lease.closed.is_some() {
                 &self.leases.reconnect
             } else {
                 &self.leases.node
             };
-            let length = leases.of(registry.client(location.1).attributes().sdk());
+            let length = leases.of(registry.client(client).attributes().sdk());
             if lease.extended < length && members.may_have_successor(now, owner, length) {
                 lease.extended += limits::REPAIR_MILLIS;
                 self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
-            } else if may_remove(location) {
-                self.counts.leases_over += 1;
-                let publisher = registry.publisher(location.0, location.1);
-                removed_instances += publisher.map_or(0, |publisher| publisher.instances().len());
-                let cause = lease.cause(owner);
-                due.push(LeaseAction::Gone(
-                    self.end_lease(now, number, cause.clone().into(), members),
-                    cause,
-                ));
-            } else {
+                continue;
+            }
+            if !may_remove((service, client)) {
                 self.orphans
                     .add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
+                continue;
             }
+
+            self.counts.leases_over += 1;
+            if let Some(publisher) = registry.publisher(service, client) {
+                removed_instances += publisher.instances().len();
+            }
+            let cause = lease.cause(owner);
+            let id = self.end_lease(now, number, cause.clone().into(), members);
+            actions.push(LeaseAction::Gone(id, cause));
         }
-        self.forget_expired(now, members);
-        due
     }
 
     /// When the oldest tombstone may be forgotten. That is earlier while all members reach each
@@ -353,17 +381,21 @@ impl Distro {
         if !members.is_fully_connected(now) {
             self.last_disruption = now;
         }
+
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let due = self.next_tombstone_expiry().filter(|due| *due <= now);
-            let Some((number, tombstone)) =
-                due.and_then(|_| self.tombstones.pop_due(Tick(u64::MAX)))
-            else {
+            if self.next_tombstone_expiry().is_none_or(|due| due > now) {
+                break;
+            }
+            // The oldest tombstone may expire before its timer is due.
+            let Some((number, tombstone)) = self.tombstones.pop_due(Tick(u64::MAX)) else {
                 break;
             };
+
             let is_http = self.records.get(number).id.client.is_address();
-            if members.all.iter().any(|member| {
+            let is_needed = members.all.iter().any(|member| {
                 member.progress.may_lack(number) && (is_http || !member.is_long_gone(now))
-            }) {
+            });
+            if is_needed {
                 self.tombstones
                     .add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
             } else {
@@ -393,12 +425,13 @@ impl Distro {
         if owner == self.this {
             return None;
         }
+
         let cluster = members.cluster().clone();
         let responsible = cluster.responsible(&id.client);
         let is_alive = cluster.is_alive(owner);
         if responsible != self.this.node {
             if !is_alive {
-                // The node that must take it over may not have it.
+                // The responsible node may lack the publication that it must take over.
                 members
                     .get_mut(responsible)?
                     .progress
@@ -408,6 +441,7 @@ impl Distro {
             }
             return None;
         }
+
         // Take clients from a live owner only after a full sync with it: either side may be stale.
         let is_synced = members
             .get_mut(owner.node)
@@ -416,6 +450,7 @@ impl Distro {
             self.takeovers.add(number, (), now + limits::REPAIR_MILLIS);
             return None;
         }
+
         self.claim(now, location, registry, members, next);
         Some(LeaseAction::TakenOver(location))
     }

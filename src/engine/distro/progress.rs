@@ -386,20 +386,26 @@ impl Progress {
     /// The earliest time for a timeout, a heartbeat, a sync task or a digest of this member.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let timeout = self.ack_due();
-        let heartbeat = self.is_linked().then_some(self.next_heartbeat);
-        let sending = (self.is_linked() && self.has_room()).then(|| {
-            let waits = !self.scans.is_empty() || !self.differ.is_empty();
-            let due = if waits {
-                Tick::default()
-            } else {
-                self.next_digest
-            };
-            self.tasks
-                .next_due()
-                .map_or(due, |tasks| tasks.min(due))
-                .max(self.paused_until)
-        });
-        [timeout, heartbeat, sending].into_iter().flatten().min()
+        if !self.is_linked() {
+            return timeout;
+        }
+
+        let mut due = self.next_heartbeat;
+        if self.has_room() {
+            due = due.min(self.next_send().max(self.paused_until));
+        }
+        Some(timeout.unwrap_or(due).min(due))
+    }
+
+    /// When there is something to send, apart from heartbeats and regardless of flow control.
+    fn next_send(&self) -> Tick {
+        if !self.scans.is_empty() || !self.differ.is_empty() {
+            return Tick(0);
+        }
+        match self.tasks.next_due() {
+            Some(next_task) => next_task.min(self.next_digest),
+            None => self.next_digest,
+        }
     }
 
     /// Extends the timeouts of the messages in flight by the length of a pause of this node, `by`

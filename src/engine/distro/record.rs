@@ -234,43 +234,49 @@ impl RecordTable {
         owner: Incarnation,
         hash: Option<u64>,
     ) -> RecordNo {
-        let known = self
-            .owners
-            .get_key_value(&owner)
-            .map(|(known, _)| known.clone());
-        let owner = known.unwrap_or_else(|| Arc::new(owner));
+        let owner = match self.owners.get_key_value(&owner) {
+            Some((shared, _)) => shared.clone(),
+            None => Arc::new(owner),
+        };
         let number = self.find(id).unwrap_or_else(|| self.insert(id, &owner));
-        let record = &mut self.all[number.0 as usize];
+
         // Most changes leave the location and the owner as they are.
-        if (record.location, &record.owner) != (location, &owner) {
-            set_hash(&mut self.owners, record, None);
-            subtract(&mut self.owners, record);
-            let before = std::mem::replace(&mut record.location, location);
-            record.owner = owner;
-            self.living =
-                self.living + usize::from(location.is_some()) - usize::from(before.is_some());
-            add(&mut self.owners, record);
-            if before != location {
-                if let Some(before) = before {
-                    self.by_location.remove(hash_location(before), number);
-                }
-                if location.is_some() {
-                    let location = |number: RecordNo| {
-                        self.all[number.0 as usize]
-                            .location
-                            .expect("it is not gone")
-                    };
-                    self.by_location
-                        .insert(number, |number| hash_location(location(number)));
-                }
-            }
+        let record = self.get(number);
+        if record.location != location || record.owner != owner {
+            self.reassign(number, location, owner);
         }
+
         let record = &mut self.all[number.0 as usize];
         record.written = version.time;
         record.heard = version.heard;
         set_hash(&mut self.owners, record, hash);
         self.dirty.mark(number);
         number
+    }
+
+    /// Gives a record another location or owner. Its hash leaves the digest of the previous owner.
+    fn reassign(&mut self, number: RecordNo, location: Option<Location>, owner: Arc<Incarnation>) {
+        let record = &mut self.all[number.0 as usize];
+        set_hash(&mut self.owners, record, None);
+        subtract(&mut self.owners, record);
+        let old_location = std::mem::replace(&mut record.location, location);
+        record.owner = owner;
+        add(&mut self.owners, record);
+        if old_location == location {
+            return;
+        }
+
+        if let Some(old_location) = old_location {
+            self.living -= 1;
+            self.by_location.remove(hash_location(old_location), number);
+        }
+        if location.is_some() {
+            self.living += 1;
+            self.by_location.insert(number, |number| {
+                let record = &self.all[number.0 as usize];
+                hash_location(record.location.expect("tombstones are not indexed"))
+            });
+        }
     }
 
     /// Adds a placeholder without a location or a version, which `put` then fills.
@@ -333,21 +339,24 @@ impl RecordTable {
                 "{} is found by location",
                 record.id
             );
+
+            // Compute the totals and the digests anew.
             add(&mut owners, record);
-            let held = owners
-                .get_mut(&record.owner)
-                .and_then(|held| held.table.as_mut())
-                .zip(record.location.and(record.hash()));
-            if let Some((table, hash)) = held {
+            if record.location.is_some()
+                && let Some(hash) = record.hash()
+                && let Some(totals) = owners.get_mut(&record.owner)
+                && let Some(table) = &mut totals.table
+            {
                 table.add(bucket(&record.id), hash);
             }
         }
+
         assert_eq!(self.owners, owners, "what each owner has is counted");
-        let found = (self.by_id.len(), self.by_location.len());
+        assert_eq!(self.by_id.len(), self.len(), "no other id is indexed");
         assert_eq!(
-            found,
-            (self.all.count(), self.living()),
-            "nothing else is found"
+            self.by_location.len(),
+            self.living(),
+            "no other location is indexed"
         );
     }
 }

@@ -39,24 +39,31 @@ impl Distro {
         } else {
             Vec::new()
         };
+
         // States made for one member are sent to the others as well.
         let mut built = BTreeMap::new();
-        for progress in members.all.iter_mut().map(|member| &mut member.progress) {
-            self.counts.timeouts += u64::from(progress.time_out(now));
-            let Some(to) = progress.receiver().filter(|_| progress.is_open(now)) else {
+        for Member { progress, .. } in &mut members.all {
+            if progress.time_out(now) {
+                self.counts.timeouts += 1;
+            }
+            let Some(to) = progress.receiver() else {
                 continue;
             };
+            if !progress.is_open(now) {
+                continue;
+            }
+
+            // The digest comes last, because it includes the states before it.
             self.scan_batch(now, progress, &reachable);
-            let states = self.next_states(now, progress, registry, &mut built);
-            let contents =
-                (!progress.differ.is_empty()).then(|| self.next_contents(progress, time()));
-            let digest = self.next_digest(now, progress, may_send_digest);
-            out.extend(
-                [states, contents, digest]
-                    .into_iter()
-                    .flatten()
-                    .map(|message| (to, message)),
-            );
+            if let Some(states) = self.next_states(now, progress, registry, &mut built) {
+                out.push((to, states));
+            }
+            if !progress.differ.is_empty() {
+                out.push((to, self.next_contents(progress, time())));
+            }
+            if let Some(digest) = self.next_digest(now, progress, may_send_digest) {
+                out.push((to, digest));
+            }
         }
     }
 
@@ -67,11 +74,14 @@ impl Distro {
         let Some((owner, mut scan)) = progress.next_scan() else {
             return;
         };
+
         let (batch, next) = self.records.batch_from(scan.next);
         for number in batch {
             let record = self.records.get(number);
             let is_lacked = match owner {
+                // A relay for an owner that the member cannot reach.
                 Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
+                // The initial sync.
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
                 // A recent tombstone is needed, because the member's journal may still hold the
                 // publication.
@@ -83,6 +93,7 @@ impl Distro {
                 progress.schedule_at_once(now, number);
             }
         }
+
         if let Some(next) = next {
             scan.next = next;
             progress.scans.insert(owner, scan);
@@ -101,6 +112,7 @@ impl Distro {
         let mut records = Vec::new();
         let mut states = Vec::new();
         let mut instances = 0;
+
         // A removal needs room for its successor.
         while states.len() + 1 < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
             let Some(number) = progress.next(now) else {
@@ -111,24 +123,27 @@ impl Distro {
             if self.records.try_get(number).is_none() {
                 continue;
             }
-            for number in self.successor(number).into_iter().chain([number]) {
+
+            // The successor goes first, so that the instance is never missing at the receiver.
+            for number in [self.successor(number), Some(number)].into_iter().flatten() {
                 let state = built
                     .entry(number)
                     .or_insert_with(|| self.build_state(now, number, registry))
                     .clone();
-                instances += state
-                    .publication
-                    .as_ref()
-                    .map_or(0, |publication| publication.content.weight());
+                if let Some(publication) = &state.publication {
+                    instances += publication.content.weight();
+                }
                 states.push(state);
             }
             records.push(number);
         }
+        if states.is_empty() {
+            return None;
+        }
+
         self.counts.sent += states.len() as u64;
-        (!states.is_empty()).then(|| Message::Sync {
-            number: progress.send(now, records, instances),
-            states,
-        })
+        let number = progress.send(now, records, instances);
+        Some(Message::Sync { number, states })
     }
 
     /// The digest of this node's publications, if one is due and all states before it have been
@@ -144,14 +159,16 @@ impl Distro {
             return None;
         }
         progress.next_digest = now + limits::VERIFY_MILLIS;
-        may_send_digest.then(|| {
-            progress.complete_relays(now);
-            progress.last_digest += 1;
-            Message::Digest(Digest {
-                number: progress.last_digest,
-                buckets: self.records.buckets(self.this).into(),
-            })
-        })
+        if !may_send_digest {
+            return None;
+        }
+
+        progress.complete_relays(now);
+        progress.last_digest += 1;
+        Some(Message::Digest(Digest {
+            number: progress.last_digest,
+            buckets: self.records.buckets(self.this).into(),
+        }))
     }
 
     /// Schedules the local state of a publication for a member that has just sent an older one, and
@@ -187,14 +204,8 @@ impl Distro {
             } else if let Some(theirs) = theirs {
                 // The tombstone was forgotten. The new version is just above the member's, so any
                 // real later write still wins.
-                self.add_tombstone(
-                    now,
-                    &id,
-                    theirs.silent(self.this.node),
-                    self.this,
-                    Cause::Unknown.into(),
-                    members,
-                );
+                let version = theirs.silent(self.this.node);
+                self.add_tombstone(now, &id, version, self.this, Cause::Unknown.into(), members);
             }
         }
     }
@@ -223,26 +234,35 @@ impl Distro {
         registry: &Registry,
     ) -> PublicationState {
         let record = self.records.get(number);
+        let (attributes, publication) = match record.location {
+            Some((service, client)) => {
+                let attributes = registry.client(client).attributes().clone();
+                let publisher = registry.publisher(service, client);
+                (
+                    attributes,
+                    publisher.map(|publisher| publisher.publication.clone()),
+                )
+            }
+            None => Default::default(),
+        };
+
+        let ended = if let Some(tombstone) = self.tombstones.get(number) {
+            tombstone.cause.clone()
+        } else if let Some(lease) = self.orphans.get(number) {
+            // The receiver needs this cause when the lease ends there.
+            lease.closed.map(Cause::ReconnectLeaseOver)
+        } else {
+            None
+        };
+
         PublicationState {
             id: record.id.clone(),
             version: record.version(),
             owner: record.owner(),
             lease: self.orphans.due(number).map(|due| due.since(now)),
-            attributes: record
-                .location
-                .map(|(_, client)| registry.client(client).attributes().clone())
-                .unwrap_or_default(),
-            publication: record.location.and_then(|(service, client)| {
-                Some(registry.publisher(service, client)?.publication.clone())
-            }),
-            ended: match self.tombstones.get(number) {
-                Some(tombstone) => tombstone.cause.clone(),
-                None => self
-                    .orphans
-                    .get(number)
-                    .and_then(|lease| lease.closed)
-                    .map(Cause::ReconnectLeaseOver),
-            },
+            attributes,
+            publication,
+            ended,
             successor: self
                 .successor(number)
                 .map(|successor| self.records.get(successor).id.client.clone()),

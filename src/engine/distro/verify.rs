@@ -7,7 +7,7 @@ use roster_model::{HybridTime, Incarnation, PublicationId, Tick, Version, limits
 use roster_wire::peer::{BucketContents, Digest, Message};
 
 use crate::{
-    distro::{Distro, progress::Progress, record::RecordNo},
+    distro::{Distro, progress::Progress},
     membership::Member,
 };
 
@@ -21,16 +21,14 @@ impl Distro {
         owner: Incarnation,
         digest: &Digest,
     ) -> Message {
-        let pairs = self
-            .records
-            .buckets(owner)
-            .iter()
-            .zip(&*digest.buckets)
-            .enumerate();
-        let differ: Vec<u8> = pairs
-            .filter(|(_, (local, received))| local != received)
-            .map(|(bucket, _)| bucket as u8)
-            .collect();
+        let local_buckets = self.records.buckets(owner);
+        let mut differ = Vec::new();
+        for (index, (local, received)) in local_buckets.iter().zip(&*digest.buckets).enumerate() {
+            if local != received {
+                differ.push(index as u8);
+            }
+        }
+
         if differ.is_empty() {
             member.verify(now);
         } else {
@@ -52,20 +50,13 @@ impl Distro {
             let Some(bucket) = progress.differ.pop_first() else {
                 break;
             };
-            let entry = |number: RecordNo| {
+
+            let mut states = Vec::new();
+            for number in self.records.in_bucket(self.this, bucket) {
                 let record = self.records.get(number);
-                (
-                    record.id.clone(),
-                    record.version(),
-                    record.hash().unwrap_or_default(),
-                )
-            };
-            let states: Vec<_> = self
-                .records
-                .in_bucket(self.this, bucket)
-                .into_iter()
-                .map(entry)
-                .collect();
+                let hash = record.hash().unwrap_or_default();
+                states.push((record.id.clone(), record.version(), hash));
+            }
             scanned += 1 + self.records.bucket_len(bucket);
             buckets.push(BucketContents { bucket, states });
         }
@@ -90,6 +81,8 @@ impl Distro {
             if scanned > limits::CONTENTS {
                 break;
             }
+
+            // The owner's publications that are missing or different here.
             for (id, version, hash) in states {
                 let Some(number) = self.records.find(id) else {
                     wanted.push((id.clone(), None));
@@ -98,13 +91,18 @@ impl Distro {
                 let record = self.records.get(number);
                 if record.version() > *version {
                     member.progress.schedule_sync(now, number);
-                } else if (record.version(), record.hash(), record.owner())
-                    != (*version, Some(*hash), owner)
+                } else if record.version() < *version
+                    || record.hash() != Some(*hash)
+                    || record.owner() != owner
                 {
                     wanted.push((id.clone(), Some(record.version())));
                 }
             }
-            let received: BTreeSet<&PublicationId> = states.iter().map(|(id, ..)| id).collect();
+
+            let mut received = BTreeSet::new();
+            for (id, ..) in states {
+                received.insert(id);
+            }
             scanned += received.len() + self.records.bucket_len(*bucket);
             for number in self.records.in_bucket(owner, *bucket) {
                 let record = self.records.get(number);
@@ -115,9 +113,11 @@ impl Distro {
                 }
             }
         }
-        let repaired = wanted.len() as u64;
-        self.counts.repaired += repaired;
-        self.counts.repaired_nothing += u64::from(repaired == 0);
+
+        self.counts.repaired += wanted.len() as u64;
+        if wanted.is_empty() {
+            self.counts.repaired_nothing += 1;
+        }
         wanted
     }
 }

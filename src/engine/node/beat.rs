@@ -35,41 +35,46 @@ impl Node {
         let numbers = self.registry.numbers(service, client);
         let published =
             numbers.and_then(|(service, client)| self.registry.publisher(service, client));
-        let known = published
+        let registered = published
             .as_ref()
             .and_then(|publisher| publisher.instances().first());
-        let Some(((service_no, client_no), known)) = numbers.zip(known) else {
-            return match instance {
-                Some(instance)
-                    if self
-                        .recent_deregistrations
-                        .due(deregistration_key(client, service))
-                        .is_some_and(|until| now.tick < until) =>
-                {
-                    Ok(Reply::Beat(Beat::Alive {
-                        interval: self.beat_interval(&instance),
-                    }))
-                }
-                instance => self.beat_of_unknown(now, client, service, instance),
-            };
+        let (Some((service_no, client_no)), Some(registered)) = (numbers, registered) else {
+            // A heartbeat that crossed the deregistration must not bring the instance back.
+            if let Some(instance) = &instance
+                && self.was_just_deregistered(now, client, service)
+            {
+                let interval = self.beat_interval(instance);
+                return Ok(Reply::Beat(Beat::Alive { interval }));
+            }
+            return self.register_from_beat(now, client, service, instance);
         };
-        let healthy = known.healthy;
-        let interval = self.beat_interval(known);
+        let healthy = registered.healthy;
+        let interval = self.beat_interval(registered);
+
         let beating = self.beats.beat(now.tick, service_no, client_no);
         if !healthy {
             self.change(now, Cause::Heard, |registry| {
-                registry.set_healthy(service_no, client_no, true)
+                registry.set_healthy(service_no, client_no, true);
             });
             if beating {
                 self.beats
                     .watch(now.tick, service_no, client_no, &self.registry);
             }
         }
+
         if self.beats.may_be_stale(service_no, client_no) {
             // Only the client knows what it registered last.
-            return self.beat_of_unknown(now, client, service, instance);
+            return self.register_from_beat(now, client, service, instance);
         }
         Ok(Reply::Beat(Beat::Alive { interval }))
+    }
+
+    /// Whether the client deregistered from the service within the last [`LATE`] milliseconds.
+    fn was_just_deregistered(&self, now: Now, client: &ClientId, service: &ServiceKey) -> bool {
+        let key = deregistration_key(client, service);
+        self.recent_deregistrations
+            .due(key)
+            .is_some_and(|until| now.tick < until)
     }
 
     /// Remembers a deregistration over HTTP for a moment. A heartbeat that was already on its way
@@ -92,7 +97,7 @@ impl Node {
 
     /// Registers the `instance` that a heartbeat describes. Without a description, tells the client
     /// to register again.
-    fn beat_of_unknown(
+    fn register_from_beat(
         &mut self,
         now: Now,
         client: &ClientId,
@@ -125,7 +130,7 @@ impl Node {
         for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_remove) {
             self.change(now, Cause::Silence(silence), |registry| match outcome {
                 Silence::Held(lease) => {
-                    registry.trace_hold((service, client), lease, Cause::Silence(silence))
+                    registry.trace_hold((service, client), lease, Cause::Silence(silence));
                 }
                 Silence::Unhealthy => registry.set_healthy(service, client, false),
                 Silence::Removed => {

@@ -54,11 +54,13 @@ impl Node {
         self.trace_leases(now);
         self.probes
             .apply_member_changes(now.tick, &before, self.members.cluster());
+
         if !before.has_same_owners(self.members.cluster())
             || self.members.cluster().has_regained_member(&before)
         {
             self.beats.mark_all_stale();
         }
+
         // While this node was alone it took over all HTTP clients, although their heartbeats may
         // have gone to the others.
         if before.peers.is_empty() && !self.members.is_alone() {
@@ -114,23 +116,30 @@ impl Node {
         if self.members.identify(address, from).is_none() {
             return;
         }
-        let heartbeat = if let Some(Message::Heartbeat(heartbeat)) = &message {
-            Some(heartbeat)
-        } else {
-            None
+
+        let heartbeat = match &message {
+            Some(Message::Heartbeat(heartbeat)) => Some(heartbeat),
+            _ => None,
         };
         self.members
             .record_message(now, self.time(now), from.node, heartbeat);
         self.members.poll(now.tick);
         self.apply_member_changes(now);
+
         let Some(message) = message else { return };
         #[cfg(feature = "failpoints")]
         let Some(message) = with_failpoints(message) else {
             return;
         };
+        self.dispatch_message(now, from, message);
+    }
+
+    /// Passes a member's message to the part of the node that it is for, and queues the answer.
+    fn dispatch_message(&mut self, now: Now, from: Incarnation, message: Message) {
         let Some(member) = self.members.get_mut(from.node) else {
             return;
         };
+
         match message {
             Message::Heartbeat(heartbeat) => {
                 self.follow_clock(now, heartbeat.time);
@@ -156,24 +165,20 @@ impl Node {
                 self.queue_message(from.node, compared);
             }
             Message::Compared { number, differ } => {
-                member.progress.compared(now.tick, number, &differ)
+                member.progress.compared(now.tick, number, &differ);
             }
             Message::Contents { at, buckets } => {
                 let wanted = self
                     .distro
                     .differences(now.tick, member, from, at, &buckets);
-                for wanted in wanted.chunks(limits::WANTED) {
-                    self.queue_message(
-                        from.node,
-                        Message::Want {
-                            wanted: wanted.to_vec(),
-                        },
-                    );
+                for batch in wanted.chunks(limits::WANTED) {
+                    let wanted = batch.to_vec();
+                    self.queue_message(from.node, Message::Want { wanted });
                 }
             }
             Message::Want { wanted } => {
                 self.distro
-                    .send_requested(now.tick, &mut self.members, from.node, wanted)
+                    .send_requested(now.tick, &mut self.members, from.node, wanted);
             }
             Message::ConnectionBroke(client) => self.connection_broke(now, &client, false),
             Message::LeaveTaken => member.progress.knows_leaving = true,
@@ -249,15 +254,20 @@ impl Node {
             client: write.client.clone(),
             service: Arc::new(write.service.clone()),
         };
+
+        // Look for a write that happened while this one travelled. The clocks of two nodes differ a
+        // little, so only a clearly later version counts.
         let meanwhile =
             valid.start + limits::STEADY_SKEW_MILLIS..steady + limits::STEADY_SKEW_MILLIS;
         let is_overtaken = self
             .distro
             .version(&id)
             .is_some_and(|version| meanwhile.contains(&version.time));
-        if steady > valid.end || (is_overtaken && !matches!(write.what, WriteOperation::Beat(_))) {
+        let is_heartbeat = matches!(write.what, WriteOperation::Beat(_));
+        if steady > valid.end || (is_overtaken && !is_heartbeat) {
             return Err(NodeError::Late);
         }
+
         self.received = Some(valid.start.min(steady));
         let reply = self.write(now, write);
         self.received = None;
@@ -298,10 +308,20 @@ impl Node {
         self.members.poll(now.tick);
         self.apply_member_changes(now);
         self.advance_loading(now, elapsed);
+
         if self.members.has_silent_member() {
             self.beats.hold(now.tick, self.distro.leases.heartbeat);
         }
-        let clock = &mut self.clock;
+        self.expire_leases(now);
+
+        out.append(&mut self.outputs);
+        self.send_messages(now, out);
+    }
+
+    /// Removes the replicas whose leases have ended, and takes over the HTTP clients for which this
+    /// node has become responsible.
+    fn expire_leases(&mut self, now: Now) {
+        let clock = &self.clock;
         let preservation = &mut self.preservation;
         let registry = &self.registry;
         let may_remove = |(service, client)| {
@@ -310,22 +330,27 @@ impl Node {
                 .map_or(0, |publisher| publisher.instances().len());
             preservation.allows(now.tick, service, registry.direct_instances(service), count)
         };
-        let this = self.members.cluster().this.node;
+
         // This node may not have heard the client that it takes over. If the client is silent, that
         // shows soon.
-        let next = |before: Version| before.heard(clock.lock().issue(now, before.heard), this);
-        let actions = self
-            .distro
-            .expire(now.tick, registry, &mut self.members, may_remove, next);
+        let node = self.members.cluster().this.node;
+        let next_version =
+            |before: Version| before.heard(clock.lock().issue(now, before.heard), node);
+        let actions = self.distro.expire(
+            now.tick,
+            registry,
+            &mut self.members,
+            may_remove,
+            next_version,
+        );
         self.trace_leases(now);
-        for due in actions {
-            match due {
+
+        for action in actions {
+            match action {
                 LeaseAction::Gone(id, cause) => self.remove_replica(now, &id, cause),
                 LeaseAction::TakenOver(location) => self.watch(now.tick, location),
             }
         }
-        out.append(&mut self.outputs);
-        self.send_messages(now, out);
     }
 
     /// Appends all due messages for members to `out`: heartbeats, acknowledgements, health
@@ -339,49 +364,50 @@ impl Node {
         let mut messages =
             self.members
                 .due_heartbeats_and_acks(now, time, self.registry.status_digest());
-        if self
-            .status_sync
-            .next_due()
-            .is_some_and(|due| due <= now.tick)
-        {
-            let linked = self
-                .members
-                .all
-                .iter()
-                .filter(|member| member.progress.is_linked());
-            let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
-            self.status_sync
-                .poll(now.tick, &self.registry, &linked, &mut messages);
-        }
-        for Member { peer, progress, .. } in self
-            .members
-            .all
-            .iter_mut()
-            .filter(|one| one.peer.phase == Phase::Loading)
-        {
-            let held = peer
-                .id()
-                .and_then(|member| self.status_sync.digest_not_before(member));
-            progress.next_digest = progress.next_digest.max(held.unwrap_or_default());
-        }
-        let may_compare = self.has_replayed_journal();
-        let time = || self.clock.lock().issue(now, HybridTime::default());
+        self.poll_status_sync(now.tick, &mut messages);
+
+        let may_send_digest = self.has_replayed_journal();
         self.distro.poll(
             now.tick,
             &self.registry,
             &mut self.members,
-            may_compare,
-            time,
+            may_send_digest,
+            || self.clock.lock().issue(now, HybridTime::default()),
             &mut messages,
         );
-        out.extend(
-            messages
-                .into_iter()
-                .map(|(to, message)| Output::Peer { to, message }),
-        );
+
+        for (to, message) in messages {
+            out.push(Output::Peer { to, message });
+        }
+
         if self.leaving && self.members.have_acknowledged_leave() {
             self.leaving = false;
             out.push(Output::Left);
+        }
+    }
+
+    /// Appends the health statuses that are due to `messages`, and delays the digests for loading
+    /// members until they have all statuses.
+    fn poll_status_sync(&mut self, now: Tick, messages: &mut Vec<(NodeId, Message)>) {
+        if self.status_sync.next_due().is_some_and(|due| due <= now) {
+            let linked: Vec<NodeId> = self
+                .members
+                .all
+                .iter()
+                .filter(|member| member.progress.is_linked())
+                .filter_map(|member| member.peer.id())
+                .collect();
+            self.status_sync
+                .poll(now, &self.registry, &linked, messages);
+        }
+
+        for Member { peer, progress, .. } in &mut self.members.all {
+            if peer.phase == Phase::Loading
+                && let Some(node) = peer.id()
+                && let Some(earliest) = self.status_sync.digest_not_before(node)
+            {
+                progress.next_digest = progress.next_digest.max(earliest);
+            }
         }
     }
 
@@ -405,24 +431,23 @@ impl Node {
 
     /// The liveness and the replication progress of each member, for status pages.
     pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
-        let detail = |Member {
-                          peer,
-                          progress,
-                          heard,
-                          replicas_verified,
-                          ..
-                      }: &Member| MemberDetail {
-            peer: peer.clone(),
-            linked: progress.is_linked(),
-            heard: heard.map(|at| now.since(at)),
-            owns: peer
-                .incarnation
-                .map_or(0, |incarnation| self.distro.owned_by(incarnation)),
-            behind: progress.behind(),
-            verified: progress.verified.map(|at| now.since(at)),
-            replicas_verified: replicas_verified.map(|at| now.since(at)),
-        };
-        self.members.all.iter().map(detail).collect()
+        let mut details = Vec::new();
+        for member in &self.members.all {
+            let owns = match member.peer.incarnation {
+                Some(incarnation) => self.distro.owned_by(incarnation),
+                None => 0,
+            };
+            details.push(MemberDetail {
+                peer: member.peer.clone(),
+                linked: member.progress.is_linked(),
+                heard: member.heard.map(|at| now.since(at)),
+                owns,
+                behind: member.progress.behind(),
+                verified: member.progress.verified.map(|at| now.since(at)),
+                replicas_verified: member.replicas_verified.map(|at| now.since(at)),
+            });
+        }
+        details
     }
 }
 

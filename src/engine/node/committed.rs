@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{
     Cause, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigOperation,
-    MetadataOperation, Now, PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
+    MetadataOperation, Now, Origin, PersistentOperation, Proposal, RegistryError, SteadyTime,
+    Switches,
 };
 
 use crate::{
@@ -23,6 +24,7 @@ impl Node {
                 CommittedChange::Requested(by, change) => (Some(Box::new(by)), *change),
                 change => (None, change),
             };
+
             match change {
                 CommittedChange::Put(CommittedValue::Namespace(namespace)) => {
                     Arc::make_mut(&mut self.reader.namespaces.write())
@@ -32,28 +34,27 @@ impl Node {
                     Arc::make_mut(&mut self.reader.namespaces.write()).remove(&id);
                 }
                 CommittedChange::Put(CommittedValue::Switch(switch)) => {
-                    self.switch(|all| all.set(switch))
+                    self.switch(|switches| switches.set(switch));
                 }
                 CommittedChange::Gone(CommittedKey::Switch(name)) => {
-                    self.switch(|all| all.reset(&name))
+                    self.switch(|switches| switches.reset(&name));
                 }
                 CommittedChange::Put(CommittedValue::ClusterVersion(version)) => {
-                    self.cluster_version = version
+                    self.cluster_version = version;
                 }
-                CommittedChange::Put(CommittedValue::Origin(mut origin)) => {
-                    origin.incarnation =
-                        self.reader.origins().get(&origin.name).map_or(0, |known| {
-                            known.incarnation
-                                + u64::from(known.settings.is_none() && origin.settings.is_some())
-                        });
-                    Arc::make_mut(&mut self.reader.origins.write())
-                        .insert(origin.name.clone(), *origin);
-                    self.registry
-                        .set_origins(now.tick, self.reader.origins().values());
+                CommittedChange::Put(CommittedValue::Origin(origin)) => {
+                    self.put_origin(now, *origin);
                 }
-                change if self.reader.access.write().change(&change) => {}
-                change if self.change_config(now, &change) => {}
                 change => {
+                    // The access rules and the configs recognize their own changes. The rest
+                    // belongs to the registry.
+                    if self.reader.access.write().change(&change) {
+                        continue;
+                    }
+                    if self.change_config(now, &change) {
+                        continue;
+                    }
+
                     let cause = if self.reader.is_recovering() {
                         Cause::Loaded
                     } else {
@@ -63,6 +64,20 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Stores a new or changed origin. An origin that had ended and starts again gets a new
+    /// incarnation.
+    fn put_origin(&mut self, now: Now, mut origin: Origin) {
+        origin.incarnation = match self.reader.origins().get(&origin.name) {
+            Some(old) if old.settings.is_none() && origin.settings.is_some() => old.incarnation + 1,
+            Some(old) => old.incarnation,
+            None => 0,
+        };
+
+        Arc::make_mut(&mut self.reader.origins.write()).insert(origin.name.clone(), origin);
+        self.registry
+            .set_origins(now.tick, self.reader.origins().values());
     }
 
     /// Applies a committed change of a config, and notifies the listeners, fuzzy watchers and
@@ -77,7 +92,7 @@ impl Node {
         }
         if let ConfigChange::Content(key) | ConfigChange::Existence(key) = change {
             self.change(now, Cause::Committed(None), |registry| {
-                registry.config_changed(&key)
+                registry.config_changed(&key);
             });
             self.outputs.push(Output::ConfigChanged(key));
         }
@@ -102,14 +117,15 @@ impl Node {
         now: Now,
         mut proposal: Box<Proposal>,
     ) -> Result<Reply, NodeError> {
+        // Validate the change itself, and then name its requester again.
         if let Proposal::Requested(by, change) = *proposal {
             let Reply::Validated(Some(change)) = self.validate(now, change)? else {
                 return Ok(Reply::Validated(None));
             };
-            return Ok(Reply::Validated(Some(Box::new(Proposal::Requested(
-                by, change,
-            )))));
+            let requested = Proposal::Requested(by, change);
+            return Ok(Reply::Validated(Some(Box::new(requested))));
         }
+
         self.require_version(proposal.since())?;
         if let AccessTarget::Services(path) = proposal.target() {
             self.require_version(ClusterVersion::of_service(
@@ -120,15 +136,19 @@ impl Node {
         }
         match &*proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => {
-                self.reader.configs().check([&**config])
+                let configs = self.reader.configs();
+                configs.check([&**config]).map_err(RegistryError::from)?;
             }
-            Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check(),
-            _ => Ok(()),
+            Proposal::Config(ConfigOperation::Remove { by, .. }) => {
+                by.check().map_err(RegistryError::from)?;
+            }
+            _ => {}
         }
-        .map_err(RegistryError::from)?;
         if !self.registry.validate(&proposal)? {
             return Ok(Reply::Validated(None));
         }
+
+        // Ids and times are chosen before the proposal enters the log, so all nodes get the same.
         if let Proposal::Instance(PersistentOperation::Register { service, instance }) =
             &mut *proposal
         {

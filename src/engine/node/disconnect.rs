@@ -74,7 +74,7 @@ impl Node {
             Registry::disconnect
         };
         self.change(now, Cause::Closed(reason), |registry| {
-            disconnect(registry, id)
+            disconnect(registry, id);
         });
     }
 
@@ -83,26 +83,26 @@ impl Node {
     /// leaving, or if the client may have moved during a pause of this node. `None` if they must be
     /// removed at once, or the client publishes nothing.
     fn hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
+        // A client that publishes nothing needs no lease.
         self.registry.next_published(client, None)?;
         if self.is_in_doubt(client) {
             return Some(self.hold_after_pause(client));
         }
+        if !reason.expects_reconnect() && self.members.phase != Phase::Leaving {
+            return None;
+        }
+
         let leases = &self.distro.leases;
         let client = self.registry.client(client);
         let sdk = client.attributes().sdk();
         // SDKs open their next connection before they close the last one, and a silent client may
         // have left long ago.
-        let since = self.steady_time(
-            client
-                .since
-                .max(Tick(now.0.saturating_sub(leases.node.of(sdk)))),
-        );
-        let hold = ClientHold {
-            since,
+        let one_lease_ago = Tick(now.0.saturating_sub(leases.node.of(sdk)));
+        Some(ClientHold {
+            since: self.steady_time(client.since.max(one_lease_ago)),
             until: now + leases.reconnect.of(sdk),
             closed: Some(reason),
-        };
-        (reason.expects_reconnect() || self.members.phase == Phase::Leaving).then_some(hold)
+        })
     }
 
     /// Starts the leases of a held client, once the registry has removed its subscriptions. A
@@ -129,22 +129,18 @@ impl Node {
         let Some((service, client)) = self.registry.numbers(service, client) else {
             return;
         };
-        let rank = self.steady_time(now.tick);
-        let content = Published::One(instance);
-        let publication = Publication {
-            published: HybridTime::default(),
-            rank,
-            beating: false,
-            content,
-        };
-        self.end_predecessors(
-            now,
-            service,
-            &Publisher {
-                client: self.registry.shared_client(client),
-                publication,
+
+        // Act as if the current connection had just published the instance, and then removed it.
+        let publisher = Publisher {
+            client: self.registry.shared_client(client),
+            publication: Publication {
+                published: HybridTime::default(),
+                rank: self.steady_time(now.tick),
+                beating: false,
+                content: Published::One(instance),
             },
-        );
+        };
+        self.end_predecessors(now, service, &publisher);
     }
 
     /// Gives the leases that have just begun to the flight recorder.

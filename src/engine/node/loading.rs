@@ -5,7 +5,7 @@ use roster_wire::peer::{JournalTime, Phase};
 
 use crate::{
     distro::{JournalBatch, StateComparison},
-    membership::{Contact, Member},
+    membership::Contact,
     node::{Node, Output},
 };
 
@@ -71,9 +71,11 @@ impl Node {
     /// A member also waits a moment from now on for unreachable nodes, because they may be starting
     /// at the same time.
     pub(super) fn restore(&mut self, now: Now, at: JournalTime, mut states: Vec<PublicationState>) {
+        // The journal has the time at which each lease ends. A state has the time that is left.
         for lease in states.iter_mut().filter_map(|state| state.lease.as_mut()) {
             *lease = lease.saturating_sub(at.leases);
         }
+
         match &mut self.loading {
             Some(loading) => {
                 let journal = loading.journal.get_or_insert(LoadedJournal {
@@ -97,11 +99,13 @@ impl Node {
     /// stopping: it has not replayed the journal of its last run, so that journal must stay.
     pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
         let at = self.time(now);
-        let is_loaded = self.loading.is_none();
-        is_loaded.then(|| {
+        if self.loading.is_some() {
+            return None;
+        }
+        Some(
             self.distro
-                .journal_batch(now.tick, at, all, &self.members, &self.registry)
-        })
+                .journal_batch(now.tick, at, all, &self.members, &self.registry),
+        )
     }
 
     /// Applies one state from the journal, unless a newer one is known, and sends the result to all
@@ -114,17 +118,19 @@ impl Node {
         // This node knows best until when its own clients were connected. The others may have lost
         // it much earlier.
         let was_connected = state.owner.node == self.cluster().this.node && state.lease.is_none();
+
         if let Some(downtime) = downtime {
-            let lease = self.distro.node_lease(&state.attributes);
-            match state
+            let full_lease = self.distro.node_lease(&state.attributes);
+            // A connected client may have stayed for one more period after the journal was written.
+            let lease = state
                 .lease
-                .unwrap_or(lease + limits::JOURNAL_PERIOD_MILLIS)
-                .saturating_sub(downtime)
-            {
-                0 => return,
-                left => state.lease = Some(left.min(lease)),
+                .unwrap_or(full_lease + limits::JOURNAL_PERIOD_MILLIS);
+            if downtime >= lease {
+                return;
             }
+            state.lease = Some(full_lease.min(lease - downtime));
         }
+
         // A journal is not the owner. So it does not bring back what a member has removed after its
         // lease.
         match self.distro.compare_state(&state, false, &self.registry) {
@@ -132,6 +138,7 @@ impl Node {
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}
         }
+
         // Send it even if a member had it too: that member may not reach another node that is
         // starting now.
         self.send_state(now.tick, &state.id, |_| true);
@@ -164,19 +171,25 @@ impl Node {
             // Clients have no node to return to, so their leases do not run.
             self.distro.postpone_leases(elapsed);
         }
-        let is_due = |node: &Self| node.loading_due().is_some_and(|due| due <= now.tick);
-        if is_due(self) || self.may_replay_journal(now.tick) {
+
+        if self.is_loading_due(now.tick) || self.may_replay_journal(now.tick) {
             self.replay_journal(now);
         }
-        if !self.has_replayed_journal() || !is_due(self) {
+        if !self.has_replayed_journal() || !self.is_loading_due(now.tick) {
             return;
         }
+
         self.loading = None;
         if self.members.phase == Phase::Loading {
             self.members.phase = Phase::Serving;
             self.apply_member_changes(now);
             self.outputs.push(Output::Loaded);
         }
+    }
+
+    /// Whether the wait for the data of the other members is over.
+    fn is_loading_due(&self, now: Tick) -> bool {
+        self.loading_due().is_some_and(|due| due <= now)
     }
 
     /// Whether any other member last reported that it accepts clients.
@@ -204,25 +217,28 @@ impl Node {
         else {
             return false;
         };
-        let awaits_silent =
-            !self.others_serve() && until.is_none_or(|until| now + self.loading_limit / 2 < until);
-        let is_absent = |member: &Member| {
-            if awaits_silent {
+        if journal.is_replaying {
+            return true;
+        }
+
+        let is_first_half = until.is_none_or(|until| now + self.loading_limit / 2 < until);
+        let awaits_silent = is_first_half && !self.others_serve();
+        let is_grace_over = now >= *grace_until;
+
+        self.members.all.iter().all(|member| {
+            let serves = member.peer.phase == Phase::Serving;
+            let has_answered = if serves {
+                member.replicas_verified.is_some()
+            } else {
+                member.contact() != Contact::Unknown
+            };
+            let can_be_skipped = if serves || awaits_silent {
                 self.members.can_serve_without(member)
             } else {
                 member.is_unreachable()
-            }
-        };
-        let is_met = |member: &Member| match member.peer.phase {
-            Phase::Serving => {
-                member.replicas_verified.is_some()
-                    || now >= *grace_until && self.members.can_serve_without(member)
-            }
-            Phase::Loading | Phase::Leaving => {
-                member.contact() != Contact::Unknown || now >= *grace_until && is_absent(member)
-            }
-        };
-        journal.is_replaying || self.members.all.iter().all(is_met)
+            };
+            has_answered || (is_grace_over && can_be_skipped)
+        })
     }
 
     /// Restores the next batch of publications from the journal of the previous run. After the last
@@ -239,24 +255,29 @@ impl Node {
         else {
             return;
         };
+
         journal.is_replaying = true;
         let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
-        let at = journal.at;
-        let mut batch = journal.states.split_off(left);
-        let downtime = self.others_serve().then(|| self.time_since(now, at));
-        // A node without a disk may have begun the steady clock anew. What is stored must not
-        // outrank the clients that came since.
-        let steady = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
-        for publication in batch
-            .iter_mut()
-            .filter_map(|state| state.publication.as_mut())
-            .filter(|one| one.rank > steady)
-        {
-            publication.rerank(SteadyTime::default());
-        }
-        for state in batch {
+        let written_at = journal.at;
+        let batch = journal.states.split_off(left);
+
+        let downtime = if self.others_serve() {
+            Some(self.time_since(now, written_at))
+        } else {
+            None
+        };
+        let highest_rank = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
+        for mut state in batch {
+            // A node without a disk may have begun the steady clock anew. A stored publication must
+            // not outrank the clients that came since.
+            if let Some(publication) = &mut state.publication
+                && publication.rank > highest_rank
+            {
+                publication.rerank(SteadyTime::default());
+            }
             self.restore_state(now, state, downtime);
         }
+
         if left == 0 {
             for member in &mut self.members.all {
                 member.progress.next_digest = now.tick;
@@ -284,31 +305,32 @@ impl Node {
     /// limit. None if the node serves, waits to be admitted, or may not connect to the others yet.
     pub(super) fn loading_due(&self) -> Option<Tick> {
         let loading = self.loading.as_ref()?;
-        if loading
-            .journal
-            .as_ref()
-            .is_some_and(|journal| journal.is_replaying)
+        if let Some(journal) = &loading.journal
+            && journal.is_replaying
         {
             return Some(Tick(0));
         }
-        let until = loading.until.filter(|_| loading.is_dialing)?;
+        if !loading.is_dialing {
+            return None;
+        }
+
+        let until = loading.until?;
         if self.members.is_list_incomplete() {
             // A member does not send the publications of another owner that is reachable. So this
             // node still lacks the publications of the members that it does not know yet.
             return Some(until);
         }
-        let lacking = self
-            .members
-            .all
-            .iter()
-            .filter(|member| member.replicas_verified.is_none());
-        let due = lacking.map(|member| {
-            if self.members.can_serve_without(member) {
-                loading.grace_until
-            } else {
-                until
+
+        let mut due = Tick(0);
+        for member in &self.members.all {
+            if member.replicas_verified.is_some() {
+                continue;
             }
-        });
-        Some(due.max().unwrap_or_default().min(until))
+            if !self.members.can_serve_without(member) {
+                return Some(until);
+            }
+            due = loading.grace_until.min(until);
+        }
+        Some(due)
     }
 }

@@ -13,30 +13,34 @@ impl Node {
     /// Merges a state that the member `from` has sent. A newer state is applied, and relayed to
     /// members that cannot reach its owner. An older one is answered with the local state.
     pub(super) fn receive_state(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
-        match self
-            .distro
-            .compare_state(state, state.owner == from, &self.registry)
-        {
-            StateComparison::Newer
-                if self.is_forgotten_removal(now, from, state)
-                    || self.keep_after_later_heartbeat(now, state) => {}
+        let from_owner = state.owner == from;
+        match self.distro.compare_state(state, from_owner, &self.registry) {
             StateComparison::Newer => {
+                if self.is_forgotten_removal(now, from, state) {
+                    return;
+                }
+                if self.keep_after_later_heartbeat(now, state) {
+                    return;
+                }
+
                 self.learn(now, state);
                 self.send_state(now.tick, &state.id, |member| {
                     member.needs_relay_of(state.owner.node)
                 });
             }
             StateComparison::Older => {
-                let sender = self.members.get_mut(from.node);
-                if let Some(member) = sender {
+                if let Some(member) = self.members.get_mut(from.node) {
                     self.distro.correct(now.tick, member, &state.id);
                 }
             }
-            StateComparison::Known if state.owner.node == from.node && state.lease.is_some() => {
-                self.distro.renew_lease(now.tick, state);
+            StateComparison::Known => {
+                if state.owner.node == from.node && state.lease.is_some() {
+                    self.distro.renew_lease(now.tick, state);
+                } else if self.is_replaced_elsewhere(state) {
+                    self.learn(now, state);
+                }
             }
-            StateComparison::Known if self.is_replaced_elsewhere(state) => self.learn(now, state),
-            StateComparison::Ours | StateComparison::Known => {}
+            StateComparison::Ours => {}
         }
     }
 
@@ -82,28 +86,36 @@ impl Node {
     ///
     /// Heartbeats make no versions, so a node that did not get them may have the newest version.
     fn keep_after_later_heartbeat(&mut self, now: Now, state: &PublicationState) -> bool {
-        let theirs = state.version;
-        let this = self.cluster().this.node;
-        if !state.id.client.is_address()
-            || self
-                .distro
-                .version(&state.id)
-                .is_none_or(|own| own.time != theirs.time)
-        {
+        if !state.id.client.is_address() {
             return false;
         }
+        // Both versions must stem from the same write. A later write always wins.
+        let theirs = state.version;
+        let ours = self.distro.version(&state.id);
+        if ours.is_none_or(|ours| ours.time != theirs.time) {
+            return false;
+        }
+
         let Some(location) = self.registry.numbers(&state.id.service, &state.id.client) else {
             return false;
         };
         let Some(silence) = self.beats.silence(now.tick, location, &self.registry) else {
             return false;
         };
-        let is_later = self.time(now).saturating_sub(silence) > theirs.heard.millis();
-        if is_later {
-            let next = |_| theirs.heard(self.clock.lock().issue(now, theirs.heard), this);
-            self.distro
-                .record_write(now.tick, location, &self.registry, &mut self.members, next);
+        let last_heartbeat = self.time(now).saturating_sub(silence);
+        if last_heartbeat <= theirs.heard.millis() {
+            return false;
         }
-        is_later
+
+        let node = self.cluster().this.node;
+        let version = theirs.heard(self.clock.lock().issue(now, theirs.heard), node);
+        self.distro.record_write(
+            now.tick,
+            location,
+            &self.registry,
+            &mut self.members,
+            |_| version,
+        );
+        true
     }
 }

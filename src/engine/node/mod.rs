@@ -206,6 +206,7 @@ impl Node {
         if settings.trace {
             registry.enable_trace();
         }
+
         let Membership {
             this,
             address,
@@ -216,8 +217,17 @@ impl Node {
             node: this,
             since: clock.lock().now(now),
         };
-        let until = (!joins).then(|| now.tick + settings.loading_limit);
-        let loading = (joins || !peers.is_empty()).then(|| Loading::new(until, now.tick));
+
+        let loading = if joins {
+            // The time limit begins only when the cluster has admitted this node.
+            Some(Loading::new(None, now.tick))
+        } else if peers.is_empty() {
+            None
+        } else {
+            let until = now.tick + settings.loading_limit;
+            Some(Loading::new(Some(until), now.tick))
+        };
+
         Self {
             loading_limit: settings.loading_limit,
             members: Members::new(settings.member, this, address, &peers, joins),
@@ -254,25 +264,40 @@ impl Node {
     /// means that the requested change was not made.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<Reply, NodeError> {
         self.check_recovered(&input)?;
+
         match input {
+            // Connections of clients.
+            Input::Connect(client, attributes) => {
+                self.change(now, Cause::Client, |registry| {
+                    registry.connect(&client, attributes);
+                });
+            }
+            Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
+            Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
+
+            // Registrations and health.
             Input::Write(write) => return self.write(now, write),
             Input::Forwarded { valid, write } => return self.forwarded(now, valid, write),
+            Input::DeregisterHeld {
+                client,
+                service,
+                instance,
+            } => self.deregister_held(now, &client, &service, *instance),
+            Input::Probed { probe, result } => self.probed(now, probe, result),
+
+            // Subscribers of services, and listeners of configs.
             Input::Subscribe {
                 client,
                 service,
                 clusters,
                 app,
                 compression,
-            } => {
-                return self.subscribe(now, &client, &service, clusters, &app, compression);
-            }
+            } => return self.subscribe(now, &client, &service, clusters, &app, compression),
             Input::Unsubscribe {
                 client,
                 service,
                 clusters,
-            } => {
-                return self.unsubscribe(now, &client, &service, &clusters);
-            }
+            } => return self.unsubscribe(now, &client, &service, &clusters),
             Input::Poll(poll) => return self.polled(now, poll),
             Input::Listen {
                 client,
@@ -285,26 +310,19 @@ impl Node {
             }
             Input::Unlisten { client, configs } => {
                 self.change(now, Cause::Client, |registry| {
-                    registry.unlisten(&client, &configs)
+                    registry.unlisten(&client, &configs);
                 });
             }
-            Input::Validate(proposal) => return self.validate(now, proposal),
-            Input::FindExpired { after } => {
-                let (keys, last) = self.registry.find_expired(now.tick, after);
-                return Ok(Reply::Expired(keys, last));
-            }
+
+            // Fuzzy watches.
             Input::FuzzyWatch {
                 client,
                 pattern,
                 visibility,
                 initial,
             } => {
-                self.names.watch(
-                    self.registry.connected(&client)?,
-                    &pattern,
-                    visibility,
-                    initial,
-                )?;
+                let client = self.registry.connected(&client)?;
+                self.names.watch(client, &pattern, visibility, initial)?;
             }
             Input::FuzzySync {
                 client,
@@ -313,7 +331,8 @@ impl Node {
                 last,
             } => {
                 if let Some(client) = self.registry.client_no(&client) {
-                    self.names.differ(now.tick, client, &pattern, names, last);
+                    self.names
+                        .queue_differences(now.tick, client, &pattern, names, last);
                 }
             }
             Input::CancelFuzzyWatch { client, pattern } => {
@@ -321,69 +340,39 @@ impl Node {
                     self.names.cancel(client, &pattern);
                 }
             }
+
+            // Pushes and their acks.
+            Input::Encoded(pushes) => {
+                self.push
+                    .encoded(now, *pushes, &self.registry, &self.clock, &mut self.outputs);
+                self.trace_push_events(now);
+            }
             Input::Acked {
                 client,
                 push,
                 success,
             } => return Ok(self.acked(now, &client, push, success)),
+            Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
             Input::FindUnacked {
                 service,
                 before,
                 after,
             } => return Ok(self.unacked(&service, before, after)),
-            Input::AckedByUdp { from, push } => return Ok(self.acked_by_udp(now.tick, from, push)),
-            Input::State(id) => {
-                return Ok(Reply::State(self.distro.state(
-                    now.tick,
-                    &id,
-                    &self.registry,
-                )));
-            }
-            Input::ReadJournal { all } => {
-                return Ok(self
-                    .journal_batch(now, all)
-                    .map_or(Reply::Done, Reply::JournalBatch));
-            }
-            Input::Encoded(pushes) => {
-                self.push.encoded(
-                    now,
-                    *pushes,
-                    (&self.registry, &self.clock),
-                    &mut self.outputs,
-                );
-                self.trace_push_events(now);
-            }
-            Input::Connect(client, attributes) => {
-                self.change(now, Cause::Client, |registry| {
-                    registry.connect(&client, attributes)
-                });
-            }
-            Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
-            Input::DeregisterHeld {
-                client,
-                service,
-                instance,
-            } => {
-                self.deregister_held(now, &client, &service, *instance);
-            }
-            Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
-            Input::QueueDelay(delay) => {
-                self.beats.queue_delay = delay;
-                self.push.queue_delay = delay;
-            }
-            Input::Quotas(quotas) => {
-                self.reader.configs.write().quotas = quotas.clone();
-                self.registry.quota = InstanceQuota::new(quotas);
-            }
-            Input::Switch(switch) => self.switch(|all| all.set(switch)),
+
+            // Persistent data, which goes through Raft.
+            Input::Validate(proposal) => return self.validate(now, proposal),
             Input::Committed(changes) => self.committed(now, changes),
-            Input::Recovering(recovering) => self
-                .reader
-                .set_refusal(recovering.then_some(NodeError::Recovering)),
-            Input::Dialing(is_dialing) => self.set_dialing(now.tick, is_dialing),
+            Input::FindExpired { after } => {
+                let (keys, last) = self.registry.find_expired(now.tick, after);
+                return Ok(Reply::Expired(keys, last));
+            }
+            Input::Recovering(true) => self.reader.set_refusal(Some(NodeError::Recovering)),
+            Input::Recovering(false) => self.reader.set_refusal(None),
             Input::Unavailable(why) => self.reader.set_refusal(Some(NodeError::Unavailable(why))),
-            Input::Probed { probe, result } => self.probed(now, probe, result),
-            Input::CeilingStored(ceiling) => self.ceiling_stored(now, ceiling),
+
+            // Other members.
+            Input::Membership { members } => self.membership(now, members),
+            Input::Dialing(is_dialing) => self.set_dialing(now.tick, is_dialing),
             Input::Linked { address, peer } => self.linked(now, &address, peer),
             Input::Unlinked { address, vacant } => self.unlinked(now, &address, vacant),
             Input::Peer {
@@ -392,10 +381,32 @@ impl Node {
                 message,
             } => self.receive_message(now, &address, from, Some(message)),
             Input::Receiving { address, from } => self.receive_message(now, &address, from, None),
+            Input::State(id) => {
+                let state = self.distro.state(now.tick, &id, &self.registry);
+                return Ok(Reply::State(state));
+            }
             Input::Learn(state) => self.learned(now, &state)?,
-            Input::Restore { at, states } => self.restore(now, at, states),
-            Input::Membership { members } => self.membership(now, members),
             Input::Leave => self.leave(now),
+
+            // The disk of this node.
+            Input::Restore { at, states } => self.restore(now, at, states),
+            Input::ReadJournal { all } => {
+                if let Some(batch) = self.journal_batch(now, all) {
+                    return Ok(Reply::JournalBatch(batch));
+                }
+            }
+            Input::CeilingStored(ceiling) => self.ceiling_stored(now, ceiling),
+
+            // Load and settings.
+            Input::QueueDelay(delay) => {
+                self.beats.queue_delay = delay;
+                self.push.queue_delay = delay;
+            }
+            Input::Quotas(quotas) => {
+                self.reader.configs.write().quotas = quotas.clone();
+                self.registry.quota = InstanceQuota::new(quotas);
+            }
+            Input::Switch(switch) => self.switch(|switches| switches.set(switch)),
         }
         Ok(Reply::Done)
     }
@@ -405,20 +416,23 @@ impl Node {
     pub fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
         self.detect_pause(now);
         let elapsed = self.pause.record_run(now.tick);
+
+        // Expiry comes before the pushes, so that lists do not show silent instances for longer.
         if self.registry.next_due().is_some_and(|due| due <= now.tick) {
             self.change(now, Cause::Client, Registry::expire);
         }
-        // Before the pushes, so that lists do not show silent instances for longer.
         if self.beats.next_due().is_some_and(|due| due <= now.tick) {
             self.expire_silent(now);
         }
         self.expire_unpolled(now);
         self.remove_dead_proxied_clients(now);
+
         self.poll_cluster(now, elapsed, out);
         self.push_fuzzy_updates(now, out);
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
             self.poll_probes(now, out);
         }
+
         self.push.refresh_some(now.tick, |subscribed| {
             self.members.may_have_come_from_absent(subscribed)
         });
@@ -428,22 +442,18 @@ impl Node {
 
     /// When [`Node::poll`] has something to do. None if it waits for inputs only.
     pub fn next_deadline(&self) -> Option<Tick> {
-        let own = [
+        let deadlines = [
             self.registry.next_due(),
             self.beats.next_due(),
             self.polling.next_due(),
             self.push.next_due(),
+            self.probes.next_due(),
+            self.status_sync.next_due(),
+            self.names.next_due(),
+            self.proxy_outages.next_due(),
+            self.cluster_due(),
         ];
-        let probes = [self.probes.next_due(), self.status_sync.next_due()];
-        own.into_iter()
-            .chain(probes)
-            .chain([
-                self.names.next_due(),
-                self.proxy_outages.next_due(),
-                self.cluster_due(),
-            ])
-            .flatten()
-            .min()
+        deadlines.into_iter().flatten().min()
     }
 
     /// The hybrid time, in milliseconds since the Unix epoch: a wall clock that never goes back,
@@ -521,88 +531,121 @@ impl Node {
     /// heartbeats, probes and watches. Every change goes through here, so no part can miss one.
     /// `cause` decides the new version, and whether the change is replicated.
     fn change<T>(&mut self, now: Now, cause: Cause, change: impl FnOnce(&mut Registry) -> T) -> T {
+        let is_local = !cause.is_replicated();
+        self.begin_change(now, cause);
+        let result = change(&mut self.registry);
+        self.finish_change(now, is_local);
+        result
+    }
+
+    /// Gives the registry the time and the cause of its next change.
+    fn begin_change(&mut self, now: Now, cause: Cause) {
+        // Only a starting node gets health statuses before their instances.
         if !self.is_starting() {
             self.status_sync.early.clear();
         }
-        let clock = &self.clock;
-        let node = self.members.cluster().this.node;
-        self.registry
-            .advance(now.tick, clock.lock().issue(now, HybridTime::default()));
-        let is_replicated = cause.is_replicated();
+
+        let revision = self.clock.lock().issue(now, HybridTime::default());
+        self.registry.advance(now.tick, revision);
         self.registry.set_cause(cause);
-        let result = change(&mut self.registry);
+    }
+
+    /// Passes on what the registry has changed. If the change `is_local`, no other node knows of it
+    /// yet, so Distro must send it.
+    fn finish_change(&mut self, now: Now, is_local: bool) {
         // The registry restores an earlier cause when it continues the removal of a client.
         let cause = self.registry.cause().clone();
-        let steady = self.received.unwrap_or(self.steady_time(now.tick));
-        let next = |before: Version| match &cause {
-            Cause::Silence(_) => before.silent(node),
-            Cause::Heard => before.heard(clock.lock().issue(now, before.heard), node),
-            _ => before.written(steady, clock.lock().issue(now, before.heard), node),
-        };
         let changes = self.registry.take_changes();
+
         let mut published = Vec::new();
         for change in changes.events {
-            self.changes[change.discriminant() as usize] += 1;
-            self.push.note(now.tick, change, &self.registry);
-            match change {
-                Change::ServiceChanged(service) if self.reader.is_watched() => {
-                    self.outputs.push(Output::ServiceChanged(
-                        self.registry.service(service).key.clone(),
-                    ));
-                }
-                Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
-                    self.names.changed(|| {
-                        WatchedName::Service(self.registry.service(service).key.clone())
-                    });
-                }
-                Change::ServiceRemoved(service) => self.preservation.forget(service),
-                Change::ClientUnsubscribed { service, client } => {
-                    drop(self.polling.remove((service, client)))
-                }
-                Change::ClientDeregistered { service, client } => {
-                    self.probes.forget((service, client));
-                    self.beats.forget(service, client);
-                    if !is_replicated {
-                        self.distro.record_removal(
-                            now.tick,
-                            (service, client),
-                            &mut self.members,
-                            &cause,
-                            next,
-                        );
-                    }
-                }
-                Change::ClientChanged { service, client } => {
-                    if !self.status_sync.early.is_empty() {
-                        published.push((service, client));
-                    }
-                    self.probes
-                        .follow(now.tick, self.time(now), (service, client), &self.registry);
-                    if !is_replicated {
-                        self.distro.record_write(
-                            now.tick,
-                            (service, client),
-                            &self.registry,
-                            &mut self.members,
-                            next,
-                        );
-                    }
-                }
-                _ => {}
+            self.dispatch_change(now, change);
+            if is_local {
+                self.replicate_change(now, change, &cause);
+            }
+            if let Change::ClientChanged { service, client } = change
+                && !self.status_sync.early.is_empty()
+            {
+                published.push((service, client));
             }
         }
         if self.reader.is_watched() {
             self.outputs
                 .extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
         }
+
+        // These steps may change the registry again, so they wait until all events are passed on.
         for (service, client) in published {
             self.apply_early_statuses(now, service, client);
         }
         for client in changes.orphaned {
             self.detach(client);
         }
-        self.follow_ended(now, changes.ended, !is_replicated && cause != Cause::Heard);
+        let by_client = is_local && cause != Cause::Heard;
+        self.follow_ended(now, changes.ended, by_client);
+
         self.trace_push_events(now);
-        result
+    }
+
+    /// Tells the push engine, the watches and the health checks of one event of the registry.
+    fn dispatch_change(&mut self, now: Now, change: Change) {
+        self.changes[change.discriminant() as usize] += 1;
+        self.push.note(now.tick, change, &self.registry);
+
+        match change {
+            Change::ServiceChanged(service) if self.reader.is_watched() => {
+                let key = self.registry.service(service).key.clone();
+                self.outputs.push(Output::ServiceChanged(key));
+            }
+            Change::ServiceAppeared(service) | Change::ServiceDisappeared(service) => {
+                self.names
+                    .changed(|| WatchedName::Service(self.registry.service(service).key.clone()));
+            }
+            Change::ServiceRemoved(service) => self.preservation.forget(service),
+            Change::ClientUnsubscribed { service, client } => {
+                self.polling.remove((service, client));
+            }
+            Change::ClientDeregistered { service, client } => {
+                self.probes.forget((service, client));
+                self.beats.forget(service, client);
+            }
+            Change::ClientChanged { service, client } => {
+                self.probes
+                    .follow(now.tick, self.time(now), (service, client), &self.registry);
+            }
+            _ => {}
+        }
+    }
+
+    /// If the event wrote or removed a publication, gives it a new version, and schedules it for
+    /// all members.
+    fn replicate_change(&mut self, now: Now, change: Change, cause: &Cause) {
+        let clock = &self.clock;
+        let node = self.members.cluster().this.node;
+        // A forwarded write counts from when the first node received it.
+        let written_at = self.received.unwrap_or(self.steady_time(now.tick));
+        let next_version = |before: Version| match cause {
+            Cause::Silence(_) => before.silent(node),
+            Cause::Heard => before.heard(clock.lock().issue(now, before.heard), node),
+            _ => before.written(written_at, clock.lock().issue(now, before.heard), node),
+        };
+
+        match change {
+            Change::ClientChanged { service, client } => self.distro.record_write(
+                now.tick,
+                (service, client),
+                &self.registry,
+                &mut self.members,
+                next_version,
+            ),
+            Change::ClientDeregistered { service, client } => self.distro.record_removal(
+                now.tick,
+                (service, client),
+                &mut self.members,
+                cause,
+                next_version,
+            ),
+            _ => {}
+        }
     }
 }

@@ -81,6 +81,8 @@ impl Node {
         let Some(gap) = self.pause.missed(now.tick, Some(self.pause.last_run)) else {
             return;
         };
+
+        // An idle node has gaps too. A gap was a pause only for the parts that had work in it.
         let mut was_paused = false;
         if let Some(loading) = &mut self.loading {
             loading.until = loading.until.map(|until| until + gap);
@@ -90,27 +92,28 @@ impl Node {
             self.beats.restart_timeouts(now.tick);
             was_paused = true;
         }
-        if self
-            .pause
-            .missed(now.tick, self.probes.next_due())
-            .is_some()
-        {
+        let next_probe = self.probes.next_due();
+        if self.pause.missed(now.tick, next_probe).is_some() {
             self.probes.resume_after_pause(now.tick);
             was_paused = true;
         }
-        let own_check = self.next_pause_check().filter(|_| self.serves_in_cluster());
+
+        let own_check = if self.serves_in_cluster() {
+            self.next_pause_check()
+        } else {
+            None
+        };
         let deadlines = [
             own_check,
             self.members.next_heartbeat(),
             self.distro.next_lease_end(),
         ];
-        if let Some(length) = self
-            .pause
-            .missed(now.tick, deadlines.into_iter().flatten().min())
-        {
+        let earliest = deadlines.into_iter().flatten().min();
+        if let Some(length) = self.pause.missed(now.tick, earliest) {
             self.resume_replication(now, length);
             was_paused = true;
         }
+
         if was_paused {
             self.pause.record_run(now.tick);
         }

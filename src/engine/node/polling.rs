@@ -11,7 +11,7 @@ use roster_wire::Compression;
 use crate::{
     node::{Node, NodeError, Reply},
     push::PushNo,
-    registry::{ClientNo, Selection, ServiceNo, Subscriber},
+    registry::{Selection, Subscriber},
 };
 
 /// A client that is reached over UDP polls a service.
@@ -53,24 +53,23 @@ impl Node {
             attributes: Some(Box::new(attributes)),
             compression: Compression::None,
         };
-        let is_same = |(service, client): &(ServiceNo, ClientNo)| {
-            self.registry
-                .subscriber(*service, *client)
-                .is_some_and(|known| known.subscriber == subscriber)
-        };
-        let (service, client) = match self.registry.numbers(&service, &client).filter(is_same) {
+
+        let (service, client) = if let Some((service, client)) =
+            self.registry.numbers(&service, &client)
+            && let Some(subscription) = self.registry.subscriber(service, client)
+            && subscription.subscriber == subscriber
+        {
             // To subscribe again would cancel the push in flight.
-            Some(known) => known,
-            None => self.change(now, Cause::Client, |registry| {
+            (service, client)
+        } else {
+            self.change(now, Cause::Client, |registry| {
                 registry.connect(&client, Attributes::default());
                 registry.subscribe(&client, &service, subscriber)
-            })?,
+            })?
         };
-        self.polling.add(
-            (service, client),
-            now.tick,
-            now.tick + limits::POLLED_MILLIS,
-        );
+
+        let expiry = now.tick + limits::POLLED_MILLIS;
+        self.polling.add((service, client), now.tick, expiry);
         Ok(self.answer(now, service, client, selection))
     }
 
@@ -113,13 +112,14 @@ impl Node {
                 self.registry.client(client).id.is_address(),
                 "a connection keeps its subscriptions by itself"
             );
+
             let last = self
                 .polling
                 .get((service, client))
                 .expect("what is due has a last poll");
             assert!(
                 due <= *last + limits::POLLED_MILLIS,
-                "looked at before it ends"
+                "the timer fires before the subscription ends"
             );
         }
         self.polling.assert_invariants();

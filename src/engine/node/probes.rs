@@ -51,6 +51,9 @@ impl Node {
         };
         let instance = &publisher.instances()[index];
         let key = self.registry.service(service).key.clone();
+
+        // The new status must be later than the one that it replaces, or the members would ignore
+        // it.
         let before = self
             .registry
             .service(service)
@@ -73,6 +76,7 @@ impl Node {
             address: address(instance),
             status,
         };
+
         self.change(now, Cause::Reported(by, None), |registry| {
             registry.set_health_status(
                 (service, client, reported.address.clone()),
@@ -87,24 +91,22 @@ impl Node {
     /// starting node may receive the results of health checks before the instances that they are
     /// about.
     pub(super) fn apply_early_statuses(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
-        let key = self.registry.service(service).key.clone();
-        let id = self.registry.client(client).id.clone();
-        let first = (
-            PublicationId {
-                client: id,
-                service: key,
-            },
-            Address::default(),
-        );
-        let own = self
-            .status_sync
-            .early
-            .range(&first..)
-            .take_while(|((id, _), _)| *id == first.0);
-        for (address, status) in own
-            .map(|((_, at), status)| (at.clone(), status.clone()))
-            .collect::<Vec<_>>()
-        {
+        let publication = PublicationId {
+            client: self.registry.client(client).id.clone(),
+            service: self.registry.service(service).key.clone(),
+        };
+
+        // The buffer is sorted by publication, and then by address.
+        let first_key = (publication.clone(), Address::default());
+        let mut statuses = Vec::new();
+        for ((id, address), status) in self.status_sync.early.range(first_key..) {
+            if *id != publication {
+                break;
+            }
+            statuses.push((address.clone(), status.clone()));
+        }
+
+        for (address, status) in statuses {
             self.change(now, Cause::Loaded, |registry| {
                 registry.set_health_status((service, client, address), &status)
             });
@@ -116,22 +118,18 @@ impl Node {
     pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, reported: &[InstanceHealth]) {
         let mut cause = Cause::Reported(from, None);
         if self.is_starting() {
-            for one in reported {
-                self.status_sync.keep(one.clone());
+            for health in reported {
+                self.status_sync.keep(health.clone());
             }
             cause = Cause::Loaded;
         }
+
         self.change(now, cause, |registry| {
-            for InstanceHealth {
-                publication,
-                address,
-                status,
-            } in reported
-            {
-                if let Some((service, client)) =
-                    registry.numbers(&publication.service, &publication.client)
-                {
-                    registry.set_health_status((service, client, address.clone()), status);
+            for health in reported {
+                let id = &health.publication;
+                if let Some((service, client)) = registry.numbers(&id.service, &id.client) {
+                    let address = health.address.clone();
+                    registry.set_health_status((service, client, address), &health.status);
                 }
             }
         });

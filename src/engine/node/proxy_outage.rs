@@ -43,17 +43,18 @@ impl Provider {
         let client = registry.client_no(client)?;
         let service = registry.next_published(client, None)?;
         let publisher = registry.publisher(service, client)?;
-        let (ip, port) = publisher
-            .instances()
-            .first()
-            .map(|first| (first.ip.clone(), first.port))
+
+        let instance = publisher.instances().first();
+        let (ip, port) = instance
+            .map(|instance| (instance.ip.clone(), instance.port))
             .unwrap_or_default();
-        let is_dubbo = publisher
-            .instances()
-            .iter()
-            .take(1)
-            .flat_map(|first| first.metadata.iter())
-            .any(|(key, _)| key.starts_with("dubbo"));
+        let is_dubbo = instance.is_some_and(|instance| {
+            instance
+                .metadata
+                .iter()
+                .any(|(key, _)| key.starts_with("dubbo"))
+        });
+
         let attributes = publisher.client.attributes();
         Some(Self {
             machine: [attributes.agent.clone(), attributes.host.clone(), ip],
@@ -134,25 +135,28 @@ impl ProxyOutages {
             .0
             .due(proxy.clone())
             .unwrap_or(now + CORRELATION_MILLIS);
+
         let mut broken = match self.0.remove(proxy.clone()) {
             Some(failed @ ProxyState::Failed { .. }) => {
                 // The usual coming and going of subscribers must not prolong an outage for ever.
-                self.0.add(
-                    proxy,
-                    failed,
-                    if provider.is_some() {
-                        now + OUTAGE_MILLIS
-                    } else {
-                        due
-                    },
-                );
-                return Vec::from_iter(waits.then(|| client.clone()));
+                if provider.is_some() {
+                    due = now + OUTAGE_MILLIS;
+                }
+                self.0.add(proxy, failed, due);
+                return if waits {
+                    vec![client.clone()]
+                } else {
+                    Vec::new()
+                };
             }
             Some(ProxyState::Suspect(broken)) => broken,
             None => BrokenConnections::default(),
         };
         broken.count += 1;
-        broken.waiting.extend(waits.then(|| client.clone()));
+        if waits {
+            broken.waiting.push(client.clone());
+        }
+
         let is_other_process = provider
             .as_ref()
             .is_some_and(|provider| !provider.may_share_process(&broken.providers));
@@ -164,6 +168,7 @@ impl ProxyOutages {
             );
             return broken.waiting;
         }
+
         if provider.is_some() && broken.providers.is_empty() {
             // The first provider gets the whole wait, even if a subscriber left just before.
             due = now + CORRELATION_MILLIS;

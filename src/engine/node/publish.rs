@@ -8,10 +8,7 @@ use roster_model::{
     Requester, ServiceKey, SteadyTime,
 };
 
-use crate::{
-    node::{Input, Node, NodeError, Reply},
-    registry::Registry,
-};
+use crate::node::{Input, Node, NodeError, Reply};
 
 /// A change of what a client publishes for a service. One node may forward it to another.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,13 +74,12 @@ impl Node {
     /// left during a pause of this node, the write is returned unapplied in [`Reply::InDoubt`].
     pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
         self.detect_pause(now);
-        if self
-            .registry
-            .connected(&write.client)
-            .is_ok_and(|client| self.is_in_doubt(client))
+        if let Ok(client) = self.registry.connected(&write.client)
+            && self.is_in_doubt(client)
         {
             return Ok(Reply::InDoubt(Box::new(write)));
         }
+
         let Write {
             client,
             service,
@@ -91,8 +87,10 @@ impl Node {
             by,
         } = write;
         if client.is_address() {
+            // A client over HTTP has no connection. It belongs to the node that handles its writes.
             self.claim(now, &client, &service);
         }
+
         let overridden = self.registry.overridden(&service, &client);
         let reply = match what {
             WriteOperation::Register(content) => {
@@ -102,16 +100,19 @@ impl Node {
                 self.register(now, &client, &service, Published::One(*instance), true)
             }
             WriteOperation::Beat(instance) => self.beat(now, &client, &service, instance),
-            WriteOperation::Deregister => self.deregister(
-                now,
-                &client,
-                &service,
-                by.map_or_else(|| Cause::of_write(&client), Cause::Request),
-            ),
+            WriteOperation::Deregister => {
+                let cause = match by {
+                    Some(requester) => Cause::Request(requester),
+                    None => Cause::of_write(&client),
+                };
+                self.deregister(now, &client, &service, cause)
+            }
         };
+
+        // An operator's override ends when the client removes the instance.
         if let Some(before) = overridden {
             self.change(now, Cause::Client, |registry| {
-                registry.end_overrides(&service, &before, None)
+                registry.end_overrides(&service, &before, None);
             });
         }
         reply
@@ -146,15 +147,18 @@ impl Node {
             beating,
             content,
         };
-        let register = |registry: &mut Registry| registry.register(client, service, publication);
-        let (service, client) = self.change(now, Cause::of_write(client), register)?;
+        let (service, client) = self.change(now, Cause::of_write(client), |registry| {
+            registry.register(client, service, publication)
+        })?;
+
         // SDKs deregister a part of a batch by registering the rest. The whole batch may still be
         // held from their last connection.
         if is_batch && let Some(publisher) = self.registry.publisher(service, client) {
             self.end_predecessors(now, service, &publisher);
         }
-        // Not left to the changes of the registry: the same content again is no change, but it may
-        // begin or stop to beat.
+
+        // The events of the registry cannot start or stop the heartbeat timer: a registration with
+        // the same instances causes no event, but may differ in `beating`.
         if beating {
             self.beats.watch(now.tick, service, client, &self.registry);
             self.beats.confirm(service, client);
@@ -176,20 +180,27 @@ impl Node {
         content: &Published,
     ) -> SteadyTime {
         let client = self.registry.client_no(id);
-        let connected =
-            self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));
+        let connected = match client {
+            Some(client) => self.steady_time(self.registry.client(client).since),
+            None => self.steady_time(now.tick),
+        };
         let Some(service) = self.registry.find(service) else {
             return connected;
         };
-        let before = client.and_then(|client| self.registry.publisher(service, client));
-        let rank = before.map_or(connected, |before| before.publication.rank);
+
+        let mut rank = connected;
+        if let Some(client) = client
+            && let Some(previous) = self.registry.publisher(service, client)
+        {
+            rank = previous.publication.rank;
+        }
+
         // The request is newer than all that this node knows, and its client must read what it
         // wrote.
-        let others = self.registry.overlapping(service, id, content.instances());
-        others
-            .iter()
-            .map(|other| other.publication.rank.next())
-            .fold(rank, SteadyTime::max)
+        for other in self.registry.overlapping(service, id, content.instances()) {
+            rank = rank.max(other.publication.rank.next());
+        }
+        rank
     }
 
     /// Removes what a client publishes for a service, and replies whether there was anything. An
@@ -209,18 +220,20 @@ impl Node {
         let Some(numbers) = self.registry.numbers(service, client) else {
             return Ok(Reply::Deregistered(false));
         };
+
         if let Cause::Request(_) = cause {
             self.remember_deregistration(now, client, service);
         }
+
         let (service, client) = numbers;
-        let any = self.change(now, cause, |registry| {
-            let any = registry.deregister(service, client);
+        let was_registered = self.change(now, cause, |registry| {
+            let was_registered = registry.deregister(service, client);
             if is_address {
                 registry.disconnect_idle(client);
             }
-            any
+            was_registered
         });
-        Ok(Reply::Deregistered(any))
+        Ok(Reply::Deregistered(was_registered))
     }
 
     /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos

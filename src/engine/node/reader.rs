@@ -273,20 +273,20 @@ impl Reader {
         now: Now,
         service: &ServiceKey,
         consumer: Option<&ClientId>,
-        selection: Selection,
+        mut selection: Selection,
     ) -> Result<ListSnapshot, NodeError> {
         let (service, stamp) = self
             .views
             .stamped(service, |floor| self.clock.lock().stamp(now, floor));
         let view = service.as_ref().map(|(_, view)| view);
         self.check_certain(view)?;
-        if let Some((consumer, (service, view))) = consumer.zip(service.as_ref()) {
+
+        if let Some(consumer) = consumer
+            && let Some((service, view)) = &service
+        {
             self.views.note_query(now.tick, consumer, service, view);
+            selection = self.views.select_for(consumer, view, selection);
         }
-        let selection = match consumer.zip(view) {
-            Some((consumer, view)) => self.views.select_for(consumer, view, selection),
-            None => selection,
-        };
         Ok(ListSnapshot::new(service, selection, stamp))
     }
 
@@ -305,6 +305,7 @@ impl Reader {
             stamp,
             compression,
         } = snapshot;
+
         let encoded = match service {
             Some((service, view)) => {
                 self.views

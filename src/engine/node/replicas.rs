@@ -23,34 +23,24 @@ impl Node {
             // Its owner expects its heartbeats.
             self.beats.forget(service, client);
         }
-        // For the flight recorder, a publication of this node's previous incarnation is loaded
-        // data, not a new event.
-        let is_kept = state.publication.is_some() && state.owner.node == self.cluster().this.node;
-        let cause = if self.loading.is_some() || is_kept {
-            Cause::Loaded
-        } else {
-            Cause::Reported(
-                state.owner.node,
-                state
-                    .ended
-                    .clone()
-                    .filter(|_| state.publication.is_none())
-                    .map(Box::new),
-            )
-        };
+
         // A change gets a later revision than the time at which it happened, on every node.
         if !self.clock.lock().is_skewed(now, state.version.heard) {
             self.registry.advance(now.tick, state.version.heard);
         }
+
         let is_by_client = state.publication.is_some()
             || matches!(
                 state.ended,
                 Some(Cause::Client | Cause::Request(_) | Cause::Origin(_))
             );
-        let overridden = self
-            .registry
-            .overridden(service, client)
-            .filter(|_| is_by_client);
+        let overridden = if is_by_client {
+            self.registry.overridden(service, client)
+        } else {
+            None
+        };
+
+        let cause = self.replica_cause(state);
         let location = match &state.publication {
             Some(publication) => Some(self.change(now, cause, |registry| {
                 registry.connect(client, state.attributes.clone());
@@ -63,12 +53,28 @@ impl Node {
         };
         self.distro
             .record_replica(now.tick, state, location, &self.registry, &mut self.members);
+
         if let Some(before) = overridden {
             let cause = Cause::Reported(state.owner.node, None);
             let at = Some(state.version.time);
             self.change(now, cause, |registry| {
-                registry.end_overrides(service, &before, at)
+                registry.end_overrides(service, &before, at);
             });
+        }
+    }
+
+    /// The cause that the flight recorder shows for a state from another node or the journal.
+    fn replica_cause(&self, state: &PublicationState) -> Cause {
+        let owner = state.owner.node;
+        if self.loading.is_some() {
+            Cause::Loaded
+        } else if state.publication.is_none() {
+            Cause::Reported(owner, state.ended.clone().map(Box::new))
+        } else if owner == self.cluster().this.node {
+            // A publication of this node's previous incarnation is not a new event.
+            Cause::Loaded
+        } else {
+            Cause::Reported(owner, None)
         }
     }
 
@@ -77,24 +83,28 @@ impl Node {
     /// that this node has since given up, because the other nodes restarted without it.
     fn correct_ranks(&mut self, now: Now, state: &PublicationState) {
         let key = &state.id.service;
-        let Some((service, theirs)) = self.registry.find(key).zip(state.publication.as_ref())
-        else {
+        let Some(theirs) = &state.publication else {
             return;
         };
+        let Some(service) = self.registry.find(key) else {
+            return;
+        };
+
+        let instances = theirs.content.instances();
         for own in self
             .registry
-            .overlapping(service, &state.id.client, theirs.content.instances())
+            .overlapping(service, &state.id.client, instances)
         {
             let rank = self.steady_time(own.client.since);
-            let is_misranked = own.publication.rank <= theirs.rank
-                && theirs.rank + limits::STEADY_SKEW_MILLIS < rank;
-            let is_connected =
-                |client| !own.client.id.is_address() && self.distro.owns((service, client));
-            if is_misranked
-                && self
-                    .registry
-                    .client_no(&own.client.id)
-                    .is_some_and(is_connected)
+            let is_hidden = own.publication.rank <= theirs.rank;
+            let connected_later = rank > theirs.rank + limits::STEADY_SKEW_MILLIS;
+            if !is_hidden || !connected_later || own.client.id.is_address() {
+                continue;
+            }
+
+            // Only the owner may change a publication.
+            if let Some(client) = self.registry.client_no(&own.client.id)
+                && self.distro.owns((service, client))
             {
                 let mut publication = own.publication.clone();
                 publication.rerank(rank);
@@ -126,10 +136,10 @@ impl Node {
     pub(super) fn follow_ended(
         &mut self,
         now: Now,
-        all: Vec<(ServiceNo, SharedPublisher)>,
+        publishers: Vec<(ServiceNo, SharedPublisher)>,
         by_client: bool,
     ) {
-        for (service, ended) in all {
+        for (service, ended) in publishers {
             self.distro.name_successor(
                 now.tick,
                 service,

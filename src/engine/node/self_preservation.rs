@@ -63,6 +63,8 @@ impl SelfPreservation {
     ) -> bool {
         let Some(share) = self.share else { return true };
         self.forget_expired(now);
+
+        // The first expiry opens a window, and fixes the size that the percentage refers to.
         if self
             .windows
             .get(service)
@@ -77,14 +79,20 @@ impl SelfPreservation {
             self.windows.add(service, window, window.end());
         }
         let window = self.windows.get_mut(service).expect("just added");
-        if (window.gone + count) * 100 > window.before * usize::from(share) {
-            let since = window.held.map_or(now, |(since, _)| since);
+
+        let exceeds_share = (window.gone + count) * 100 > window.before * usize::from(share);
+        if exceeds_share {
+            let since = match window.held {
+                Some((first_held, _)) => first_held,
+                None => now,
+            };
             window.held = Some((since, now));
             if now.since(since) < limits::SELF_PRESERVATION_MILLIS {
                 self.held += 1;
                 return false;
             }
         }
+
         window.gone += count;
         true
     }

@@ -27,12 +27,15 @@ impl Node {
         app: &str,
         compression: Compression,
     ) -> Result<Reply, NodeError> {
-        let known = self
-            .registry
-            .client_no(client)
-            .map(|number| self.registry.client(number).attributes());
-        let attributes = known.filter(|known| !app.is_empty() && known.app != app);
-        let attributes = attributes.map(|known| Box::new(Attributes::new(&known.agent, app)));
+        // The subscription needs its own attributes only if they differ from the client's.
+        let mut attributes = None;
+        if let Some(number) = self.registry.client_no(client) {
+            let of_client = self.registry.client(number).attributes();
+            if !app.is_empty() && of_client.app != app {
+                attributes = Some(Box::new(Attributes::new(&of_client.agent, app)));
+            }
+        }
+
         let filter = ClusterFilter::parse(&clusters);
         let selection = Selection {
             filter: filter.clone(),
@@ -47,6 +50,7 @@ impl Node {
         let (service, client) = self.change(now, Cause::Client, |registry| {
             registry.subscribe(client, service, subscriber)
         })?;
+
         if !self.members.are_all_current() {
             self.push.plan_refresh(now.tick, service, client);
         }
@@ -66,6 +70,7 @@ impl Node {
         if let Some(service) = self.registry.find(service) {
             self.end_subscription(now, service, number);
         }
+
         let selection = Selection {
             filter: ClusterFilter::parse(clusters),
             ..Selection::default()

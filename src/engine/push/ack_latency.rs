@@ -105,14 +105,16 @@ impl UnackedServices {
     /// Emits the `Acknowledged` event of a service and stops tracking it, unless acks are
     /// outstanding or its fan-out is in progress.
     fn finish(&mut self, service: ServiceNo) {
-        let Some(late) = self
-            .all
-            .get(&service)
-            .filter(|late| late.awaited == 0 && !late.is_fanning_out)
-        else {
+        let Some(late) = self.all.get(&service) else {
             return;
         };
-        if let Some(revision) = late.revision.filter(|_| !late.receipts.is_empty()) {
+        if late.awaited > 0 || late.is_fanning_out {
+            return;
+        }
+
+        if let Some(revision) = late.revision
+            && !late.receipts.is_empty()
+        {
             let missed = late
                 .receipts
                 .values()

@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{Millis, Now, SharedClock, Tick, limits};
-use roster_wire::{Compression, room_for_hosts};
+use roster_wire::{Compression, EncodedList, room_for_hosts};
 
 use crate::{
     push::{
@@ -24,6 +24,8 @@ use crate::{
 /// When the different lists of one task have so many bytes, its other subscribers get a later task.
 const TASK_BYTES: usize = 16 * 1024 * 1024;
 
+/// Subscribers with the same key get the same list.
+type ListKey = (Selection, Compression);
 type ListResult = Result<EncodedHosts, ListTooLongError>;
 
 /// A service at one moment. All tasks of a fan-out use the same, so that their subscribers share
@@ -35,7 +37,7 @@ pub(super) struct ListSource {
     /// The stamp that its lists had at that moment.
     stamp: Millis,
     /// The lists of the last task.
-    lists: BTreeMap<(Selection, Compression), ListResult>,
+    lists: BTreeMap<ListKey, ListResult>,
 }
 
 impl ListSource {
@@ -54,6 +56,54 @@ impl ListSource {
             stamp,
             lists: BTreeMap::new(),
         }
+    }
+
+    /// The list for one selection. Encodes it, unless this task or the `earlier` one has done so.
+    fn list_for(
+        &mut self,
+        now: Tick,
+        views: &Views,
+        key: ListKey,
+        earlier: &mut BTreeMap<ListKey, ListResult>,
+        distinct: &mut DistinctLists,
+    ) -> ListResult {
+        let list = self.lists.entry(key).or_insert_with_key(|key| {
+            let (selection, compression) = key;
+            let list = match earlier.remove(key) {
+                Some(list) => list?,
+                None => views.encoded(
+                    now,
+                    (&self.service, &self.view),
+                    selection,
+                    limits::LARGE_CLIENT_MESSAGE_BYTES,
+                    *compression,
+                )?,
+            };
+            Ok(distinct.share(list, *compression))
+        });
+        list.clone()
+    }
+}
+
+/// The lists of one task by their content. Different selections often give the same list.
+#[derive(Default)]
+struct DistinctLists {
+    by_content: BTreeMap<(u64, Compression), EncodedHosts>,
+    /// The size of all lists together.
+    bytes: usize,
+}
+
+impl DistinctLists {
+    /// Returns the first list that had the content of `list`, so that both share their memory.
+    fn share(&mut self, list: EncodedHosts, compression: Compression) -> EncodedHosts {
+        let shared = self
+            .by_content
+            .entry((list.fingerprint, compression))
+            .or_insert_with(|| {
+                self.bytes += list.hosts.len();
+                list
+            });
+        shared.clone()
     }
 }
 
@@ -124,58 +174,88 @@ impl EncodeTask {
             lists,
             ..
         } = &mut *self.0;
-        let ListSource {
-            service,
-            view,
-            lists: by_selection,
-            ..
-        } = source;
+
         // Whoever subscribed after the view was taken got a newer list in the response.
-        subscribers.extend(
-            clients
-                .iter()
-                .filter_map(|client| Some((*client, view.subscribers.get(client)?.clone()))),
-        );
+        for client in clients.iter() {
+            if let Some(subscription) = source.view.subscribers.get(client) {
+                subscribers.push((*client, subscription.clone()));
+            }
+        }
         if subscribers.is_empty() {
             return self.0;
         }
-        let mut earlier = std::mem::take(by_selection);
-        let mut by_content = BTreeMap::new();
-        let mut bytes = 0;
+
+        let mut earlier = std::mem::take(&mut source.lists);
+        let mut distinct = DistinctLists::default();
         for (_, subscription) in subscribers.iter() {
-            if bytes >= TASK_BYTES {
+            if distinct.bytes >= TASK_BYTES {
                 break;
             }
+
             let selection = Selection {
                 filter: subscription.subscriber.filter.clone(),
                 ..Selection::default()
             };
-            let selection = views.select_for(&subscription.client.id, view, selection);
-            let compression = subscription.subscriber.compression;
-            let list = by_selection
-                .entry((selection, compression))
-                .or_insert_with_key(|key| {
-                    let encode = || {
-                        views.encoded(
-                            now,
-                            (service, view),
-                            &key.0,
-                            limits::LARGE_CLIENT_MESSAGE_BYTES,
-                            compression,
-                        )
-                    };
-                    let list = earlier.remove(key).unwrap_or_else(encode)?;
-                    let shared = by_content
-                        .entry((list.fingerprint, compression))
-                        .or_insert_with(|| {
-                            bytes += list.hosts.len();
-                            list
-                        });
-                    Ok(shared.clone())
-                });
-            lists.push(list.clone());
+            let selection = views.select_for(&subscription.client.id, &source.view, selection);
+            let key = (selection, subscription.subscriber.compression);
+            lists.push(source.list_for(now, views, key, &mut earlier, &mut distinct));
         }
         self.0
+    }
+}
+
+/// The result of an encode task, and how it relates to the registry now that it is back.
+struct FinishedTask<'a> {
+    pushes: &'a EncodedPushes,
+    registry: &'a Registry,
+    clock: &'a SharedClock,
+    service: ServiceNo,
+    /// Whether the service is still at the revision that was encoded.
+    is_current: bool,
+    /// Whether nobody has subscribed or unsubscribed meanwhile.
+    has_same_subscribers: bool,
+}
+
+impl FinishedTask<'_> {
+    /// The list of the subscriber at `index`. `None` if the task did not reach that subscriber, or
+    /// if it has subscribed again, perhaps with another filter.
+    fn list(&self, index: usize) -> Option<&ListResult> {
+        if !self.has_same_subscribers {
+            let (client, subscription) = &self.pushes.subscribers[index];
+            let current = self.registry.subscriber(self.service, *client)?;
+            if !Arc::ptr_eq(&current, subscription) {
+                return None;
+            }
+        }
+        self.pushes.lists.get(index)
+    }
+
+    /// The stamp for a subscriber whose previous list had `last_stamp`. An outdated list keeps the
+    /// stamp of its view, so that it cannot replace a newer list at the client.
+    fn stamp(&self, now: Now, last_stamp: Millis) -> Millis {
+        if !self.is_current {
+            return self.pushes.source.stamp;
+        }
+        self.registry
+            .stamp(self.service, Some(last_stamp), |floor| {
+                self.clock.lock().stamp(now, floor)
+            })
+    }
+
+    /// The payload that brings `list` to a subscriber.
+    fn content(&self, subscription: &Subscription, list: EncodedList) -> PushContent {
+        let service = self.pushes.source.service.key.clone();
+        #[cfg(feature = "failpoints")]
+        let list = EncodedList {
+            hosts: crate::failpoints::hosts(&service, list.hosts),
+            compressed: None,
+            ..list
+        };
+        PushContent::List {
+            service,
+            clusters: subscription.subscriber.clusters.clone(),
+            list,
+        }
     }
 }
 
@@ -188,138 +268,159 @@ impl PushEngine {
         &mut self,
         now: Now,
         pushes: EncodedPushes,
-        (registry, clock): (&Registry, &SharedClock),
+        registry: &Registry,
+        clock: &SharedClock,
         out: &mut Vec<O>,
     ) {
         self.encode_tasks -= 1;
         let Some(service) = registry.number_of(&pushes.source.service) else {
             return;
         };
-        let topic = Topic::Service(service);
-        let is_current = registry.revision_of(service) == pushes.source.view.revision;
-        let has_same_subscribers = registry.has_subscribers_of(service, &pushes.source.view);
+
+        let task = FinishedTask {
+            pushes: &pushes,
+            registry,
+            clock,
+            service,
+            is_current: registry.revision_of(service) == pushes.source.view.revision,
+            has_same_subscribers: registry.has_subscribers_of(service, &pushes.source.view),
+        };
         let mut warning = None;
-        for (place, (client, subscription)) in pushes.subscribers.iter().enumerate() {
-            let client = *client;
-            let above = self.last_stamp(service, client).unwrap_or(Millis::MAX);
-            // A subscriber that has a newer list is part of the push to all that followed the
-            // change.
-            if (!is_current && above >= pushes.source.stamp)
-                || !self.is_free(topic, client, pushes.burst)
-            {
-                continue;
+        for index in 0..pushes.subscribers.len() {
+            if let Some(push) = self.push_list(now, &task, index, &mut warning) {
+                out.push(push.into());
             }
-            let is_same = has_same_subscribers
-                || registry
-                    .subscriber(service, client)
-                    .is_some_and(|now| Arc::ptr_eq(&now, subscription));
-            let Some(list) = pushes.lists.get(place).filter(|_| is_same && self.enabled) else {
+        }
+
+        let topic = Topic::Service(service);
+        if let Some(fan_out) = self.fan_outs.get_mut(&topic) {
+            // A warning names all subscribers, so one is enough for the whole fan-out.
+            if fan_out.is_warned {
+                warning = None;
+            } else {
+                fan_out.is_warned = warning.is_some();
+            }
+            // The next turn uses the same view and its lists.
+            if pushes.recipients == Recipients::Next {
+                fan_out.source = Some(pushes.source);
+            }
+        }
+        if let Some(warning) = warning {
+            out.push(warning.into());
+        }
+
+        self.end_turn(now.tick, topic, pushes.burst, pushes.recipients);
+    }
+
+    /// Builds the push for the subscriber at `index` of a task, and starts waiting for its ack.
+    /// `None` if the subscriber needs no push, or gets it later.
+    fn push_list(
+        &mut self,
+        now: Now,
+        task: &FinishedTask<'_>,
+        index: usize,
+        warning: &mut Option<LargeList>,
+    ) -> Option<Push> {
+        let FinishedTask {
+            pushes,
+            registry,
+            service,
+            ..
+        } = *task;
+        let (client, subscription) = &pushes.subscribers[index];
+        let client = *client;
+        let topic = Topic::Service(service);
+
+        // A subscriber that has a newer list is part of the push to all that followed the change.
+        let last_stamp = self.last_stamp(service, client)?;
+        if !task.is_current && last_stamp >= pushes.source.stamp {
+            return None;
+        }
+        if !self.admit_or_defer(topic, client, pushes.burst) {
+            return None;
+        }
+
+        // Without a list, or while pushes are turned off, the subscriber gets another task.
+        let list = match task.list(index) {
+            Some(list) if self.enabled => list,
+            _ => {
                 self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
                 if !registry.client(client).id.is_address() {
                     self.acks.note(service, client, Receipt::Awaited);
                 }
-                continue;
-            };
-            let list = self.readable(
-                now.tick,
-                (service, client, subscription),
-                list,
-                registry,
-                &mut warning,
-            );
-            let sent = list.and_then(|list| {
-                Some((
-                    list,
-                    self.send_list(now.tick, topic, client, list, &pushes)?,
-                ))
-            });
-            let stamp = match sent {
-                Some(_) if is_current => {
-                    registry.stamp(service, Some(above), |floor| clock.lock().stamp(now, floor))
-                }
-                _ => pushes.source.stamp,
-            };
-            // Also without a push, so that the lists of an older task are not sent.
-            self.answered(service, client, stamp);
-            let Some((list, (number, supersedes))) = sent else {
-                // If it is still awaited, it has this list already.
-                self.acks.settle(topic, client, Receipt::Confirmed);
-                continue;
-            };
-            let service = pushes.source.service.key.clone();
-            let list = list.clone().stamped(stamp, self.cache);
-            #[cfg(feature = "failpoints")]
-            let list = roster_wire::EncodedList {
-                hosts: crate::failpoints::hosts(&service, list.hosts),
-                compressed: None,
-                ..list
-            };
-            let client = subscription.client.id.clone();
-            let clusters = subscription.subscriber.clusters.clone();
-            out.push(
-                Push {
-                    client,
-                    number,
-                    supersedes,
-                    content: PushContent::List {
-                        service,
-                        clusters,
-                        list,
-                    },
-                }
-                .into(),
-            );
-        }
-        // One warning names all subscribers.
-        let fan_out = self.fan_outs.get_mut(&topic);
-        let is_first = |_: &LargeList| {
-            fan_out.is_none_or(|fan_out| !std::mem::replace(&mut fan_out.is_warned, true))
+                return None;
+            }
         };
-        out.extend(warning.filter(is_first).map(O::from));
-        if let Some(fan_out) = self
-            .fan_outs
-            .get_mut(&topic)
-            .filter(|_| pushes.recipients == Recipients::Next)
+
+        if let Some(list) = self.check_size(now.tick, task, index, list, warning)
+            && let Some((number, supersedes)) =
+                self.send_list(now.tick, topic, client, list, pushes)
         {
-            fan_out.source = Some(pushes.source);
+            let stamp = task.stamp(now, last_stamp);
+            self.answered(service, client, stamp);
+            return Some(Push {
+                client: subscription.client.id.clone(),
+                number,
+                supersedes,
+                content: task.content(subscription, list.clone().stamped(stamp, self.cache)),
+            });
         }
-        self.end_turn(now.tick, topic, pushes.burst, pushes.recipients);
+
+        // Record the stamp even without a push, so that the lists of an older task are not sent.
+        // A subscriber whose ack is still awaited has this list already.
+        self.answered(service, client, pushes.source.stamp);
+        self.acks.settle(topic, client, Receipt::Confirmed);
+        None
     }
 
     /// Returns the list, unless it exceeds the subscriber's message limit. Then the push is counted
     /// as oversized, and its ack as missed. May set `warning` if the list exceeds half that limit.
-    fn readable<'a>(
+    fn check_size<'a>(
         &mut self,
         now: Tick,
-        (service, client, subscription): (ServiceNo, ClientNo, &Subscription),
+        task: &FinishedTask<'_>,
+        index: usize,
         list: &'a ListResult,
-        registry: &Registry,
         warning: &mut Option<LargeList>,
     ) -> Option<&'a EncodedHosts> {
-        let bytes = list
-            .as_ref()
-            .map_or_else(|long| long.bytes, |list| list.hosts.len());
-        let mut readable = list.as_ref().ok();
-        if let Some((pace, _)) = self.paces.get_mut(&Topic::Service(service)).zip(readable) {
+        let FinishedTask {
+            registry, service, ..
+        } = *task;
+        let (client, subscription) = &task.pushes.subscribers[index];
+        let bytes = match list {
+            Ok(list) => list.hosts.len(),
+            Err(too_long) => too_long.bytes,
+        };
+        let mut fits = list.is_ok();
+        if fits && let Some(pace) = self.paces.get_mut(&Topic::Service(service)) {
             pace.longest = pace.longest.max(bytes);
         }
+
         // Most lists are far below the limit of any client, so the client need not be looked at.
         // Over UDP nobody is sent long lists anyway.
         if bytes > limits::CLIENT_MESSAGE_BYTES / 2 && !subscription.client.id.is_address() {
-            *warning = self
+            if let Some(large) = self
                 .large
                 .warning(now, service, subscription, bytes, registry)
-                .or(warning.take());
+            {
+                *warning = Some(large);
+            }
+
             let key = &registry.service(service).key;
             let limit = subscription.client.attributes().message_limit();
-            let room = || room_for_hosts(key, &subscription.subscriber.clusters, limit);
-            readable = readable.filter(|_| bytes <= limit / 2 || bytes <= room());
-            if readable.is_none() {
-                self.acks.note(service, client, Receipt::Missed);
+            if fits && bytes > limit / 2 {
+                fits = bytes <= room_for_hosts(key, &subscription.subscriber.clusters, limit);
+            }
+            if !fits {
+                self.acks.note(service, *client, Receipt::Missed);
             }
         }
-        self.counts.oversized += u64::from(readable.is_none());
-        readable
+
+        if !fits {
+            self.counts.oversized += 1;
+            return None;
+        }
+        list.as_ref().ok()
     }
 
     /// Records the push of a list as in flight, and returns its number and that of the previous
@@ -333,19 +434,16 @@ impl PushEngine {
         pushes: &EncodedPushes,
     ) -> Option<(PushNo, Option<PushNo>)> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
-        if delivery
-            .in_flight
-            .as_ref()
-            .is_some_and(|in_flight| in_flight.fingerprint == list.fingerprint)
-        {
-            return None;
-        }
-        // The ack of a UDP push may never come. So a newer list replaces the push, and it stays
-        // unknown which list the client has.
-        if delivery.in_flight.is_some() {
+        if let Some(in_flight) = &delivery.in_flight {
+            if in_flight.fingerprint == list.fingerprint {
+                return None;
+            }
+            // The ack of a UDP push may never come. So a newer list replaces the push, and it stays
+            // unknown which list the client has.
             delivery.forget_content();
             self.end_in_flight(topic, client);
         }
+
         let numbers = self.send(
             now,
             topic,
@@ -354,7 +452,10 @@ impl PushEngine {
             pushes.source.view.revision,
             pushes.burst,
         )?;
-        self.counts.empty += u64::from(list.count == 0);
+
+        if list.count == 0 {
+            self.counts.empty += 1;
+        }
         if let Some(pace) = self.paces.get_mut(&topic) {
             pace.sent(list.hosts.len());
         }

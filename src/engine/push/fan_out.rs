@@ -57,10 +57,13 @@ impl PushEngine {
         if self.fan_outs.contains_key(&topic) {
             return self.fan_outs.get_mut(&topic);
         }
+
+        // Estimate the bytes for all subscribers. An expensive push waits for more changes.
         let pace = self.paces.get(&topic);
         let bytes = match topic {
             Topic::Service(service) => {
-                (registry.instances(service) * HOST_BYTES).max(pace.map_or(0, |pace| pace.longest))
+                let longest_sent = pace.map_or(0, |pace| pace.longest);
+                longest_sent.max(registry.instances(service) * HOST_BYTES)
             }
             Topic::Config(_) => CONFIG_PUSH_BYTES,
         };
@@ -69,21 +72,19 @@ impl PushEngine {
             self.schedule(PushTask::All(topic), burst, later);
             return None;
         }
+
+        // Later changes merge for a window, which is longer while the node is overloaded.
         let window = self
             .queue_delay
             .min(self.settings.window_max)
             .max(self.settings.window);
-        self.paces.insert(
-            topic,
-            PushPace::after(
-                now,
-                cost,
-                &PushSettings {
-                    window,
-                    ..self.settings
-                },
-            ),
-        );
+        let settings = PushSettings {
+            window,
+            ..self.settings
+        };
+        self.paces
+            .insert(topic, PushPace::after(now, cost, &settings));
+
         if let Topic::Service(service) = topic {
             // The new list may be shorter.
             self.large.services.remove(&service);
@@ -112,10 +113,8 @@ impl PushEngine {
                 if let Topic::Service(service) = topic {
                     self.acks.end(service);
                 }
-                if let Some(later) = self
-                    .fan_outs
-                    .remove(&topic)
-                    .and_then(|fan_out| fan_out.later)
+                if let Some(fan_out) = self.fan_outs.remove(&topic)
+                    && let Some(later) = fan_out.later
                 {
                     self.schedule(PushTask::All(topic), later, self.due(now, topic));
                 }

@@ -84,8 +84,8 @@ impl FuzzyWatches {
     }
 
     /// Starts or renews a client's watch of a pattern. The names that the client lacks follow
-    /// through [`FuzzyWatches::differ`]. An `initial` request also gets a final message when it has
-    /// all of them. Fails if the client or its user has too many patterns.
+    /// through [`FuzzyWatches::queue_differences`]. An `initial` request also gets a final message
+    /// when it has all of them. Fails if the client or its user has too many patterns.
     pub(crate) fn watch(
         &mut self,
         client: ClientNo,
@@ -93,20 +93,25 @@ impl FuzzyWatches {
         visibility: Visibility,
         initial: bool,
     ) -> Result<(), RegistryError> {
-        let own = self.watchers.get(&client).map(|watcher| &watcher.patterns);
-        let is_new = own.is_none_or(|own| !own.contains_key(pattern));
-        // A user gets three quarters of what the others leave.
-        let is_quota_used = self.owned.get(&visibility).copied().unwrap_or_default()
-            >= 3 * (limits::PATTERNS - self.owners.len());
-        let is_full = own.is_some_and(|own| own.len() >= limits::PATTERNS_PER_CLIENT)
-            || (is_quota_used && !self.owners.contains_key(pattern));
-        if is_new && is_full {
+        if let Some(watcher) = self.watchers.get(&client)
+            && !watcher.patterns.contains_key(pattern)
+            && watcher.patterns.len() >= limits::PATTERNS_PER_CLIENT
+        {
             return Err(RegistryError::TooManyPatterns);
         }
-        self.owners.entry(pattern.clone()).or_insert_with(|| {
-            *self.owned.entry(visibility.clone()).or_default() += 1;
-            visibility.clone()
-        });
+
+        // A pattern counts against the quota of the user who watches it first. A user gets three
+        // quarters of what the others leave.
+        if !self.owners.contains_key(pattern) {
+            let owned = self.owned.get(&visibility).copied().unwrap_or_default();
+            let free = limits::PATTERNS - self.owners.len();
+            if owned >= 3 * free {
+                return Err(RegistryError::TooManyPatterns);
+            }
+            self.owned.insert(visibility.clone(), owned + 1);
+            self.owners.insert(pattern.clone(), visibility.clone());
+        }
+
         self.watches.insert((pattern.clone(), client));
         let watcher = self
             .watchers
@@ -119,7 +124,7 @@ impl FuzzyWatches {
 
     /// Queues names about which the client and this node disagree, to be sent after one window.
     /// `last` says that no more follow for this request.
-    pub(crate) fn differ(
+    pub(crate) fn queue_differences(
         &mut self,
         now: Tick,
         client: ClientNo,
@@ -128,7 +133,7 @@ impl FuzzyWatches {
         last: bool,
     ) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
-            watcher.differ(pattern, names, last);
+            watcher.queue_differences(pattern, names, last);
             // The client gets the response to its request first.
             self.due.add(client, (), now + self.settings.window);
         }
@@ -148,17 +153,22 @@ impl FuzzyWatches {
             self.due.remove(client);
         }
         self.watches.remove(&(pattern.clone(), client));
-        if self
+
+        let next_watch = self
             .watches
             .range((pattern.clone(), ClientNo::FIRST)..)
-            .next()
-            .is_none_or(|(next, _)| next != pattern)
-        {
+            .next();
+        let is_still_watched = next_watch.is_some_and(|(watched, _)| watched == pattern);
+        if !is_still_watched {
             let owner = self.owners.remove(pattern).expect("a pattern has an owner");
-            if let Some(owned @ 2..) = self.owned.remove(&owner) {
+            if let Some(owned) = self.owned.remove(&owner)
+                && owned > 1
+            {
                 self.owned.insert(owner, owned - 1);
             }
         }
+
+        // Nobody reads the log of names any more, so free it.
         if self.watches.is_empty() {
             *self = Self::new(self.settings);
         }
@@ -217,8 +227,10 @@ impl FuzzyWatches {
         while cost < limits::PUSHES_PER_POLL && self.woken < self.log.last() {
             self.wake_some(now, &mut cost);
         }
+        steps::count(cost);
+
         // Sending has its own budget, because waking does not end while names change.
-        steps::count(std::mem::take(&mut cost));
+        cost = 0;
         while cost < limits::PUSHES_PER_POLL
             && let Some((client, ())) = self.due.pop_due(now)
         {
@@ -227,22 +239,22 @@ impl FuzzyWatches {
                 continue;
             };
             watcher.time_out(now, &self.settings);
+
             let visibility = watcher.visibility.clone();
             let known = |name: &WatchedName| watched.known(&visibility, name);
             while let Some(update) = watcher.next(now, &self.log, known, &mut cost) {
                 let client = watched.registry.client(client).id.clone();
                 let number = number();
                 watcher.sent.insert(number, (now, update.clone()));
-                out.push(
-                    Push {
-                        client,
-                        number,
-                        supersedes: None,
-                        content: PushContent::Names(update),
-                    }
-                    .into(),
-                );
+                let push = Push {
+                    client,
+                    number,
+                    supersedes: None,
+                    content: PushContent::Names(update),
+                };
+                out.push(push.into());
             }
+
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
             }
@@ -253,55 +265,56 @@ impl FuzzyWatches {
     /// Advances the scan of all watches by one batch: schedules clients of the next pattern if a
     /// changed name matches it. Adds the work done to `cost`.
     fn wake_some(&mut self, now: Tick, cost: &mut usize) {
-        let (until, after) = self.waking.take().unzip();
-        let until = until.unwrap_or(self.log.last());
-        let rest = self.watches.range((
-            after.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::Unbounded,
-        ));
+        let (until, start) = match self.waking.take() {
+            Some((until, cursor)) => (until, Bound::Excluded(cursor)),
+            None => (self.log.last(), Bound::Unbounded),
+        };
+        let rest = self.watches.range((start, Bound::Unbounded));
         let Some((pattern, _)) = rest.clone().next() else {
             self.woken = until;
             return;
         };
-        let mut compared = 0;
-        let mut last = ClientNo::LAST;
+
         // Reads changes after `until` too. A name that changes again moves to the end of the log.
-        if self
-            .log
-            .after(self.woken)
-            .inspect(|_| compared += 1)
-            .any(|(_, name)| pattern.matches(name))
-        {
-            for (_, client) in rest
-                .take_while(|(of, _)| of == pattern)
-                .take(limits::PUSHES_PER_POLL - *cost)
-            {
+        let mut compared = 0;
+        let mut has_match = false;
+        for (_, name) in self.log.after(self.woken) {
+            compared += 1;
+            if pattern.matches(name) {
+                has_match = true;
+                break;
+            }
+        }
+
+        // Without a match, the cursor skips all clients of this pattern.
+        let mut last = ClientNo::LAST;
+        if has_match {
+            let watches = rest.take_while(|(watched, _)| watched == pattern);
+            for (_, client) in watches.take(limits::PUSHES_PER_POLL - *cost) {
                 self.due.add(*client, (), now);
                 *cost += 1;
                 last = *client;
             }
         }
+
         *cost += 1 + compared / COMPARED;
         self.waking = Some((until, (pattern.clone(), last)));
     }
 
     /// Panics if the index of patterns, the watchers and the timers disagree.
     pub(crate) fn assert_invariants(&self) {
-        let own = self
-            .watchers
-            .iter()
-            .flat_map(|(client, one)| one.patterns.keys().map(|of| (of.clone(), *client)));
+        let mut watches = BTreeSet::new();
+        for (client, watcher) in &self.watchers {
+            assert!(!watcher.patterns.is_empty(), "watchers watch something");
+            for pattern in watcher.patterns.keys() {
+                watches.insert((pattern.clone(), *client));
+            }
+        }
         assert_eq!(
-            self.watches,
-            own.collect(),
+            self.watches, watches,
             "patterns and watchers know each other"
         );
-        assert!(
-            self.watchers
-                .values()
-                .all(|watcher| !watcher.patterns.is_empty()),
-            "watchers watch something"
-        );
+
         assert!(
             self.due
                 .all()

@@ -87,7 +87,12 @@ impl FuzzyWatcher {
 
     /// Queues names about which the client and this node disagree. `last` says that no more follow
     /// for this request. Does nothing if the client does not watch the pattern.
-    pub(super) fn differ(&mut self, pattern: &NamePattern, names: Vec<WatchedName>, last: bool) {
+    pub(super) fn queue_differences(
+        &mut self,
+        pattern: &NamePattern,
+        names: Vec<WatchedName>,
+        last: bool,
+    ) {
         let Some(answer) = self.patterns.get_mut(pattern) else {
             return;
         };
@@ -146,12 +151,14 @@ impl FuzzyWatcher {
         if now < self.paused || self.sent.len() >= IN_FLIGHT {
             return None;
         }
+
         while *steps < limits::PUSHES_PER_POLL {
             *steps += 1;
             if let Some(name) = self.again.pop_first() {
                 let exists = known(&name) == ClientKnowledge::Exists;
                 return Some(FuzzyUpdate::Changed { name, exists });
             }
+
             // A client that is too far behind misses something. It asks again every 3 minutes.
             if let Some((number, name)) = log.after(self.read).next() {
                 self.read = *number;
@@ -159,16 +166,19 @@ impl FuzzyWatcher {
                     .patterns
                     .iter()
                     .any(|(pattern, sync)| sync.asked < *number && pattern.matches(name));
-                match is_watched.then(|| known(name)) {
-                    None | Some(ClientKnowledge::Hidden) => continue,
-                    Some(state) => {
-                        return Some(FuzzyUpdate::Changed {
-                            name: name.clone(),
-                            exists: state == ClientKnowledge::Exists,
-                        });
-                    }
+                if !is_watched {
+                    continue;
                 }
+                let exists = match known(name) {
+                    ClientKnowledge::Exists => true,
+                    ClientKnowledge::Absent => false,
+                    ClientKnowledge::Hidden => continue,
+                };
+                let name = name.clone();
+                return Some(FuzzyUpdate::Changed { name, exists });
             }
+
+            // Continue the answer to a request for all names of a pattern.
             let waiting = self
                 .patterns
                 .iter_mut()
@@ -176,11 +186,11 @@ impl FuzzyWatcher {
             let Some((pattern, answer)) = waiting else {
                 break;
             };
-            let names = answer.take(&known, steps, &mut self.again);
+            let names = answer.take_batch(&known, steps, &mut self.again);
             if !names.is_empty() {
                 answer.batches += 1;
-                let all = answer.batches + answer.waiting.len().div_ceil(BATCH);
-                let batch = (answer.batches, all);
+                let total = answer.batches + answer.waiting.len().div_ceil(BATCH);
+                let batch = (answer.batches, total);
                 return Some(FuzzyUpdate::Exist {
                     pattern: pattern.clone(),
                     names,
@@ -189,6 +199,7 @@ impl FuzzyWatcher {
                 });
             }
         }
+
         let ended = self
             .patterns
             .iter()
@@ -212,6 +223,7 @@ impl FuzzyWatcher {
             self.fail(now, number, update, settings);
             return;
         }
+
         self.retry.succeed();
         if let FuzzyUpdate::Complete(pattern) = update
             && let Some(answer) = self.patterns.get_mut(&pattern)
@@ -242,7 +254,9 @@ impl FuzzyWatcher {
             }
         }
         match update {
-            FuzzyUpdate::Exist { pattern, names, .. } => self.differ(&pattern, names, false),
+            FuzzyUpdate::Exist { pattern, names, .. } => {
+                self.queue_differences(&pattern, names, false);
+            }
             FuzzyUpdate::Complete(_) => {}
             FuzzyUpdate::Changed { name, .. } => {
                 self.again.insert(name);
@@ -264,7 +278,7 @@ impl FuzzyWatcher {
 impl InitialSync {
     /// The next names for one message. Those that do not exist any more go to `again`: the Java SDK
     /// only removes a name when it is told of a change.
-    fn take(
+    fn take_batch(
         &mut self,
         known: impl Fn(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,

@@ -14,12 +14,14 @@ impl PushEngine {
             size.subscribers + size.listeners,
             "one delivery for each subscription"
         );
+
         for ((topic, client), delivery) in &self.deliveries {
             let is_wanted = match *topic {
                 Topic::Service(service) => registry.subscriber(service, *client).is_some(),
                 Topic::Config(config) => registry.listener_namespace(config, *client).is_some(),
             };
             assert!(is_wanted, "a delivery has its subscription");
+
             if let Some(in_flight) = &delivery.in_flight {
                 assert_eq!(
                     self.flights.get((*client, in_flight.number)),
@@ -39,6 +41,7 @@ impl PushEngine {
                 );
             }
         }
+
         let in_flight = self
             .deliveries
             .values()
@@ -50,6 +53,7 @@ impl PushEngine {
                 .iter()
                 .all(|(number, client)| self.flights.get((*client, *number)).is_some())
         );
+
         self.flights.assert_invariants();
         self.acks
             .assert_invariants(|service, client| registry.subscriber(service, client).is_some());

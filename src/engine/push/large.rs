@@ -42,13 +42,12 @@ impl LargeList {
     pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
         let mut subscribers = 0;
         let mut outgrown = BTreeMap::new();
-        for subscription in self
-            .view
-            .subscribers
-            .values()
-            .filter(|one| one.subscriber.filter == self.filter)
-        {
+        for subscription in self.view.subscribers.values() {
+            if subscription.subscriber.filter != self.filter {
+                continue;
+            }
             subscribers += 1;
+
             // A client that polls reads lists of any length.
             let Attributes { agent, .. } = subscription.client.attributes();
             let limit = subscription.client.attributes().message_limit();
@@ -99,11 +98,12 @@ impl LargeLists {
     ) -> Option<LargeList> {
         let limit = subscription.client.attributes().message_limit();
         let mut should_warn = false;
-        for threshold in [limit / 2, limit]
-            .into_iter()
-            .filter(|threshold| bytes > *threshold)
-        {
+        for threshold in [limit / 2, limit] {
+            if bytes <= threshold {
+                break;
+            }
             self.services.insert(service);
+
             let warned = self.warned.entry(service).or_default();
             if warned
                 .get(&threshold)
@@ -113,14 +113,16 @@ impl LargeLists {
                 should_warn = true;
             }
         }
-        should_warn.then(|| {
-            let (service, view) = registry.shared(service);
-            LargeList {
-                service: service.key.clone(),
-                bytes,
-                filter: subscription.subscriber.filter.clone(),
-                view,
-            }
+        if !should_warn {
+            return None;
+        }
+
+        let (service, view) = registry.shared(service);
+        Some(LargeList {
+            service: service.key.clone(),
+            bytes,
+            filter: subscription.subscriber.filter.clone(),
+            view,
         })
     }
 

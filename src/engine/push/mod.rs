@@ -83,6 +83,17 @@ enum PushTask {
     Subscriber(Topic, ClientNo),
 }
 
+/// The subscribers of one topic that get their pushes in one step.
+struct PushBatch {
+    topic: Topic,
+    clients: Vec<ClientNo>,
+    /// What one push costs, in pushes of a short list.
+    weight: usize,
+    recipients: Recipients,
+    /// The state of the service from the previous batch of the same fan-out.
+    source: Option<ListSource>,
+}
+
 /// Schedules pushes, and tracks each until it is acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct PushEngine {
@@ -171,6 +182,7 @@ impl PushEngine {
         match change {
             Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
             Change::ConfigChanged(config) => self.changed(now, Topic::Config(config), registry),
+
             Change::ClientSubscribed {
                 service,
                 client,
@@ -189,17 +201,19 @@ impl PushEngine {
                 self.subscribed(now, Topic::Config(config), client, Retry::CONFIG, false);
             }
             Change::ClientUnsubscribed { service, client } => {
-                self.unsubscribed(Topic::Service(service), client)
+                self.unsubscribed(Topic::Service(service), client);
             }
             Change::ClientIgnores { config, client } => {
-                self.unsubscribed(Topic::Config(config), client)
+                self.unsubscribed(Topic::Config(config), client);
             }
+
             Change::ServiceRemoved(service) => {
                 self.forget(Topic::Service(service));
                 self.acks.forget(service);
                 self.large.forget(service);
             }
             Change::ConfigForgotten(config) => self.forget(Topic::Config(config)),
+
             // What a client publishes has the labels that selectors compare.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
                 for service in registry.selecting(client) {
@@ -259,20 +273,17 @@ impl PushEngine {
         before: HybridTime,
         after: Option<ClientNo>,
     ) -> (Vec<(ClientNo, Option<Tick>)>, Option<ClientNo>) {
-        let some: Vec<_> = self
-            .subscribers(Topic::Service(service), after)
-            .take(limits::PUSHES_PER_POLL)
-            .collect();
-        let late = some
-            .iter()
-            .filter(|(_, delivery)| !delivery.retry.is_udp() && delivery.has <= before);
-        let late = late.map(|(client, delivery)| {
-            (*client, delivery.in_flight.as_ref().map(|push| push.since))
-        });
-        (
-            late.collect(),
-            some.get(limits::PUSHES_PER_POLL - 1).map(|(last, _)| *last),
-        )
+        let mut late = Vec::new();
+        let subscribers = self.subscribers(Topic::Service(service), after);
+        for (index, (client, delivery)) in subscribers.enumerate() {
+            if !delivery.retry.is_udp() && delivery.has <= before {
+                late.push((client, delivery.in_flight.as_ref().map(|push| push.since)));
+            }
+            if index + 1 == limits::PUSHES_PER_POLL {
+                return (late, Some(client));
+            }
+        }
+        (late, None)
     }
 
     /// Drops the scheduled push, the pacing and the fan-out of a removed topic, whose number may be
@@ -382,18 +393,19 @@ impl PushEngine {
         number: Option<PushNo>,
         success: bool,
     ) -> Option<Millis> {
-        let oldest = || {
-            self.flights
-                .first_in((client, PushNo(0))..=(client, PushNo(u64::MAX)))
+        let flight = match number {
+            Some(number) => (client, number),
+            None => self
+                .flights
+                .first_in((client, PushNo(0))..=(client, PushNo(u64::MAX)))?,
         };
-        let topic = *self
-            .flights
-            .get(number.map(|number| (client, number)).or_else(oldest)?)?;
+        let topic = *self.flights.get(flight)?;
         if !success {
             self.counts.refused += 1;
             self.retry(now, topic, client, false);
             return None;
         }
+
         let push = self.end_in_flight(topic, client)?;
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         delivery.acknowledge(&push);
@@ -401,6 +413,7 @@ impl PushEngine {
             Some(burst) => self.schedule(PushTask::Subscriber(topic, client), burst, now),
             None => self.acks.settle(topic, client, Receipt::Confirmed),
         }
+
         let delay = now.since(push.since);
         self.counts.acked += 1;
         self.counts.acked_millis += delay;
@@ -427,45 +440,30 @@ impl PushEngine {
             self.counts.timed_out += 1;
             self.retry(now.tick, topic, client, true);
         }
+
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
             let Some((task, burst)) = self.scheduled.pop_due(now.tick) else {
                 break;
             };
-            let mut source = None;
-            let (topic, mut clients, weight, recipients) = match task {
-                PushTask::All(topic) => {
-                    let Some(&mut FanOut { weight, after, .. }) =
-                        self.fan_out(now.tick, topic, burst, registry)
-                    else {
-                        cost += 1;
-                        continue;
-                    };
-                    let limit = (limits::PUSHES_PER_POLL - cost).div_ceil(weight);
-                    let clients: Vec<_> = self
-                        .subscribers(topic, after)
-                        .take(limit)
-                        .map(|(client, _)| client)
-                        .collect();
-                    let fan_out = self.fan_outs.get_mut(&topic).expect("it has begun");
-                    fan_out.after = clients.last().copied();
-                    source = fan_out.source.take();
-                    let recipients = if clients.len() < limit {
-                        Recipients::Last
-                    } else {
-                        Recipients::Next
-                    };
-                    (topic, clients, weight, recipients)
-                }
-                // A push to all subscribers includes this one.
-                PushTask::Subscriber(topic, _) if self.is_fan_out_scheduled(topic) => {
-                    (topic, Vec::new(), 1, Recipients::One)
-                }
-                PushTask::Subscriber(topic, client) => (topic, vec![client], 1, Recipients::One),
+            let budget = limits::PUSHES_PER_POLL - cost;
+            let Some(batch) = self.next_batch(now.tick, task, burst, budget, registry) else {
+                cost += 1;
+                continue;
             };
+
+            let PushBatch {
+                topic,
+                mut clients,
+                weight,
+                recipients,
+                source,
+            } = batch;
             cost += (clients.len() * weight).max(1);
-            clients.retain(|client| self.is_free(topic, *client, burst));
+            clients.retain(|client| self.admit_or_defer(topic, *client, burst));
+
             match topic {
+                // A fan-out needs its task even without clients, because the result continues it.
                 Topic::Service(_) if clients.is_empty() && recipients == Recipients::One => {}
                 Topic::Service(service) => {
                     let source =
@@ -476,10 +474,62 @@ impl PushEngine {
                     out.push(task.into());
                 }
                 Topic::Config(config) => {
-                    let push = |client| self.push_config(now.tick, config, client, burst, registry);
-                    out.extend(clients.into_iter().filter_map(push).map(O::from));
+                    for client in clients {
+                        if let Some(push) =
+                            self.push_config(now.tick, config, client, burst, registry)
+                        {
+                            out.push(push.into());
+                        }
+                    }
                     self.end_turn(now.tick, topic, burst, recipients);
                 }
+            }
+        }
+    }
+
+    /// Chooses the subscribers that a due task reaches now, for the cost of about `budget` short
+    /// pushes. `None` if they get a later push instead.
+    fn next_batch(
+        &mut self,
+        now: Tick,
+        task: PushTask,
+        burst: Burst,
+        budget: usize,
+        registry: &Registry,
+    ) -> Option<PushBatch> {
+        match task {
+            // A push to all subscribers includes this one.
+            PushTask::Subscriber(topic, _) if self.is_fan_out_scheduled(topic) => None,
+            PushTask::Subscriber(topic, client) => Some(PushBatch {
+                topic,
+                clients: vec![client],
+                weight: 1,
+                recipients: Recipients::One,
+                source: None,
+            }),
+            PushTask::All(topic) => {
+                let FanOut { weight, after, .. } = *self.fan_out(now, topic, burst, registry)?;
+                let limit = budget.div_ceil(weight);
+                let clients: Vec<_> = self
+                    .subscribers(topic, after)
+                    .take(limit)
+                    .map(|(client, _)| client)
+                    .collect();
+                let recipients = if clients.len() < limit {
+                    Recipients::Last
+                } else {
+                    Recipients::Next
+                };
+
+                let fan_out = self.fan_outs.get_mut(&topic).expect("it has begun");
+                fan_out.after = clients.last().copied();
+                Some(PushBatch {
+                    topic,
+                    clients,
+                    weight,
+                    recipients,
+                    source: fan_out.source.take(),
+                })
             }
         }
     }
@@ -494,24 +544,24 @@ impl PushEngine {
         let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else {
             return;
         };
-        let (burst, due) = match (
-            delivery.pending.take(),
-            delivery.fail(&self.settings, &push),
-        ) {
-            (Some(burst), Some(pause)) if !is_timeout => (burst, now + pause),
-            // A later change has waited long enough, and is pushed even if the earlier one is given
-            // up.
-            (Some(burst), _) => (burst, now),
-            (None, Some(pause)) => (Burst::at(push.since), now + pause),
-            (None, None) => return,
-        };
-        self.schedule(PushTask::Subscriber(topic, client), burst, due);
+        let pending = delivery.pending.take();
+        let backoff = delivery.fail(&self.settings, &push);
+
+        let task = PushTask::Subscriber(topic, client);
+        if let Some(burst) = pending {
+            // A later change is pushed even if the earlier one is given up. After a timeout it has
+            // waited long enough.
+            let pause = if is_timeout { 0 } else { backoff.unwrap_or(0) };
+            self.schedule(task, burst, now + pause);
+        } else if let Some(pause) = backoff {
+            self.schedule(task, Burst::at(push.since), now + pause);
+        }
     }
 
     /// Whether a subscriber can get a push now: none is in flight, or it uses UDP. If it must
     /// acknowledge one first, this stores `burst` to be pushed afterwards. False if the
     /// subscription has ended.
-    fn is_free(&mut self, topic: Topic, client: ClientNo, burst: Burst) -> bool {
+    fn admit_or_defer(&mut self, topic: Topic, client: ClientNo, burst: Burst) -> bool {
         let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else {
             return false;
         };
@@ -542,6 +592,7 @@ impl PushEngine {
             HybridTime::default(),
             burst,
         )?;
+
         let client = registry.client(client).id.clone();
         Some(Push {
             client,
@@ -572,10 +623,12 @@ impl PushEngine {
             self.counts.unchanged += 1;
             return None;
         }
+
         self.last_number += 1;
         self.counts.sent += 1;
         let number = PushNo(self.last_number);
         let supersedes = delivery.last.replace(number);
+
         if delivery.retry.is_udp() {
             self.udp_flights.insert(number, client);
         } else if let Topic::Service(service) = topic {

@@ -112,25 +112,33 @@ impl PushEngine {
     /// time may have come from a member that is still absent.
     pub(crate) fn refresh_some(&mut self, now: Tick, may_be_from_absent: impl Fn(Tick) -> bool) {
         for _ in 0..limits::PUSHES_PER_POLL {
-            let next = self.refreshes.cursor.take().and_then(|cursor| {
-                let mut rest = self.deliveries.range(cursor..).map(|(key, _)| *key);
-                let next = rest
-                    .next()
-                    .filter(|(topic, _)| matches!(topic, Topic::Service(_)))?;
-                self.refreshes.cursor = rest.next();
-                Some(next)
-            });
+            let next = self.advance_refresh_cursor();
             let Some((topic, client)) =
                 next.or_else(|| self.refreshes.pop_due(now, &may_be_from_absent))
             else {
                 return;
             };
+
             self.end_in_flight(topic, client);
-            self.deliveries
-                .entry((topic, client))
-                .and_modify(|delivery| delivery.forget_content());
+            if let Some(delivery) = self.deliveries.get_mut(&(topic, client)) {
+                delivery.forget_content();
+            }
             self.schedule(PushTask::Subscriber(topic, client), Burst::at(now), now);
         }
+    }
+
+    /// The next subscription of the refresh that follows a jump of the clock. `None` at its end.
+    fn advance_refresh_cursor(&mut self) -> Option<(Topic, ClientNo)> {
+        let cursor = self.refreshes.cursor.take()?;
+        let mut rest = self.deliveries.range(cursor..).map(|(key, _)| *key);
+        let (topic, client) = rest.next()?;
+        // Configs sort behind all services, and have no stamps.
+        if let Topic::Config(_) = topic {
+            return None;
+        }
+
+        self.refreshes.cursor = rest.next();
+        Some((topic, client))
     }
 }
 

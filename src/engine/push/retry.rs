@@ -156,13 +156,17 @@ impl Retry {
             Self::Stream {
                 failures,
                 max_retries,
-            } if max_retries.is_some_and(|max_retries| *failures >= max_retries) => None,
-            Self::Stream { failures, .. } => {
+            } => {
+                if max_retries.is_some_and(|max_retries| *failures >= max_retries) {
+                    return None;
+                }
+
                 let pause = settings
                     .retry
                     .saturating_mul(1 << (*failures).min(16))
                     .min(settings.retry_max);
                 *failures = failures.saturating_add(1);
+
                 let spread = number.0.wrapping_mul(JITTER_MULTIPLIER) >> 32;
                 Some(pause + spread % (pause / 4 + 1))
             }

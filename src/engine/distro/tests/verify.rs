@@ -110,7 +110,7 @@ fn the_answer_to_an_older_digest_is_ignored() {
         None,
         "of an older digest"
     );
-    let buckets = contents(&mut side, number, &[bucket]).expect("told");
+    let buckets = contents(&mut side, number, &[bucket]).expect("the contents are sent");
     assert_eq!((buckets.len(), buckets[0].states.len()), (1, 1));
     assert_eq!(side.member(0).progress.verified, None);
     side.taken(0, 1);
@@ -142,7 +142,7 @@ fn a_replica_that_its_owner_lacks_is_requested_and_not_removed() {
     nothing.sort_by_key(|contents| contents.bucket);
 
     let wanted = side.differences(OTHER, HybridTime(4), &nothing);
-    assert_eq!(wanted, [], "they were told later than the owner looked");
+    assert_eq!(wanted, [], "they are newer than the contents");
     assert_eq!(side.counts().repaired_nothing, 1);
 
     let wanted = side.differences(THIRD, HybridTime(9), &nothing);

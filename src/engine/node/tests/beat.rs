@@ -518,9 +518,11 @@ fn step() -> impl Strategy<Value = Step> {
     let both = (1u16..4, 0..NAMES.len());
     let whole = (both.clone(), 0..TIMES.len(), prop::bool::weighted(0.8));
     prop_oneof![
-        4 => whole.clone().prop_map(|((c, s), times, healthy)| Step::Register(c, s, times, healthy)),
+        4 => whole.clone()
+            .prop_map(|((c, s), times, healthy)| Step::Register(c, s, times, healthy)),
         1 => whole.prop_map(|((c, s), times, healthy)| Step::Lasting(c, s, times, healthy)),
-        6 => (both.clone(), prop::option::of(0..TIMES.len())).prop_map(|((c, s), full)| Step::Beat(c, s, full)),
+        6 => (both.clone(), prop::option::of(0..TIMES.len()))
+            .prop_map(|((c, s), full)| Step::Beat(c, s, full)),
         1 => both.prop_map(|(c, s)| Step::Deregister(c, s)),
         1 => (1u16..4).prop_map(Step::Disconnect),
         6 => (0u64..8_000).prop_map(Step::Pass),
@@ -750,11 +752,16 @@ impl Pair {
 
 proptest! {
     #[test]
-    fn health_follows_from_the_time_of_the_last_heartbeat(steps in prop::collection::vec(step(), 1..80)) {
-        let mut pair = Pair { scene: Scene::new(), model: Model::default() };
+    fn health_follows_from_the_time_of_the_last_heartbeat(
+        steps in prop::collection::vec(step(), 1..80),
+    ) {
+        let mut pair = Pair {
+            scene: Scene::new(),
+            model: Model::default(),
+        };
         steps.iter().for_each(|step| pair.step(step));
         pair.pass(pair.scene.now.tick.0 + 200_000);
         pair.compare();
-        prop_assert_eq!(pair.scene.node.beats.next_due(), None, "nothing is left to look at");
+        prop_assert_eq!(pair.scene.node.beats.next_due(), None, "no timer is left");
     }
 }

@@ -26,7 +26,7 @@ fn client(number: usize) -> ClientId {
 }
 
 /// The config and the namespace in a push.
-fn told(push: &Push) -> (&ConfigKey, &str) {
+fn notified_config(push: &Push) -> (&ConfigKey, &str) {
     let PushContent::Config { key, namespace } = &push.content else {
         panic!("{push:?}")
     };
@@ -36,7 +36,10 @@ fn told(push: &Push) -> (&ConfigKey, &str) {
 /// The numbers of the client and the config of a push.
 fn listener(push: &Push) -> (usize, usize) {
     let number = |name: &str| name[1..].parse().expect("a number");
-    (number(push.client.as_str()), number(&told(push).0.id))
+    (
+        number(push.client.as_str()),
+        number(&notified_config(push).0.id),
+    )
 }
 
 struct Scene {
@@ -159,7 +162,7 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
         scene.change(config, false);
         let pushes = scene.poll().expect("due");
         assert_eq!(
-            pushes.iter().map(told).collect::<Vec<_>>(),
+            pushes.iter().map(notified_config).collect::<Vec<_>>(),
             [(&key(config), namespace)]
         );
         scene.ack(&pushes[0], true);
@@ -262,12 +265,18 @@ proptest! {
                     seen.insert((number, config), scene.text(config));
                 }
                 Step::Ignore(number, config) => {
-                    scene.handle(Input::Unlisten { client: client(number), configs: vec![key(config)] });
+                    scene.handle(Input::Unlisten {
+                        client: client(number),
+                        configs: vec![key(config)],
+                    });
                     seen.remove(&(number, config));
                 }
                 Step::Change(config, removes) => scene.change(config, removes),
                 Step::Disconnect(number) => {
-                    scene.handle(Input::Disconnect(client(number), CloseReason::TransportEnded));
+                    scene.handle(Input::Disconnect(
+                        client(number),
+                        CloseReason::TransportEnded,
+                    ));
                     seen.retain(|(other, _), _| *other != number);
                 }
                 Step::Pass(answers) => {
@@ -290,7 +299,13 @@ proptest! {
             }
         }
         for ((number, config), text) in &seen {
-            prop_assert_eq!(text, &scene.text(*config), "client {} of config {}", number, config);
+            prop_assert_eq!(
+                text,
+                &scene.text(*config),
+                "client {} of config {}",
+                number,
+                config
+            );
         }
     }
 }

@@ -326,7 +326,7 @@ fn the_instances_of_dead_clients_go_before_their_subscriptions() {
         nodes.nodes[0]
             .as_mut()
             .expect("runs")
-            .poll(now, &mut Vec::new())
+            .poll(now, &mut Vec::new());
     });
     assert_eq!(nodes.count(0, "s"), 0, "one poll for each client");
     assert!(nodes.stats(0).size.subscribers > 0);

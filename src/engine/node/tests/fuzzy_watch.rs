@@ -224,7 +224,7 @@ impl Scene {
 }
 
 #[test]
-fn watchers_are_told_while_names_change_faster_than_all_patterns_are_compared() {
+fn watchers_are_notified_while_names_change_faster_than_all_patterns_are_compared() {
     let mut scene = Scene::new();
     for number in 0..limits::PUSHES_PER_POLL + 1 {
         let other = Arc::new(NamePattern::new(
@@ -240,11 +240,11 @@ fn watchers_are_told_while_names_change_faster_than_all_patterns_are_compared() 
     }
     scene.watch(0, &pattern(0), None, |_| {});
     scene.settle();
-    let is_told = (0..SERVICES).any(|number| {
+    let is_notified = (0..SERVICES).any(|number| {
         scene.publish(number, true);
         !scene.poll().expect("due").is_empty()
     });
-    assert!(is_told);
+    assert!(is_notified);
 }
 
 #[test]
@@ -345,13 +345,16 @@ fn nobody_hears_of_services_that_the_user_may_not_read() {
         .insert(service(4).into());
     scene.watch(0, &pattern(0), Some("ann"), |_| {});
     (0..3).for_each(|number| scene.publish(number, true));
-    let told = scene.settle();
+    let updates = scene.settle();
     assert_eq!(
         scene.seen[&client(0)][&pattern(0)],
         [service(1).into()].into()
     );
     scene.publish(2, false);
-    assert!(scene.settle().is_empty() && told.len() <= 3, "{told:?}");
+    assert!(
+        scene.settle().is_empty() && updates.len() <= 3,
+        "{updates:?}"
+    );
 }
 
 #[test]
@@ -429,9 +432,12 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
-        2 => (0..CLIENTS, 0..PATTERNS.len()).prop_map(|(client, pattern)| Step::Watch(client, pattern)),
-        1 => (0..CLIENTS, 0..PATTERNS.len()).prop_map(|(client, pattern)| Step::Cancel(client, pattern)),
-        6 => (0..SERVICES, any::<bool>()).prop_map(|(service, publishes)| Step::Publish(service, publishes)),
+        2 => (0..CLIENTS, 0..PATTERNS.len())
+            .prop_map(|(client, pattern)| Step::Watch(client, pattern)),
+        1 => (0..CLIENTS, 0..PATTERNS.len())
+            .prop_map(|(client, pattern)| Step::Cancel(client, pattern)),
+        6 => (0..SERVICES, any::<bool>())
+            .prop_map(|(service, publishes)| Step::Publish(service, publishes)),
         1 => (0..CLIENTS).prop_map(Step::Disconnect),
         4 => any::<bool>().prop_map(Step::Pass),
     ];
@@ -448,8 +454,15 @@ proptest! {
             match step {
                 Step::Watch(number, text) => scene.watch(number, &pattern(text), None, |_| {}),
                 Step::Cancel(number, text) => {
-                    scene.handle(Input::CancelFuzzyWatch { client: client(number), pattern: pattern(text) });
-                    scene.seen.entry(client(number)).or_default().remove(&pattern(text));
+                    scene.handle(Input::CancelFuzzyWatch {
+                        client: client(number),
+                        pattern: pattern(text),
+                    });
+                    scene
+                        .seen
+                        .entry(client(number))
+                        .or_default()
+                        .remove(&pattern(text));
                 }
                 Step::Publish(number, publishes) => scene.publish(number, publishes),
                 Step::Disconnect(number) => scene.disconnect(number),
@@ -457,14 +470,25 @@ proptest! {
                     let answers = answers || refusals == 0;
                     let pushes = scene.poll().unwrap_or_default();
                     refusals -= usize::from(!answers && !pushes.is_empty());
-                    pushes.iter().for_each(|push| if answers { scene.take(push) } else { scene.ack(push, false) });
+                    pushes.iter().for_each(|push| {
+                        if answers {
+                            scene.take(push);
+                        } else {
+                            scene.ack(push, false);
+                        }
+                    });
                 }
             }
         }
         scene.settle();
         for (client, seen) in &scene.seen {
             for (pattern, services) in seen {
-                let all = scene.node.reader().complete().expect("complete").matching(pattern);
+                let all = scene
+                    .node
+                    .reader()
+                    .complete()
+                    .expect("complete")
+                    .matching(pattern);
                 let all: BTreeSet<WatchedName> = all.collect();
                 prop_assert_eq!(services, &all, "{} of {}", client, &pattern.text);
             }

@@ -148,18 +148,24 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => client.clone().prop_map(Step::Connect),
         1 => client.clone().prop_map(Step::Disconnect),
-        8 => (both.clone(), prop::collection::vec(1u16..7, 0..4)).prop_map(|((c, s), ports)| Step::Register(c, s, ports)),
+        8 => (both.clone(), prop::collection::vec(1u16..7, 0..4))
+            .prop_map(|((c, s), ports)| Step::Register(c, s, ports)),
         2 => both.clone().prop_map(|(c, s)| Step::Deregister(c, s)),
         1 => (service.clone(), any::<bool>()).prop_map(|(s, there)| Step::Address(s, there)),
         2 => (service.clone(), any::<bool>()).prop_map(|(s, full)| Step::Beat(s, full)),
         2 => (service.clone(), 0u8..10).prop_map(|(s, which)| Step::Operate(s, which)),
-        5 => (both.clone(), filter.clone()).prop_map(|((c, s), filter)| Step::Subscribe(c, s, filter)),
+        5 => (both.clone(), filter.clone())
+            .prop_map(|((c, s), filter)| Step::Subscribe(c, s, filter)),
         1 => both.prop_map(|(c, s)| Step::Unsubscribe(c, s)),
-        3 => (service.clone(), filter, any::<bool>()).prop_map(|(s, filter, healthy)| Step::Query(s, filter, healthy)),
-        6 => (client.clone(), 0usize..4, prop::bool::weighted(0.8)).prop_map(|(c, n, taken)| Step::Answer(c, n, taken)),
+        3 => (service.clone(), filter, any::<bool>())
+            .prop_map(|(s, filter, healthy)| Step::Query(s, filter, healthy)),
+        6 => (client.clone(), 0usize..4, prop::bool::weighted(0.8))
+            .prop_map(|(c, n, taken)| Step::Answer(c, n, taken)),
         1 => client.prop_map(Step::Lose),
-        3 => (service, 1..4_u16, any::<bool>()).prop_map(|(service, port, there)| Step::Persistent(service, port, there)),
-        6 => (0..SCOPES.len(), prop::bool::weighted(0.2)).prop_map(|(which, lost)| Step::Watch(which, lost)),
+        3 => (service, 1..4_u16, any::<bool>())
+            .prop_map(|(service, port, there)| Step::Persistent(service, port, there)),
+        6 => (0..SCOPES.len(), prop::bool::weighted(0.2))
+            .prop_map(|(which, lost)| Step::Watch(which, lost)),
         1 => Just(Step::Forget),
         6 => Just(Step::Poll),
         4 => (0u64..250).prop_map(Step::Pass),
@@ -332,7 +338,7 @@ impl World {
                         result,
                     });
                 }
-                Output::HealthChanged(told) => assert_eq!(told.address.port, 3),
+                Output::HealthChanged(health) => assert_eq!(health.address.port, 3),
                 _ => panic!("small lists"),
             }
         }
@@ -462,7 +468,7 @@ impl World {
     fn step(&mut self, step: Step) {
         match step {
             Step::Connect(client) => {
-                drop(self.handle(Input::Connect(id(client), Attributes::default())))
+                drop(self.handle(Input::Connect(id(client), Attributes::default())));
             }
             Step::Disconnect(client) => {
                 self.handle(Input::Disconnect(id(client), CloseReason::TransportEnded));
@@ -517,7 +523,7 @@ impl World {
                 self.subscriber(client).wants.remove(&service);
             }
             Step::Query(service, filter, healthy_only) => {
-                drop(self.query(service, filter, healthy_only))
+                drop(self.query(service, filter, healthy_only));
             }
             Step::Answer(client, which, taken) => self.answer(client, which, taken),
             Step::Lose(client) if client != NUMBERLESS => drop(self.subscriber(client).holds.pop()),
@@ -653,7 +659,9 @@ fn run(steps: &[Step]) -> String {
 
 proptest! {
     #[test]
-    fn subscribers_end_with_what_a_query_shows_and_never_see_time_go_back(steps in prop::collection::vec(step(), 1..150)) {
+    fn subscribers_end_with_what_a_query_shows_and_never_see_time_go_back(
+        steps in prop::collection::vec(step(), 1..150),
+    ) {
         run(&steps);
     }
 

@@ -143,7 +143,7 @@ fn messages_of_a_removed_member_are_ignored() {
         },
     );
     assert!(nodes.cluster(0).peers.is_empty());
-    assert_eq!(nodes.count(0, "s"), 1, "what it had told before");
+    assert_eq!(nodes.count(0, "s"), 1, "what it had sent before");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn an_ack_from_before_the_removal_of_a_member_does_not_count_after_its_return() 
         assert_eq!(
             behind(&nodes),
             1,
-            "the client was told under number 1 before, and there was a digest"
+            "the client was synced under number 1 before, and there was a digest"
         );
     }
     nodes.lost = |_| false;
@@ -535,6 +535,6 @@ fn membership_follows_the_listed_address_and_not_the_announced_one() {
     nodes.set_peers(0, &[]);
     assert!(
         nodes.cluster(0).peers.is_empty(),
-        "removed under the address it was told under"
+        "removed under the address it was listed under"
     );
 }

@@ -310,7 +310,8 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (0u8..3, 0u8..2, any::<bool>()).prop_map(|(client, service, all)| Step::Poll(client, service, all)),
+        4 => (0u8..3, 0u8..2, any::<bool>())
+            .prop_map(|(client, service, all)| Step::Poll(client, service, all)),
         3 => (0u8..2, 1u16..4).prop_map(|(service, port)| Step::Publish(service, port)),
         1 => any::<bool>().prop_map(Step::Answer),
         3 => (0u64..20_000).prop_map(Step::Pass),
@@ -319,7 +320,9 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn only_clients_that_polled_recently_are_subscribed_and_get_pushes(steps in prop::collection::vec(step(), 1..80)) {
+    fn only_clients_that_polled_recently_are_subscribed_and_get_pushes(
+        steps in prop::collection::vec(step(), 1..80),
+    ) {
         let mut scene = Scene::new();
         let mut model: BTreeMap<(ClientId, ServiceKey), (Millis, &str)> = BTreeMap::new();
         for step in steps.into_iter().chain([Step::Pass(60_000)]) {
@@ -328,23 +331,40 @@ proptest! {
                     let (from, service) = (([10, 0, 0, client], 55_000), format!("s{service}"));
                     let clusters = if all { "" } else { "c1" };
                     scene.polls(from, &service, clusters);
-                    model.insert((ClientId::reached_at(from.into()), key(&service)), (scene.now.tick.0, clusters));
+                    model.insert(
+                        (ClientId::reached_at(from.into()), key(&service)),
+                        (scene.now.tick.0, clusters),
+                    );
                 }
                 Step::Publish(service, port) => {
                     let weight = scene.now.tick.0 as f64;
-                    scene.register(&format!("s{service}"), Instance { weight, ..instance(port, "c1") });
+                    scene.register(
+                        &format!("s{service}"),
+                        Instance {
+                            weight,
+                            ..instance(port, "c1")
+                        },
+                    );
                 }
                 Step::Answer(answering) => scene.answering = answering,
                 Step::Pass(millis) => {
                     let left = scene.until(scene.now.tick.0 + millis);
                     for (at, push) in left {
-                        let (last, clusters) = model[&(push.client.clone(), ServiceKey::clone(push.listed().service))];
-                        prop_assert!(at < last + limits::POLLED_MILLIS && push.listed().clusters == clusters);
+                        let (last, clusters) = model[&(
+                            push.client.clone(),
+                            ServiceKey::clone(push.listed().service),
+                        )];
+                        prop_assert!(
+                            at < last + limits::POLLED_MILLIS && push.listed().clusters == clusters
+                        );
                     }
                 }
             }
             let now = scene.now.tick.0;
-            let alive = model.values().filter(|(last, _)| now < last + limits::POLLED_MILLIS).count();
+            let alive = model
+                .values()
+                .filter(|(last, _)| now < last + limits::POLLED_MILLIS)
+                .count();
             prop_assert_eq!(scene.node.stats().size.subscribers, alive);
         }
         prop_assert_eq!(scene.node.push.next_due(), None);

@@ -153,7 +153,7 @@ fn http_clients_register_again_after_a_member_dies_or_returns() {
 fn a_connection_outranks_earlier_ones_after_the_steady_clock_was_replaced() {
     let (mut nodes, own) = replicated();
     deliver_heartbeat(&mut nodes, |heartbeat| {
-        heartbeat.steady = heartbeat.steady + 100_000
+        heartbeat.steady = heartbeat.steady + 100_000;
     });
     let id = PublicationId {
         client: "earlier".into(),

@@ -49,7 +49,7 @@ fn a_deregistered_instance_is_gone_after_a_restart() {
             drop(nodes.handle(
                 index,
                 Input::Disconnect("new".into(), CloseReason::TransportEnded),
-            ))
+            ));
         },
         |nodes, index| register(nodes, index, "new", one(2)),
     ];

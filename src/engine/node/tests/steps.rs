@@ -145,7 +145,7 @@ impl Counted {
                         self.hear(to.0, Message::SyncTaken { number });
                     }
                     Output::Encode(task) => {
-                        drop(self.handle(self.node.reader.encode(self.now.tick, task)))
+                        drop(self.handle(self.node.reader.encode(self.now.tick, task)));
                     }
                     // All probes fail.
                     Output::Probe(check) => {

@@ -135,7 +135,10 @@ fn the_subscribers_of_a_fan_out_share_one_list_while_the_service_changes() {
         assert!(scene.tasks().is_empty(), "one task at a time");
         pushes.extend(scene.answer(task));
     }
-    assert!(pushes.iter().all(|push| push.listed().list.hosts.as_ptr() == pushes[0].listed().list.hosts.as_ptr()));
+    let shared = pushes[0].listed().list.hosts.as_ptr();
+    for push in &pushes {
+        assert_eq!(push.listed().list.hosts.as_ptr(), shared);
+    }
     for push in pushes {
         scene.ack(push.client.as_str(), Some(push.number), true);
     }

@@ -56,7 +56,7 @@ fn each_subscriber_gets_the_lists_that_it_reads() {
 #[test]
 fn a_large_list_causes_an_early_warning_that_is_not_repeated_with_each_change() {
     let mut scene = settled();
-    let mut told = |bytes| {
+    let mut publish_and_push = |bytes| {
         readers(&mut scene, bytes);
         (
             std::mem::take(&mut scene.large),
@@ -84,8 +84,8 @@ fn a_large_list_causes_an_early_warning_that_is_not_repeated_with_each_change() 
             limit: limits::LARGE_CLIENT_MESSAGE_BYTES,
         },
     );
-    assert_eq!(told(MIB).1, 0);
-    let (half, count) = told(3 * MIB);
+    assert_eq!(publish_and_push(MIB).1, 0);
+    let (half, count) = publish_and_push(3 * MIB);
     let half = only(half);
     assert_eq!(
         (outgrown(&half), half.outgrown().0, count),
@@ -96,13 +96,17 @@ fn a_large_list_causes_an_early_warning_that_is_not_repeated_with_each_change() 
         half.to_string(),
         "1 of 'Nacos-Python-Client:v3.2.0' above 4194304 bytes"
     );
-    assert_eq!(told(3 * MIB).0.len(), 0, "the same again");
-    assert_eq!(outgrown(&only(told(6 * MIB).0)), [java, python]);
-    assert_eq!(told(MIB).1, 0);
-    assert_eq!(told(6 * MIB).0.len(), 0, "to and fro");
+    assert_eq!(publish_and_push(3 * MIB).0.len(), 0, "the same again");
+    assert_eq!(outgrown(&only(publish_and_push(6 * MIB).0)), [java, python]);
+    assert_eq!(publish_and_push(MIB).1, 0);
+    assert_eq!(publish_and_push(6 * MIB).0.len(), 0, "to and fro");
     scene.now = scene.now + limits::LARGE_LIST_REMINDER_MILLIS;
     readers(&mut scene, 6 * MIB);
-    assert_eq!(scene.large.len(), 1, "it is told again after a while");
+    assert_eq!(
+        scene.large.len(),
+        1,
+        "the warning is repeated after a while"
+    );
 }
 
 #[test]

@@ -184,7 +184,8 @@ impl Scene {
         self.engine.encoded(
             self.time(),
             *encoded,
-            (&self.registry, &self.clock),
+            &self.registry,
+            &self.clock,
             &mut left,
         );
         if self.engine.encode_tasks == 0 {

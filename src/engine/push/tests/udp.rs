@@ -213,7 +213,9 @@ proptest! {
     /// Whichever datagrams are lost, a change costs at most two, the newest list is sent, and then
     /// nothing is due.
     #[test]
-    fn a_change_costs_two_datagrams_at_most_and_the_newest_list_does_go_out(steps in prop::collection::vec(step(), 1..60)) {
+    fn a_change_costs_two_datagrams_at_most_and_the_newest_list_does_go_out(
+        steps in prop::collection::vec(step(), 1..60),
+    ) {
         let mut scene = settled();
         let mut sent: Vec<(Vec<u64>, PushNo)> = Vec::new();
         let mut since_change = 0;
