@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::{BuildHasher as _, RandomState},
+    hash::BuildHasher as _,
     ops::RangeInclusive,
     sync::LazyLock,
 };
@@ -30,7 +30,10 @@ pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 
 /// Hashes an address for the index. The key is random, so that clients cannot choose addresses that
 /// collide. No result of a lookup depends on the key.
+#[expect(clippy::disallowed_types, reason = "no result depends on the key")]
 fn hash(address: InstanceAddress<'_>) -> u32 {
+    use std::hash::RandomState;
+
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEY.hash_one(address) as u32
 }
@@ -59,9 +62,12 @@ impl Addresses {
 fn entries_of(client: ClientNo, instances: &[Instance]) -> BTreeSet<AddressEntry> {
     let mut last = BTreeMap::new();
     last.extend(instances.iter().map(Instance::address).zip(0..));
-    last.into_iter()
-        .map(|(address, place)| (hash(address), client, place))
-        .collect()
+
+    let mut entries = BTreeSet::new();
+    for (address, place) in last {
+        entries.insert((hash(address), client, place));
+    }
+    entries
 }
 
 impl ServiceView {
@@ -101,26 +107,30 @@ impl ServiceView {
         let hash = hash(address);
         let first = (hash, *clients.start(), 0);
         let last = (hash, *clients.end(), u32::MAX);
-        let indexed = self
-            .addresses
-            .0
-            .iter()
-            .flat_map(move |entries| entries.range(first..=last));
-        let indexed = indexed.filter_map(|(_, client, place)| {
-            let publisher = self.publications.get(client)?;
-            Some((&**publisher, publisher.instances().get(*place as usize)?))
-        });
-        let searched = self
-            .addresses
-            .0
-            .is_none()
-            .then(|| self.publications.range(clients))
+
+        // A large service has an index, and a small one is scanned. So one of the two is empty.
+        let (entries, publications) = match &self.addresses.0 {
+            Some(index) => (Some(index.range(first..=last)), None),
+            None => (None, Some(self.publications.range(clients))),
+        };
+        let indexed = entries
             .into_iter()
-            .flatten();
-        let searched =
-            searched.flat_map(|(_, of)| of.instances().iter().map(move |one| (&**of, one)));
+            .flatten()
+            .filter_map(|(_, client, place)| {
+                let publisher: &Publisher = self.publications.get(client)?;
+                Some((publisher, publisher.instances().get(*place as usize)?))
+            });
+        let scanned = publications
+            .into_iter()
+            .flatten()
+            .flat_map(|(_, publisher)| {
+                let instances = publisher.instances().iter();
+                instances.map(move |instance| (&**publisher, instance))
+            });
+
+        // Even the index gives only candidates, because hashes may collide.
         indexed
-            .chain(searched)
+            .chain(scanned)
             .inspect(|_| steps::count(1))
             .filter(move |(_, instance)| instance.address() == address)
     }
@@ -135,12 +145,12 @@ impl ServiceView {
         let Some(entries) = &self.addresses.0 else {
             return;
         };
-        let published = self
-            .publications
-            .iter()
-            .flat_map(|(client, publisher)| entries_of(*client, publisher.instances()));
+        let mut published = BTreeSet::new();
+        for (client, publisher) in &self.publications {
+            published.extend(entries_of(*client, publisher.instances()));
+        }
         assert!(
-            BTreeSet::from_iter(published).iter().eq(entries),
+            published.iter().eq(entries),
             "the index follows the publications"
         );
     }
@@ -159,16 +169,13 @@ impl Registry {
         let view = self.service(service).lock();
         let mut others = BTreeSet::new();
         for instance in instances {
-            let found = view
-                .at(instance.address())
-                .take(limits::OVERLAPPING)
-                .map(|(publisher, _)| &publisher.client);
-            others.extend(
-                found
-                    .filter(|other| other.id != *client)
-                    .map(|other| other.number),
-            );
+            for (publisher, _) in view.at(instance.address()).take(limits::OVERLAPPING) {
+                if publisher.client.id != *client {
+                    others.insert(publisher.client.number);
+                }
+            }
         }
+
         others
             .iter()
             .map(|other| view.publications[other].clone())

@@ -37,21 +37,19 @@ impl Views {
         name: &str,
     ) -> CaseInsensitiveMatch {
         let index = self.index.read();
-        let groups = || {
-            index
-                .directory
-                .groups(namespace)
-                .into_iter()
-                .flat_map(|groups| spellings(groups, group))
+        let Some(groups) = index.directory.groups(namespace) else {
+            return CaseInsensitiveMatch::NoGroup;
         };
-        let named = groups().flat_map(|(_, group)| spellings(&group.names, name));
-        let mut listed = named
+
+        let mut listed = spellings(groups, group)
+            .flat_map(|(_, group)| spellings(&group.names, name))
             .map(|(_, service)| service)
             .filter(|service| service.lock().listed);
         if let Some(service) = listed.next() {
             return CaseInsensitiveMatch::Service(service.clone(), listed.next().cloned());
         }
-        if groups().any(|(_, group)| group.listed > 0) {
+
+        if spellings(groups, group).any(|(_, group)| group.listed > 0) {
             CaseInsensitiveMatch::NoService
         } else {
             CaseInsensitiveMatch::NoGroup
@@ -86,29 +84,27 @@ fn spellings<'a, V>(
 fn spelling_after(key: &str, before: &str) -> Option<String> {
     let key = key.as_bytes();
     let before = before.as_bytes();
-    let same = key
+    let common_prefix = key
         .iter()
         .zip(before)
         .take_while(|(a, b)| a.eq_ignore_ascii_case(b))
         .count();
     let last = key.len().checked_sub(1)?;
-    let spelled = (0..=same.min(last)).rev().find_map(|at| {
-        let least = before.get(at).map_or(0, |byte| byte + 1);
-        let byte = [key[at].to_ascii_uppercase(), key[at].to_ascii_lowercase()]
-            .into_iter()
-            .find(|byte| *byte >= least)?;
-        let rest = key[at + 1..].iter().map(u8::to_ascii_uppercase);
-        Some(
-            before[..at]
-                .iter()
-                .copied()
-                .chain([byte])
-                .chain(rest)
-                .collect::<Vec<u8>>(),
-        )
-    });
-    // Only the case of ASCII letters differs from `key`.
-    spelled.and_then(|bytes| String::from_utf8(bytes).ok())
+
+    // Keep as much of `before` as possible: find the last position at which a spelling of `key` can
+    // have a greater byte. The rest is in upper case, which sorts first.
+    for at in (0..=common_prefix.min(last)).rev() {
+        for byte in [key[at].to_ascii_uppercase(), key[at].to_ascii_lowercase()] {
+            if before.get(at).is_none_or(|other| byte > *other) {
+                let mut spelling = key.to_ascii_uppercase();
+                spelling[..at].copy_from_slice(&before[..at]);
+                spelling[at] = byte;
+                // Only the case of ASCII letters differs from `key`, so this is valid UTF-8.
+                return String::from_utf8(spelling).ok();
+            }
+        }
+    }
+    None
 }
 
 #[cfg(test)]

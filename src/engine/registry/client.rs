@@ -54,18 +54,21 @@ pub(super) struct Activity {
 
 impl Client {
     pub(super) fn new(now: Tick, number: ClientNo, id: ClientId, attributes: Attributes) -> Self {
-        let publishes = NumberSet::new();
-        let subscribes = NumberSet::new();
-        let listens = NumberSet::new();
         let activity = Activity {
             updated: now,
             is_orphan: false,
             kept: 0,
-            publishes,
-            subscribes,
-            listens,
+            publishes: NumberSet::new(),
+            subscribes: NumberSet::new(),
+            listens: NumberSet::new(),
         };
-        let attributes = (attributes != Attributes::default()).then(|| Box::new(attributes));
+        // Clients without attributes, such as those over HTTP, need no memory for them.
+        let attributes = if attributes == Attributes::default() {
+            None
+        } else {
+            Some(Box::new(attributes))
+        };
+
         Self {
             id,
             attributes,
@@ -97,11 +100,10 @@ impl Registry {
     /// Adds a client and returns its number. A known client keeps its number and its old
     /// attributes.
     pub(crate) fn connect(&mut self, id: &ClientId, attributes: Attributes) -> ClientNo {
-        if let Some(known) = self.client_no(id) {
-            return known;
+        if let Some(number) = self.client_no(id) {
+            return number;
         }
-        self.size.persistent_clients += usize::from(id.is_persistent());
-        self.size.connected_clients += usize::from(!id.is_address());
+
         let now = self.now;
         let views = &self.views;
         let slot = self.clients.insert_with(|slot| {
@@ -114,6 +116,9 @@ impl Registry {
         self.client_index.insert(number, |number| {
             self.hasher.hash_one(&self.clients[number.0 as usize].id)
         });
+
+        self.size.persistent_clients += usize::from(id.is_persistent());
+        self.size.connected_clients += usize::from(!id.is_address());
         self.changes.events.push(Change::ClientConnected);
         number
     }
@@ -177,6 +182,8 @@ impl Registry {
         let gone = self.shared_client(client);
         // An orphan is still found by its id. What it publishes stays.
         let is_orphan = self.client_no(&gone.id) == Some(client);
+
+        // Each turn removes one publication, subscription or listener.
         for _ in 0..limits::REMOVED_AT_ONCE {
             let published = if is_orphan {
                 None
@@ -187,26 +194,30 @@ impl Registry {
                 self.forget_publisher(service, client);
                 continue;
             }
+
             let subscribed = gone.lock().subscribes.remove_min();
             if let Some(service) = subscribed {
                 self.forget_subscriber(service, client);
                 continue;
             }
+
             let listened = gone.lock().listens.remove_min();
             if let Some(config) = listened {
                 self.forget_listener(config, client);
                 continue;
-            } else if is_orphan {
+            }
+
+            if is_orphan {
                 self.changes.orphaned.push(client);
                 return;
             }
-
             self.clients.remove(client.0 as usize);
             self.size.persistent_clients -= usize::from(gone.id.is_persistent());
             self.size.connected_clients -= usize::from(!gone.id.is_address());
             self.changes.events.push(Change::ClientDisconnected);
             return;
         }
+
         self.leave_later(&gone);
     }
 

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use roster_model::{HybridTime, ServiceKey};
+use roster_model::{HybridTime, ServiceKey, Tick};
 
 use crate::registry::{
     Change, ClientNo, Registry, ServiceNo, ServiceView, SharedPublisher,
-    health_status::HealthStatuses, history::ChangeHistory, trace::Trace,
+    health_status::HealthStatuses,
+    history::ChangeHistory,
+    service::{bytes_of, instances_of},
+    trace::Trace,
 };
 
 /// A locked service during a change, with the history, trace and health statuses that must change
@@ -22,6 +25,45 @@ pub(super) struct ServiceCommit<'a> {
     pub(super) statuses: &'a mut HealthStatuses,
 }
 
+impl ServiceCommit<'_> {
+    /// Replaces a client's publication in the locked service, and records that in the history and
+    /// the trace. Returns the previous publication.
+    fn replace_publisher(
+        &mut self,
+        now: Tick,
+        (service, client): (ServiceNo, ClientNo),
+        publisher: Option<&SharedPublisher>,
+    ) -> Option<SharedPublisher> {
+        let before = self.view.replace(client, publisher);
+        let old = before.as_deref();
+        let new = publisher.map(SharedPublisher::as_ref);
+
+        // Overrides and health statuses depend on which instances are there.
+        let affected = instances_of(old).iter().chain(instances_of(new));
+        self.view.follow_presence(now, affected);
+        let forgotten = self.statuses.follow(self.view, (service, client));
+
+        // A change at a standby site that is not in use causes no push.
+        let client_id = old.or(new).map(|publisher| &publisher.client.id);
+        if client_id.is_none_or(|id| self.view.sites.shows(id)) {
+            self.view.changed(self.revision);
+        }
+
+        let added_client = if old.is_none() { client_id } else { None };
+        let ephemeral = self.view.follow_kind(added_client);
+        self.note_publisher(old, new, forgotten);
+        self.trace_publisher(before.as_ref(), publisher);
+
+        // For watchers, a service that changes its kind disappears and appears again.
+        if self.view.listed && ephemeral != self.view.ephemeral {
+            self.note_listed(false);
+            self.view.ephemeral = ephemeral;
+            self.note_listed(true);
+        }
+        before
+    }
+}
+
 impl Registry {
     /// Runs `change` on a locked service, chooses the site for its callers again, and notes whether
     /// subscribers or only watchers must be notified.
@@ -34,35 +76,31 @@ impl Registry {
         change: impl FnOnce(&mut ServiceCommit<'_>) -> T,
     ) -> T {
         let revision = self.next_revision();
-        let Self {
-            services,
-            views,
-            trace,
-            statuses,
-            failover,
-            ..
-        } = self;
-        let service = &services[number.slot()];
+        let service = &self.services[number.slot()];
         let key = &service.key;
-        let history = &views.history;
         let view = &mut *service.lock();
         let last_change = view.last_change;
         let was_failed_over = view.standby_site().is_some();
+
         let mut commit = ServiceCommit {
             key,
             view,
             revision,
-            history,
-            trace,
-            statuses,
+            history: &self.views.history,
+            trace: &mut self.trace,
+            statuses: &mut self.statuses,
         };
         let result = change(&mut commit);
-        failover.follow(self.now, number, &mut commit, last_change);
+
+        self.failover
+            .follow(self.now, number, &mut commit, last_change);
         if view.standby_site().is_some() {
-            views.failed_over.lock().insert(key.clone());
+            self.views.failed_over.lock().insert(key.clone());
         } else if was_failed_over {
-            views.failed_over.lock().remove(key);
+            self.views.failed_over.lock().remove(key);
         }
+
+        // A new revision means new lists for subscribers. Other changes concern only watchers.
         if view.revision == revision {
             self.changes.events.push(Change::ServiceChanged(number));
         } else if view.last_change != last_change {
@@ -80,59 +118,20 @@ impl Registry {
     ) -> Option<SharedPublisher> {
         let now = self.now;
         let before = self.commit(number, |commit| {
-            let view = &mut *commit.view;
-            let before = view.replace(client, publisher);
-            view.follow_presence(
-                now,
-                before
-                    .iter()
-                    .chain(publisher)
-                    .flat_map(|publisher| publisher.instances()),
-            );
-            let forgotten = commit.statuses.follow(view, (number, client));
-            // A change at a standby site that is not in use causes no push.
-            if before
-                .as_ref()
-                .or(publisher)
-                .is_none_or(|one| view.sites.shows(&one.client.id))
-            {
-                view.changed(commit.revision);
-            }
-            let ephemeral = view.follow_kind(
-                publisher
-                    .filter(|_| before.is_none())
-                    .map(|added| &added.client.id),
-            );
-            commit.note_publisher(
-                before.as_deref(),
-                publisher.map(SharedPublisher::as_ref),
-                forgotten,
-            );
-            commit.trace_publisher(before.as_ref(), publisher);
-            if commit.view.listed && ephemeral != commit.view.ephemeral {
-                commit.note_listed(false);
-                commit.view.ephemeral = ephemeral;
-                commit.note_listed(true);
-            }
-            before
+            commit.replace_publisher(now, (number, client), publisher)
         });
-        let size = |publisher: Option<&SharedPublisher>| {
-            publisher.map_or((0, 0), |publisher| {
-                (
-                    publisher.instances().len(),
-                    publisher.publication.content.bytes(),
-                )
-            })
-        };
-        let (removed, removed_bytes) = size(before.as_ref());
-        let (added, added_bytes) = size(publisher);
+        let old = before.as_deref();
+        let new = publisher.map(SharedPublisher::as_ref);
+
+        let removed = instances_of(old).len();
+        let added = instances_of(new).len();
         self.size.instances = self.size.instances + added - removed;
         self.quota
             .record(&self.services[number.slot()].key.namespace, added, removed);
+
         let mut activity = self.client(client).lock();
-        activity.kept = activity.kept + added_bytes - removed_bytes;
+        activity.kept = activity.kept + bytes_of(new) - bytes_of(old);
         activity.updated = now;
-        drop(activity);
         before
     }
 }

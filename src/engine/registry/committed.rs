@@ -43,9 +43,10 @@ impl Registry {
                         .add(number, (), self.now + self.limits.empty_service_expiry);
                 }
                 self.set(number, &CommittedKey::Service(service), |_, record| {
-                    record.metadata = metadata
+                    record.metadata = metadata;
                 });
             }
+
             CommittedChange::Put(CommittedValue::Cluster {
                 service,
                 cluster,
@@ -54,9 +55,10 @@ impl Registry {
                 let number = self.find_or_create(&service);
                 let key = CommittedKey::Cluster(service, cluster.clone());
                 self.set(number, &key, |_, record| {
-                    drop(record.clusters.insert(cluster, metadata))
+                    record.clusters.insert(cluster, metadata);
                 });
             }
+
             CommittedChange::Put(CommittedValue::Override {
                 service,
                 address,
@@ -72,6 +74,7 @@ impl Registry {
                     set.heir = None;
                 });
             }
+
             CommittedChange::Put(CommittedValue::Drained {
                 service,
                 address,
@@ -79,20 +82,17 @@ impl Registry {
             }) => {
                 let now = self.now;
                 let number = self.find_or_create(&service);
-                let before = self.revision;
-                let read_until = self.service(number).read_until();
-                self.set(
-                    number,
-                    &CommittedKey::Drained(service, address.clone()),
-                    |service, record| {
-                        record.on_instance(now, service, address).drained = Some(DrainMark {
-                            at,
-                            before,
-                            read_until,
-                        });
-                    },
-                );
+                let mark = DrainMark {
+                    at,
+                    before: self.revision,
+                    read_until: self.service(number).read_until(),
+                };
+                let key = CommittedKey::Drained(service, address.clone());
+                self.set(number, &key, |service, record| {
+                    record.on_instance(now, service, address).drained = Some(mark);
+                });
             }
+
             CommittedChange::Put(CommittedValue::Instance { service, instance }) => {
                 self.register_persistent(&service, *instance);
             }
@@ -143,19 +143,24 @@ impl Registry {
         set: impl FnOnce(&ServiceView, &mut ServiceRecord),
     ) -> bool {
         let idle_since = self.now;
-        let new = || ServiceRecord {
-            idle_since,
-            ..ServiceRecord::default()
-        };
         let is_bare = self.commit(number, |commit| {
             let view = &mut *commit.view;
-            let mut record = view.record.take().map_or_else(new, Arc::unwrap_or_clone);
+            let mut record = match view.record.take() {
+                Some(record) => Arc::unwrap_or_clone(record),
+                None => ServiceRecord {
+                    idle_since,
+                    ..ServiceRecord::default()
+                },
+            };
+
             let mut before = record.hash(key);
             set(view, &mut record);
             let after = record.hash(key);
             let is_bare = record.is_bare();
             let changed = view.delta_for(key);
             view.record = Some(Arc::new(record));
+
+            // If the probes of a cluster were turned off, their results leave the state hash too.
             if let CommittedKey::Cluster(..) = key {
                 before = before.wrapping_add(commit.statuses.forget_unprobed(number, view));
             }
@@ -163,6 +168,7 @@ impl Registry {
             commit.note((before, after), vec![changed]);
             is_bare
         });
+
         self.recorded.insert(number);
         self.note_selector(number);
         is_bare

@@ -53,16 +53,21 @@ impl Registry {
         configs: &[ListenContext],
     ) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
+
+        // Check the memory limit first, so that a refused request changes nothing.
         let listens = self.client(client).lock().listens.clone();
-        let is_new = |key| {
-            self.listened_to
-                .get(key)
-                .is_none_or(|config| !listens.contains(*config))
-        };
-        let count = configs.iter().filter(|config| is_new(&config.key)).count();
-        self.check_room(client, count * LISTENER_BYTES, 0)?;
+        let mut added_bytes = 0;
+        for context in configs {
+            let config = self.listened_to.get(&context.key);
+            if config.is_none_or(|config| !listens.contains(*config)) {
+                added_bytes += LISTENER_BYTES;
+            }
+        }
+        self.check_room(client, added_bytes, 0)?;
+
         for context in configs {
             let config = self.find_or_add_config(&context.key);
+            // Operators see which content the client has, so a repeated request counts there too.
             let Attributes { agent, app, .. } = self.client(client).attributes();
             let describe = || ListeningClient {
                 recipient: recipient.clone(),
@@ -72,17 +77,20 @@ impl Registry {
             self.views
                 .listeners
                 .listen(self.now, &self.client(client).id, context, describe);
-            if !self.client(client).lock().listens.contains(config) {
-                self.configs[config.slot()].listeners += 1;
-                let mut activity = self.client(client).lock();
-                activity.kept += LISTENER_BYTES;
-                activity.listens.insert(config);
-                drop(activity);
-                self.size.listeners += 1;
-                self.changes
-                    .events
-                    .push(Change::ClientListens { config, client });
+
+            let mut activity = self.client(client).lock();
+            if activity.listens.contains(config) {
+                continue;
             }
+            activity.kept += LISTENER_BYTES;
+            activity.listens.insert(config);
+            drop(activity);
+
+            self.configs[config.slot()].listeners += 1;
+            self.size.listeners += 1;
+            self.changes
+                .events
+                .push(Change::ClientListens { config, client });
         }
         Ok(())
     }
@@ -174,6 +182,7 @@ impl Registry {
             self.listened_to.len(),
             "each config is found by name"
         );
+
         let mut count = 0;
         for (slot, listened) in self.configs.iter() {
             assert_eq!(
@@ -183,15 +192,13 @@ impl Registry {
             );
             count += listened.listeners;
         }
+        assert_eq!(count, self.size.listeners, "configs count their listeners");
+
         let listened: usize = self
             .clients
             .iter()
             .map(|(_, client)| client.lock().listens.len())
             .sum();
-        assert_eq!(
-            (count, listened),
-            (self.size.listeners, self.size.listeners),
-            "counts match"
-        );
+        assert_eq!(listened, self.size.listeners, "clients know their configs");
     }
 }

@@ -95,26 +95,26 @@ impl Directory {
         let namespaces = self
             .namespaces
             .range::<str, _>((Included(&*key.namespace), Unbounded));
+
+        // Only the namespace and the group of the key are entered in the middle.
         namespaces.flat_map(move |(namespace, groups)| {
-            let here = *namespace == key.namespace;
-            let start = if here {
+            let is_same_namespace = *namespace == key.namespace;
+            let start = if is_same_namespace {
                 Included(&*key.group)
             } else {
                 Unbounded
             };
-            groups
-                .range::<str, _>((start, Unbounded))
-                .flat_map(move |(name, group)| {
-                    let start = if here && *name == key.group {
-                        Excluded(&*key.name)
-                    } else {
-                        Unbounded
-                    };
-                    group
-                        .names
-                        .range::<str, _>((start, Unbounded))
-                        .map(|(_, service)| service)
-                })
+            let groups = groups.range::<str, _>((start, Unbounded));
+
+            groups.flat_map(move |(name, group)| {
+                let start = if is_same_namespace && *name == key.group {
+                    Excluded(&*key.name)
+                } else {
+                    Unbounded
+                };
+                let services = group.names.range::<str, _>((start, Unbounded));
+                services.map(|(_, service)| service)
+            })
         })
     }
 

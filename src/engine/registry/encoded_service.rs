@@ -93,6 +93,13 @@ struct EncodedHost {
     labels: RequiredLabels,
 }
 
+impl EncodedHost {
+    /// Whether the host has a cluster and a health that the selection asks for.
+    fn matches(&self, selection: &Selection) -> bool {
+        selection.filter.matches(&self.address.cluster) && (self.healthy || !selection.healthy_only)
+    }
+}
+
 /// The length of the JSON of a host, and the host. It is small, because each change moves all
 /// entries.
 type HostEntry = (usize, Box<EncodedHost>);
@@ -150,7 +157,11 @@ impl ListWriter {
         client: &ClientId,
         instance: &Instance,
     ) -> Option<HostEntry> {
-        let json = view.serves(instance).then(|| self.next())?;
+        if !view.serves(instance) {
+            return None;
+        }
+
+        let json = self.next();
         let start = json.len();
         encode_host(
             json,
@@ -159,18 +170,14 @@ impl ListWriter {
             instance.healthy,
             !client.is_persistent(),
         );
-        let labels = RequiredLabels::new(view.common_labels(), [instance]);
-        let bytes = json.len() - start;
-        let hash = FixedState::default().hash_one(&json[start..]);
-        Some((
-            bytes,
-            Box::new(EncodedHost {
-                address: address(instance),
-                hash,
-                healthy: instance.healthy,
-                labels,
-            }),
-        ))
+
+        let host = EncodedHost {
+            address: address(instance),
+            hash: FixedState::default().hash_one(&json[start..]),
+            healthy: instance.healthy,
+            labels: RequiredLabels::new(view.common_labels(), [instance]),
+        };
+        Some((json.len() - start, Box::new(host)))
     }
 
     /// Closes the array, and frees spare capacity if there is much.
@@ -182,6 +189,47 @@ impl ListWriter {
             self.0.shrink_to_fit();
         }
         self.0.into()
+    }
+}
+
+/// The rest of an outdated list, while it is copied into a new one.
+struct OldList {
+    hosts: std::vec::IntoIter<HostEntry>,
+    json: Bytes,
+    /// The position in `json` of the bracket or comma before the next host.
+    offset: usize,
+}
+
+impl OldList {
+    /// How many of the remaining hosts sort before `address`.
+    fn count_before(&self, address: &Address) -> usize {
+        self.hosts
+            .as_slice()
+            .partition_point(|(_, host)| host.address < *address)
+    }
+
+    /// Moves the next `count` entries to `hosts`, and copies their JSON to `list` in one piece.
+    fn copy(&mut self, count: usize, hosts: &mut Vec<HostEntry>, list: &mut ListWriter) {
+        if count == 0 {
+            return;
+        }
+
+        let start = self.offset + 1;
+        let entries = &self.hosts.as_slice()[..count];
+        self.offset += entries.iter().map(|(bytes, _)| 1 + bytes).sum::<usize>();
+        hosts.extend(self.hosts.by_ref().take(count));
+        list.next()
+            .extend_from_slice(&self.json[start..self.offset]);
+    }
+
+    /// Leaves out the next host if it has this address, and returns its entry.
+    fn skip(&mut self, address: &Address) -> Option<HostEntry> {
+        let (bytes, host) = self.hosts.as_slice().first()?;
+        if host.address != *address {
+            return None;
+        }
+        self.offset += 1 + bytes;
+        self.hosts.next()
     }
 }
 
@@ -216,74 +264,63 @@ impl EncodedService {
     pub(super) fn follow(&mut self, views: &Views, service: &Service, view: &ServiceView) {
         let key = &*service.key;
         let cursor = view.listed.then_some(view.last_change);
-        let changed = self
-            .cursor
-            .zip(cursor)
-            .and_then(|(from, to)| changed_between(views, from.min(to), from.max(to)));
+        let changed = match (self.cursor, cursor) {
+            (Some(from), Some(to)) => changed_between(views, from.min(to), from.max(to)),
+            _ => None,
+        };
         self.cursor = cursor;
         self.threshold = view.threshold();
+
         match changed {
             Some(changed) if changed.is_empty() => {}
             Some(changed) => self.replace(key, view, &changed),
-            None => {
-                let mut list = ListWriter::with_capacity(self.json.len());
-                self.hosts = view
-                    .visible()
-                    .filter_map(|(client, shown)| list.encode(key, view, client, &shown))
-                    .collect();
-                self.json = list.finish();
-                self.totals = HostTotals::default();
-                for entry in &self.hosts {
-                    self.totals.add(entry);
-                }
-            }
+            None => self.encode_all(key, view),
+        }
+    }
+
+    /// Builds the list from all instances of the service.
+    fn encode_all(&mut self, key: &ServiceKey, view: &ServiceView) {
+        let mut list = ListWriter::with_capacity(self.json.len());
+        self.hosts = view
+            .visible()
+            .filter_map(|(client, shown)| list.encode(key, view, client, &shown))
+            .collect();
+        self.json = list.finish();
+
+        self.totals = HostTotals::default();
+        for entry in &self.hosts {
+            self.totals.add(entry);
         }
     }
 
     /// Rebuilds the list: encodes the instances at the `changed` addresses, which must be sorted,
     /// and copies the bytes of all others.
     fn replace(&mut self, key: &ServiceKey, view: &ServiceView, changed: &[Address]) {
-        let old = std::mem::take(&mut self.hosts);
-        let json = std::mem::take(&mut self.json);
-        self.hosts.reserve_exact(old.len() + changed.len());
-        // With room for new hosts that are twice as long as the others.
-        let mut list = ListWriter::with_capacity(
-            json.len() + 2 * changed.len() * json.len() / old.len().max(1),
-        );
-        // Where the rest of the old hosts begins.
-        let mut old = old.into_iter();
-        let mut start = 0;
-        for address in changed.iter().map(Some).chain([None]) {
-            let same = old
-                .as_slice()
-                .partition_point(|(_, host)| address.is_none_or(|address| host.address < *address));
-            let mut end = start;
-            self.hosts.extend(
-                old.by_ref()
-                    .take(same)
-                    .inspect(|(bytes, _)| end += 1 + bytes),
-            );
-            if same > 0 {
-                list.next().extend_from_slice(&json[start + 1..end]);
-            }
-            let Some(address) = address else { break };
-            let is_replaced = old
-                .as_slice()
-                .first()
-                .is_some_and(|(_, host)| host.address == *address);
-            start = end;
-            if is_replaced && let Some(replaced) = old.next() {
+        let mut old = OldList {
+            hosts: std::mem::take(&mut self.hosts).into_iter(),
+            json: std::mem::take(&mut self.json),
+            offset: 0,
+        };
+
+        // Leave room for new hosts that are twice as long as the others.
+        let room = 2 * changed.len() * old.json.len() / old.hosts.len().max(1);
+        let mut list = ListWriter::with_capacity(old.json.len() + room);
+        self.hosts.reserve_exact(old.hosts.len() + changed.len());
+
+        for address in changed {
+            old.copy(old.count_before(address), &mut self.hosts, &mut list);
+            if let Some(replaced) = old.skip(address) {
                 self.totals.subtract(&replaced);
-                start += 1 + replaced.0;
             }
-            let new = view
-                .instance(address)
-                .and_then(|(client, shown)| list.encode(key, view, &client, &shown));
-            if let Some(entry) = new {
+            if let Some((client, shown)) = view.instance(address)
+                && let Some(entry) = list.encode(key, view, &client, &shown)
+            {
                 self.totals.add(&entry);
                 self.hosts.push(entry);
             }
         }
+
+        old.copy(old.hosts.len(), &mut self.hosts, &mut list);
         self.json = list.finish();
     }
 
@@ -291,61 +328,66 @@ impl EncodedService {
     /// labels are ignored if no healthy host has them. If the result reaches the protection
     /// threshold, its unhealthy hosts are shown as healthy, as in Nacos.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
-        let json = &self.json;
         let count = self.hosts.len();
-        if *selection == Selection::default()
-            && !is_protected(self.threshold, count - self.totals.unhealthy, count)
-        {
-            let bytes = json.len();
-            let fingerprint = self.totals.hash;
-            return SelectedHosts {
-                json,
-                runs: vec![],
-                healed: vec![],
-                count,
-                protected: false,
-                bytes,
-                fingerprint,
-            };
+        let healthy = count - self.totals.unhealthy;
+        if *selection != Selection::default() || is_protected(self.threshold, healthy, count) {
+            return self.filter_hosts(selection);
         }
-        let is_asked = |host: &EncodedHost| {
-            selection.filter.matches(&host.address.cluster)
-                && (host.healthy || !selection.healthy_only)
-        };
-        let has_labels = |host: &EncodedHost| host.labels == selection.labels;
-        // If none with the labels is healthy, all stay.
+
+        // Most readers get the full list as it is.
+        SelectedHosts {
+            json: &self.json,
+            runs: vec![],
+            healed: vec![],
+            count,
+            protected: false,
+            bytes: self.json.len(),
+            fingerprint: self.totals.hash,
+        }
+    }
+
+    /// Does the work of [`Self::select`] for a list that may differ from the full one.
+    fn filter_hosts(&self, selection: &Selection) -> SelectedHosts<'_> {
+        // The labels count only if a healthy host has them.
         let by_labels = !selection.labels.is_empty()
-            && self
-                .hosts
-                .iter()
-                .any(|(_, host)| host.healthy && has_labels(host) && is_asked(host));
+            && self.hosts.iter().any(|(_, host)| {
+                host.healthy && host.labels == selection.labels && host.matches(selection)
+            });
+
+        // Find the bytes of the selected hosts. Neighbours form one run, which is copied at once.
         let mut runs = Vec::<Range<usize>>::new();
         let mut unhealthy = Vec::new();
         let mut count = 0;
         let mut end = 0;
         let mut hash = 0_u64;
         for (bytes, host) in &self.hosts {
-            let at = end + 1..end + 1 + bytes;
-            end = at.end;
-            if !is_asked(host) || (by_labels && !has_labels(host)) {
+            let range = end + 1..end + 1 + bytes;
+            end = range.end;
+            if !host.matches(selection) || (by_labels && host.labels != selection.labels) {
                 continue;
             }
+
             count += 1;
             hash = hash.wrapping_add(host.hash);
             if !host.healthy {
-                unhealthy.push(at.clone());
+                unhealthy.push(range.clone());
             }
-            match runs.last_mut().filter(|run| run.end + 1 == at.start) {
-                Some(run) => run.end = at.end,
-                None => runs.push(at),
+            match runs.last_mut() {
+                Some(run) if run.end + 1 == range.start => run.end = range.end,
+                _ => runs.push(range),
             }
         }
+
         let protected = is_protected(self.threshold, count - unhealthy.len(), count);
         let healed = if protected { unhealthy } else { Vec::new() };
-        let bytes = runs.iter().map(|run| 1 + run.len()).sum::<usize>().max(1) + 1;
-        let bytes = bytes - healed.len() * ("false".len() - "true".len());
+
+        let host_bytes: usize = runs.iter().map(Range::len).sum();
+        let commas = runs.len().saturating_sub(1);
+        let saved_by_healing = healed.len() * ("false".len() - "true".len());
+        let bytes = "[]".len() + host_bytes + commas - saved_by_healing;
+
         SelectedHosts {
-            json,
+            json: &self.json,
             runs,
             healed,
             count,

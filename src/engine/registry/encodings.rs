@@ -126,6 +126,22 @@ pub(super) struct CacheEntry {
 }
 
 impl CacheEntry {
+    /// An empty entry, whose memory counts against the budget of `cache`.
+    fn new(now: Tick, revision: HybridTime, cache: &Encodings) -> Self {
+        Self {
+            revision,
+            hosts: None,
+            lists: VecDeque::new(),
+            last_compressed: VecDeque::new(),
+            read: now,
+            is_read_again: false,
+            charge: Charge {
+                sum: cache.bytes.clone(),
+                bytes: 0,
+            },
+        }
+    }
+
     /// The cached result for a selection and a reader that accepts at most `max_bytes`. `None` on a
     /// cache miss.
     fn find(
@@ -165,6 +181,7 @@ impl CacheEntry {
                 .cloned();
             Ok(same.unwrap_or_else(|| selected.join()))
         };
+
         if self.lists.len() == limits::ENCODINGS_PER_SERVICE {
             self.lists.pop_front();
         }
@@ -175,6 +192,7 @@ impl CacheEntry {
     /// Adds the compressed form to the `list` of a selection, and to all cached lists with the same
     /// hosts.
     fn compress(&mut self, selection: &Selection, list: &mut EncodedHosts) {
+        // The previous list of this selection has the blocks that need no new compression.
         let place = self
             .last_compressed
             .iter()
@@ -184,6 +202,7 @@ impl CacheEntry {
             &list.hosts,
             previous.as_ref().map(|(_, list)| &**list),
         ));
+
         if compressed.is_reusable() {
             if self.last_compressed.len() == limits::ENCODINGS_PER_SERVICE {
                 self.last_compressed.pop_front();
@@ -191,14 +210,15 @@ impl CacheEntry {
             self.last_compressed
                 .push_back((selection.clone(), compressed.clone()));
         }
-        list.compressed = Some(compressed);
-        let made = self
-            .lists
-            .iter_mut()
-            .filter_map(|(_, made)| made.as_mut().ok());
-        for same in made.filter(|made| made.fingerprint == list.fingerprint) {
-            same.compressed.clone_from(&list.compressed);
+
+        for (_, cached) in &mut self.lists {
+            if let Ok(cached) = cached
+                && cached.fingerprint == list.fingerprint
+            {
+                cached.compressed = Some(compressed.clone());
+            }
         }
+        list.compressed = Some(compressed);
     }
 
     /// The cached lists, without those that were too long to build.
@@ -209,43 +229,37 @@ impl CacheEntry {
     /// The approximate memory of the entry, which counts against the cache budget. A buffer that
     /// several lists share is counted once.
     fn bytes(&self) -> usize {
-        let is_first = |(place, list): &(usize, &EncodedHosts)| {
-            self.made()
-                .take(*place)
-                .all(|earlier| earlier.fingerprint != list.fingerprint)
-        };
-        let list_bytes = |(_, list): (usize, &EncodedHosts)| {
-            let is_copy = self.hosts.as_ref().is_none_or(|all| !all.shares(list));
-            let compressed = list
-                .compressed
-                .as_ref()
-                .map_or(0, |compressed| compressed.blocks().len());
-            compressed + if is_copy { list.hosts.len() } else { 0 }
-        };
-        let lists = self.made().enumerate().filter(is_first).map(list_bytes);
-        let is_outdated = |last: &&Arc<CompressedList>| {
-            self.made()
-                .filter_map(|list| list.compressed.as_ref())
-                .all(|current| !Arc::ptr_eq(current, last))
-        };
-        let outdated = self
-            .last_compressed
-            .iter()
-            .map(|(_, last)| last)
-            .filter(is_outdated);
-        let lists = lists.chain(outdated.map(|last| last.plain().len() + last.blocks().len()));
-        let selections = self
-            .lists
-            .iter()
-            .map(|kept| size_of_val(kept) + kept.0.bytes());
-        let selections = selections.chain(
-            self.last_compressed
-                .iter()
-                .map(|kept| size_of_val(kept) + kept.0.bytes()),
-        );
-        size_of::<Self>()
-            + lists.chain(selections).sum::<usize>()
-            + self.hosts.as_ref().map_or(0, EncodedService::bytes)
+        let mut bytes = size_of::<Self>();
+        if let Some(hosts) = &self.hosts {
+            bytes += hosts.bytes();
+        }
+        for entry @ (selection, _) in &self.lists {
+            bytes += size_of_val(entry) + selection.bytes();
+        }
+
+        // Lists with the same content share their buffers, perhaps with the full list too.
+        for (index, list) in self.made().enumerate() {
+            let mut earlier = self.made().take(index);
+            if earlier.any(|other| other.fingerprint == list.fingerprint) {
+                continue;
+            }
+            if self.hosts.as_ref().is_none_or(|hosts| !hosts.shares(list)) {
+                bytes += list.hosts.len();
+            }
+            if let Some(compressed) = &list.compressed {
+                bytes += compressed.blocks().len();
+            }
+        }
+
+        // A compressed list has buffers of its own once the service has changed.
+        for entry @ (selection, last) in &self.last_compressed {
+            bytes += size_of_val(entry) + selection.bytes();
+            let mut current = self.made().filter_map(|list| list.compressed.as_ref());
+            if !current.any(|compressed| Arc::ptr_eq(compressed, last)) {
+                bytes += last.plain().len() + last.blocks().len();
+            }
+        }
+        bytes
     }
 
     /// Updates the charge of the entry. An entry larger than the whole budget first drops its data,
@@ -272,16 +286,19 @@ impl Service {
         selection: &Selection,
         compression: Compression,
     ) -> bool {
-        let is_cached = |entry: &CacheEntry| match compression {
+        let Some(cached) = self.cached.try_lock() else {
+            return false;
+        };
+        let Some(entry) = &*cached else { return false };
+
+        match compression {
             Compression::None => entry.hosts.is_some(),
             Compression::Gzip if entry.revision != view.revision => false,
             Compression::Gzip => {
-                matches!(entry.find(selection, usize::MAX), Some(Ok(list)) if !list.lacks(compression))
+                let list = entry.find(selection, usize::MAX);
+                matches!(list, Some(Ok(list)) if !list.lacks(compression))
             }
-        };
-        self.cached
-            .try_lock()
-            .is_some_and(|entry| entry.as_deref().is_some_and(is_cached))
+        }
     }
 }
 
@@ -302,30 +319,19 @@ impl Views {
         let is_read_again = cached.is_some();
         let entry = cached.get_or_insert_with(|| {
             cache.services.lock().push_back(Arc::downgrade(service));
-            let charge = Charge {
-                sum: cache.bytes.clone(),
-                bytes: 0,
-            };
-            let lists = VecDeque::new();
-            Box::new(CacheEntry {
-                revision: view.revision,
-                hosts: None,
-                lists,
-                last_compressed: VecDeque::new(),
-                read: now,
-                is_read_again,
-                charge,
-            })
+            Box::new(CacheEntry::new(now, view.revision, cache))
         });
         entry.read = now;
         entry.is_read_again = is_read_again;
-        let is_current = std::mem::replace(&mut entry.revision, view.revision) == view.revision;
-        if !is_current {
+        if entry.revision != view.revision {
+            entry.revision = view.revision;
             entry.lists.clear();
         }
+
+        // A cached list is the answer, unless it must still be compressed.
         let mut list = match entry.find(selection, max_bytes) {
-            Some(Ok(known)) if known.lacks(compression) => Ok(known),
-            Some(known) => return known,
+            Some(Ok(list)) if list.lacks(compression) => Ok(list),
+            Some(result) => return result,
             None => {
                 let mut hosts = entry.hosts.take().unwrap_or_default();
                 hosts.follow(self, service, view);
@@ -339,6 +345,8 @@ impl Views {
         {
             entry.compress(selection, list);
         }
+
+        // The entry has grown, so the cache may be above its budget.
         entry.fit(cache.budget);
         drop(cached);
         cache.evict();

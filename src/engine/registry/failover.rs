@@ -4,7 +4,6 @@
 //! in the same commit that changes the service. So no reader sees an empty list between two sites.
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -191,6 +190,33 @@ impl ServiceSites {
         }
     }
 
+    /// Updates the callable addresses of all sites after the service has changed by `deltas`.
+    fn recount_changed(&mut self, view: &ServiceView, deltas: Vec<ServiceDelta>) {
+        let mut changed = BTreeSet::new();
+        if self.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
+            self.callable.clear();
+            for publisher in view.publications.values() {
+                changed.extend(publisher.instances().iter().map(address));
+            }
+        }
+        for delta in deltas {
+            if let ServiceDelta::Instance(address) | ServiceDelta::Standby(address) = delta {
+                changed.insert(*address);
+            }
+        }
+
+        for address in &changed {
+            self.recount(view, address);
+        }
+    }
+
+    /// How many callable instances count for a linked site: at most `min_instances`, and at most
+    /// one if its data is stale.
+    fn supply(&self, site: &LinkedSite, min_instances: usize) -> usize {
+        let limit = if site.is_stale { 1 } else { min_instances };
+        self.count(&site.name).min(limit)
+    }
+
     /// Chooses the site with the most callable instances, counting at most `min_instances`. Ties go
     /// to the own site, then by preference. Callers stay at `current`, the standby site in use, for
     /// its failback delay if it has as many.
@@ -203,41 +229,38 @@ impl ServiceSites {
         min_instances: usize,
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
-        let before = self.better.take();
-        let supply = |site: &LinkedSite| {
-            self.count(&site.name)
-                .min(if site.is_stale { 1 } else { min_instances })
-        };
-        let own = (OWN, self.count(OWN).min(min_instances));
-        let all = [own]
-            .into_iter()
-            .chain(sites.iter().map(|site| (site.name.as_str(), supply(site))));
-        let (best, best_supply) = all
-            .min_by_key(|(_, supply)| Reverse(*supply))
-            .unwrap_or(own);
-        let can_stay = |site: &&LinkedSite| {
-            !site.is_stale && site.name != best && supply(site) >= best_supply.max(1)
-        };
-        let current = sites
-            .iter()
-            .find(|site| current == Some(&site.name))
-            .filter(can_stay);
-        let Some(LinkedSite {
-            name: current,
-            failback_delay,
-            ..
-        }) = current
-        else {
+        let previous_better = self.better.take();
+
+        let mut best = OWN;
+        let mut best_supply = self.count(OWN).min(min_instances);
+        for site in sites {
+            let supply = self.supply(site, min_instances);
+            if supply > best_supply {
+                best = &site.name;
+                best_supply = supply;
+            }
+        }
+
+        // Callers go there at once, unless they use another standby site that is just as good.
+        let Some(current) = sites.iter().find(|site| current == Some(&site.name)) else {
             return (best, None);
         };
-        let since = before
-            .filter(|(site, _)| site == best)
-            .map_or(now, |(_, since)| since);
-        if now >= since + *failback_delay {
+        let is_as_good = self.supply(current, min_instances) >= best_supply.max(1);
+        if current.name == best || current.is_stale || !is_as_good {
             return (best, None);
         }
-        self.better = Some((best.into(), since));
-        (current, Some(since + *failback_delay))
+
+        // The same site must stay the best one for the whole failback delay.
+        let best_since = match previous_better {
+            Some((site, since)) if site == best => since,
+            _ => now,
+        };
+        let failback = best_since + current.failback_delay;
+        if now >= failback {
+            return (best, None);
+        }
+        self.better = Some((best.into(), best_since));
+        (&current.name, Some(failback))
     }
 }
 
@@ -255,72 +278,65 @@ impl Failover {
         if commit.view.site_imports == 0 && !self.services.contains_key(&number) {
             return;
         }
-        let service = self.services.entry(number).or_default();
-        let ServiceCommit {
-            key,
-            view,
-            revision,
-            history,
-            trace,
-            ..
-        } = commit;
-        let deltas = history
+
+        // If the history no longer has the changes of this commit, count all addresses again.
+        let view = &*commit.view;
+        let deltas = commit
+            .history
             .lock()
             .of_service(last_change, view.last_change)
             .unwrap_or_else(|| vec![ServiceDelta::Everything]);
-        let mut changed = BTreeSet::new();
-        if service.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
-            service.callable.clear();
-            let all = view
-                .publications
-                .values()
-                .flat_map(|publisher| publisher.instances());
-            changed.extend(all.map(address));
-        }
-        for delta in deltas {
-            if let ServiceDelta::Instance(address) | ServiceDelta::Standby(address) = delta {
-                changed.insert(*address);
-            }
-        }
-        for address in &changed {
-            service.recount(view, address);
-        }
+        let service = self.services.entry(number).or_default();
+        service.recount_changed(view, deltas);
+
         self.due.remove(number);
-        let chosen =
-            match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
-                _ if view.site_imports == 0 => {
-                    self.services.remove(&number);
-                    ServedSites::Own
-                }
-                SitePolicy::Local => ServedSites::Own,
-                SitePolicy::Merge => ServedSites::All,
-                SitePolicy::Reserve(min_instances) => {
-                    // A starting node gets the sites in any order.
-                    let current = view.standby_site().filter(|_| trace.cause != Cause::Loaded);
-                    let (site, again) = service.choose(now, &self.sites, min_instances, current);
-                    if let Some(at) = again {
-                        self.due.add(number, (), at);
-                    }
-                    if site == OWN {
-                        ServedSites::Own
-                    } else {
-                        ServedSites::Standby(Arc::new(site.into()))
-                    }
-                }
-            };
-        if chosen != view.sites {
-            let hashes = (view.sites.hash(key), chosen.hash(key));
-            view.changed(*revision);
-            if std::mem::replace(&mut view.sites, chosen.clone()).standby_site()
-                != chosen.standby_site()
-            {
-                commit.trace_event(
-                    None,
-                    EventKind::Failover(chosen.standby_site().map(Into::into)),
-                );
-            }
-            commit.note(hashes, vec![ServiceDelta::Everything]);
+        if view.site_imports == 0 {
+            self.services.remove(&number);
+            return commit.serve_sites(ServedSites::Own);
         }
+
+        let labels = view.record.as_ref().map(|record| &record.metadata.metadata);
+        let chosen = match SitePolicy::of(labels) {
+            SitePolicy::Local => ServedSites::Own,
+            SitePolicy::Merge => ServedSites::All,
+            SitePolicy::Reserve(min_instances) => {
+                // A starting node gets the sites in any order, so no failback delay applies.
+                let is_loading = commit.trace.cause == Cause::Loaded;
+                let current = if is_loading {
+                    None
+                } else {
+                    view.standby_site()
+                };
+                let (site, failback) = service.choose(now, &self.sites, min_instances, current);
+                if let Some(failback) = failback {
+                    self.due.add(number, (), failback);
+                }
+                if site == OWN {
+                    ServedSites::Own
+                } else {
+                    ServedSites::Standby(Arc::new(site.into()))
+                }
+            }
+        };
+        commit.serve_sites(chosen);
+    }
+}
+
+impl ServiceCommit<'_> {
+    /// Gives callers the instances of `sites` from now on. Does nothing if they already get them.
+    fn serve_sites(&mut self, sites: ServedSites) {
+        if sites == self.view.sites {
+            return;
+        }
+        if sites.standby_site() != self.view.standby_site() {
+            let site = sites.standby_site().map(Into::into);
+            self.trace_event(None, EventKind::Failover(site));
+        }
+
+        let hashes = (self.view.sites.hash(self.key), sites.hash(self.key));
+        self.view.changed(self.revision);
+        self.view.sites = sites;
+        self.note(hashes, vec![ServiceDelta::Everything]);
     }
 }
 
@@ -340,16 +356,13 @@ impl Registry {
                 is_stale: origin.stale_since.is_some(),
             })
             .collect();
-        let Failover {
-            sites,
-            services,
-            due,
-        } = &mut self.failover;
-        if *sites != linked {
-            *sites = linked;
-            for number in services.keys() {
-                due.add(*number, (), now);
-            }
+        if self.failover.sites == linked {
+            return;
+        }
+
+        self.failover.sites = linked;
+        for number in self.failover.services.keys() {
+            self.failover.due.add(*number, (), now);
         }
     }
 }

@@ -13,7 +13,8 @@ use roster_model::{
 
 use crate::{
     registry::{
-        ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, history::ServiceDelta,
+        ClientNo, Publisher, Registry, ServiceNo, ServiceView, address, commit::ServiceCommit,
+        history::ServiceDelta,
     },
     task::steps,
 };
@@ -63,21 +64,28 @@ impl HealthStatuses {
         if view.statuses.is_empty() {
             return 0;
         }
-        let range = (client, Address::default())..;
-        let own = view
-            .statuses
-            .range(range)
-            .take_while(|((of, _), _)| *of == client);
-        let mut ended: BTreeSet<Address> = own.map(|((_, address), _)| address.clone()).collect();
+
+        // Begin with all statuses of the client, and spare those whose instances are still probed.
+        let mut ended = BTreeSet::new();
+        for ((owner, address), _) in view.statuses.range((client, Address::default())..) {
+            if *owner != client {
+                break;
+            }
+            ended.insert(address.clone());
+        }
         steps::count(ended.len());
-        let publisher = view.publications.get(&client).filter(|_| !ended.is_empty());
-        for instance in publisher.iter().flat_map(|publisher| publisher.instances()) {
-            if instance.can_be_probed(
-                publisher.is_some_and(|publisher| publisher.client.id.is_persistent()),
-            ) {
-                ended.remove(&address(instance));
+
+        if !ended.is_empty()
+            && let Some(publisher) = view.publications.get(&client)
+        {
+            let is_persistent = publisher.client.id.is_persistent();
+            for instance in publisher.instances() {
+                if instance.can_be_probed(is_persistent) {
+                    ended.remove(&address(instance));
+                }
             }
         }
+
         let ended: Vec<_> = ended.into_iter().map(|address| (client, address)).collect();
         self.forget(service, view, &ended)
     }
@@ -159,6 +167,69 @@ impl ServiceView {
     }
 }
 
+impl ServiceCommit<'_> {
+    /// Does the work of [`Registry::set_health_status`] on the locked service.
+    fn set_health_status(
+        &mut self,
+        (number, client, address): StatusKey,
+        status: &HealthStatus,
+    ) -> bool {
+        let view = &mut *self.view;
+        let Some(publisher) = view.publications.get(&client).cloned() else {
+            return false;
+        };
+        let is_persistent = publisher.client.id.is_persistent();
+        let instance = view
+            .at_of_clients(address.parts(), client..=client)
+            .map(|(_, instance)| instance)
+            .find(|instance| instance.can_be_probed(is_persistent));
+        let Some(instance) = instance.cloned() else {
+            return false;
+        };
+
+        // The result may come from a node that does not know yet that the cluster is not probed any
+        // more.
+        if !view.is_probed(&address.cluster) {
+            return false;
+        }
+        if let Some(stored) = view.status(client, &instance)
+            && stored.rank() >= status.rank()
+        {
+            return false;
+        }
+
+        let was_healthy = view.is_healthy(&publisher, &instance);
+        let new_hash = hash(&publisher.client.id, self.key, &address, status);
+        let hashed = HashedStatus {
+            status: status.clone(),
+            hash: new_hash,
+        };
+        let replaced = view.statuses.insert((client, address.clone()), hashed);
+        let old_hash = replaced.map_or(0, |replaced| replaced.hash);
+        self.statuses.digest = self
+            .statuses
+            .digest
+            .wrapping_add(new_hash)
+            .wrapping_sub(old_hash);
+        self.statuses.services.insert(number);
+
+        // Subscribers get a push only if the health has changed. Watchers also see a new reason.
+        if view.is_healthy(&publisher, &instance) != was_healthy {
+            view.changed(self.revision);
+            let checked = EventKind::Checked {
+                healthy: status.healthy,
+                reason: status.reason.clone(),
+                since: status.since,
+                by: status.by,
+            };
+            self.trace_event(Some(address.clone()), checked);
+        }
+        let delta = ServiceDelta::Instance(Box::new(address));
+        self.note((old_hash, new_hash), vec![delta]);
+        true
+    }
+}
+
 impl Registry {
     /// Returns, for the instance at `index` in a client's publication: its probe (`None` if it is
     /// not probed), the timing of its probes, and whether probes currently count it as working.
@@ -185,71 +256,9 @@ impl Registry {
 
     /// Stores what probes found out about an instance. Returns false if the instance is missing or
     /// not probed, or if the known status is at least as new.
-    pub(crate) fn set_health_status(
-        &mut self,
-        (number, client, address): StatusKey,
-        status: &HealthStatus,
-    ) -> bool {
-        self.commit(number, |commit| {
-            let key = commit.key;
-            let view = &mut *commit.view;
-            let statuses = &mut *commit.statuses;
-            let Some(publisher) = view.publications.get(&client).cloned() else {
-                return false;
-            };
-            let is_persistent = publisher.client.id.is_persistent();
-            let found = view
-                .at_of_clients(address.parts(), client..=client)
-                .find(|(_, one)| one.can_be_probed(is_persistent));
-            // The result may come from a node that does not know yet that the cluster is not probed
-            // any more.
-            let Some((_, instance)) = found.filter(|_| view.is_probed(&address.cluster)) else {
-                return false;
-            };
-            let instance = &instance.clone();
-            if view
-                .status(client, instance)
-                .is_some_and(|known| known.rank() >= status.rank())
-            {
-                return false;
-            }
-            let before = view.is_healthy(&publisher, instance);
-            let new = HashedStatus {
-                status: status.clone(),
-                hash: hash(&publisher.client.id, key, &address, status),
-            };
-            let added = new.hash;
-            let replaced = view
-                .statuses
-                .insert((client, address.clone()), new)
-                .map_or(0, |known| known.hash);
-            statuses.digest = statuses.digest.wrapping_add(added).wrapping_sub(replaced);
-            statuses.services.insert(number);
-            if view.is_healthy(&publisher, instance) != before {
-                view.changed(commit.revision);
-                let HealthStatus {
-                    healthy,
-                    reason,
-                    since,
-                    by,
-                } = status.clone();
-                commit.trace_event(
-                    Some(address.clone()),
-                    EventKind::Checked {
-                        healthy,
-                        reason,
-                        since,
-                        by,
-                    },
-                );
-            }
-            // Watchers also see the reason.
-            commit.note(
-                (replaced, added),
-                vec![ServiceDelta::Instance(Box::new(address))],
-            );
-            true
-        })
+    pub(crate) fn set_health_status(&mut self, key: StatusKey, status: &HealthStatus) -> bool {
+        let (service, ..) = key;
+        self.commit(service, |commit| commit.set_health_status(key, status))
     }
 
     /// The sum of the hashes of all health statuses. Nodes with the same health statuses have the
@@ -265,9 +274,13 @@ impl Registry {
         after: Option<&StatusKey>,
         limit: usize,
     ) -> (Vec<InstanceHealth>, Option<StatusKey>) {
-        let mut found = Vec::new();
+        let mut page = Vec::new();
         let mut last = None;
-        let first = after.map_or(Bound::Unbounded, |(service, ..)| Bound::Included(service));
+        let first = match after {
+            Some((service, ..)) => Bound::Included(service),
+            None => Bound::Unbounded,
+        };
+
         for number in self.statuses.services.range((first, Bound::Unbounded)) {
             let service = self.service(*number);
             let view = service.lock();
@@ -277,26 +290,26 @@ impl Registry {
                 }
                 _ => Bound::Unbounded,
             };
+
             for ((client, address), hashed) in view.statuses.range((start, Bound::Unbounded)) {
-                if found.len() == limit {
-                    return (found, last);
+                if page.len() == limit {
+                    return (page, last);
                 }
                 steps::count(1);
-                let id = view.publications[client].client.id.clone();
+
                 let publication = PublicationId {
-                    client: id,
+                    client: view.publications[client].client.id.clone(),
                     service: Arc::clone(&service.key),
                 };
-                let status = hashed.status.clone();
-                found.push(InstanceHealth {
+                page.push(InstanceHealth {
                     publication,
                     address: address.clone(),
-                    status,
+                    status: hashed.status.clone(),
                 });
                 last = Some((*number, *client, address.clone()));
             }
         }
-        (found, None)
+        (page, None)
     }
 
     /// Panics if a health status has no published instance, or if the digest or the set of services
@@ -318,14 +331,16 @@ impl Registry {
                         .any(|instance| address(instance) == *judged),
                     "{judged:?} is there"
                 );
+
                 digest = digest.wrapping_add(hashed.hash);
                 services.insert(service.number);
             }
         }
+
+        assert_eq!(digest, self.statuses.digest, "the digest has all statuses");
         assert_eq!(
-            (digest, &services),
-            (self.statuses.digest, &self.statuses.services),
-            "health statuses are counted"
+            services, self.statuses.services,
+            "services with statuses are known"
         );
     }
 }

@@ -12,7 +12,9 @@ use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 use roster_model::{Address, Fingerprint, Instance, ServiceKey, limits};
 use thiserror::Error;
 
-use crate::registry::{Publisher, ServiceView, address, commit::ServiceCommit};
+use crate::registry::{
+    Publisher, ServiceView, address, commit::ServiceCommit, service::instances_of,
+};
 
 /// Identifies a state of all services, or of one. The same data has the same hash on all nodes.
 /// Zero if there is nothing.
@@ -127,20 +129,19 @@ impl ChangeHistory {
         changes: Vec<ServiceDelta>,
     ) {
         self.hash.replace(part);
+
         for changed in changes {
             // Remove before adding, or the buffer would double its capacity.
-            if self.entries.len() == limits::WATCH_HISTORY {
-                self.first_hash = self
-                    .entries
-                    .pop_front()
-                    .map_or(self.first_hash, |oldest| oldest.all);
+            if self.entries.len() == limits::WATCH_HISTORY
+                && let Some(oldest) = self.entries.pop_front()
+            {
+                self.first_hash = oldest.all;
             }
-            let service = commit.key.clone();
-            let before = commit.view.last_change;
+
             self.entries.push_back(HistoryEntry {
-                service,
+                service: commit.key.clone(),
                 changed,
-                before,
+                before: commit.view.last_change,
                 service_before,
                 all: self.hash,
             });
@@ -221,27 +222,24 @@ impl ServiceCommit<'_> {
         now: Option<&Publisher>,
         forgotten: u64,
     ) {
-        let instances =
-            [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-        let changes = match before
-            .or(now)
-            .filter(|one| !self.view.sites.shows(&one.client.id))
+        let changes = if !self.view.listed {
+            Vec::new()
+        } else if let Some(publisher) = before.or(now)
+            && !self.view.sites.shows(&publisher.client.id)
         {
-            _ if !self.view.listed => Vec::new(),
-            Some(hidden) => hidden
+            // The publication belongs to a standby site that is not in use.
+            publisher
                 .instances()
                 .iter()
-                .map(|one| ServiceDelta::Standby(address(one).into()))
-                .collect(),
-            None => self.view.compare(instances[0], instances[1]),
+                .map(|instance| ServiceDelta::Standby(address(instance).into()))
+                .collect()
+        } else {
+            self.view.compare(instances_of(before), instances_of(now))
         };
-        self.note(
-            (
-                hash_publisher(self.key, before).wrapping_add(forgotten),
-                hash_publisher(self.key, now),
-            ),
-            changes,
-        );
+
+        let old_hash = hash_publisher(self.key, before).wrapping_add(forgotten);
+        let new_hash = hash_publisher(self.key, now);
+        self.note((old_hash, new_hash), changes);
     }
 
     /// Updates the state hash of the service, and appends `changes` to the history if the service
@@ -302,27 +300,33 @@ impl ServiceView {
         for place in 0..before.len().max(now.len()) {
             let before = before.get(place);
             let now = now.get(place);
-            // If two clients publish the same address, watchers see the newer one. A new
-            // publication also ends a drain.
-            let depends_on_time = |instance: &Instance| {
-                self.at(instance.address()).nth(1).is_some() || self.override_of(instance).is_some()
-            };
-            if before == now && !now.is_some_and(depends_on_time) {
+            if before == now && !now.is_some_and(|instance| self.depends_on_time(instance)) {
                 continue;
             }
-            let moved = before.map(Instance::address) != now.map(Instance::address);
-            let affected = before.filter(|_| moved).into_iter().chain(now);
-            changes.extend(
-                affected.map(|instance| ServiceDelta::Instance(Box::new(address(instance)))),
-            );
+
+            if let Some(before) = before
+                && now.is_none_or(|now| now.address() != before.address())
+            {
+                changes.push(ServiceDelta::Instance(Box::new(address(before))));
+            }
+            if let Some(now) = now {
+                changes.push(ServiceDelta::Instance(Box::new(address(now))));
+            }
             if changes.len() > limits::WATCHED_AT_ONCE {
                 return vec![ServiceDelta::Everything];
             }
         }
+
         if changes.is_empty() {
             vec![ServiceDelta::Hidden]
         } else {
             changes
         }
+    }
+
+    /// Whether watchers may see a change when an equal instance is published again. If two clients
+    /// publish the same address, they see the newer instance. A new publication also ends a drain.
+    fn depends_on_time(&self, instance: &Instance) -> bool {
+        self.at(instance.address()).nth(1).is_some() || self.override_of(instance).is_some()
     }
 }

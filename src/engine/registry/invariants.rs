@@ -5,20 +5,33 @@ use crate::registry::{Registry, ServiceView, config_listeners::LISTENER_BYTES};
 impl Registry {
     /// Panics when the registry contradicts itself.
     pub(crate) fn assert_invariants(&self) {
+        self.assert_index_invariants();
+        self.assert_client_invariants();
+        self.assert_service_invariants();
+        self.assert_listener_invariants();
+        self.assert_status_invariants();
+        self.empty.assert_invariants();
+        self.views.assert_invariants(self.services.count());
+    }
+
+    /// Panics if the indexes of the registry and of its readers disagree with the tables.
+    fn assert_index_invariants(&self) {
+        // A disconnected client leaves the indexes at once, and the table when it is cleaned up.
         let leaving = self
             .leaving
             .iter()
             .chain(&self.leaving_providers)
             .filter(|(client, _)| self.client_no(&self.client(*client).id) != Some(*client));
-        let found: Vec<_> = self.views.clients().collect();
+        let indexed: Vec<_> = self.views.clients().collect();
         assert_eq!(
-            found.len() + leaving.count(),
+            indexed.len() + leaving.count(),
             self.clients.count(),
             "every client is found or leaves"
         );
+
         assert_eq!(
             self.client_index.len(),
-            found.len(),
+            indexed.len(),
             "both indexes have the same clients"
         );
         assert_eq!(
@@ -26,12 +39,13 @@ impl Registry {
             self.services.count(),
             "the hash index has each service once"
         );
-        for client in &found {
+        for client in &indexed {
             let id = &client.id;
             let number = self.client_no(id).expect("listed");
             assert_eq!(self.client(number).id, *id, "a number leads to its client");
         }
-        let subscribers = found
+
+        let subscribers = indexed
             .iter()
             .filter(|client| client.is_subscriber())
             .map(|client| &client.id);
@@ -42,6 +56,7 @@ impl Registry {
                 .eq(subscribers.cloned()),
             "all subscribers are found"
         );
+
         let persistent = self
             .clients
             .iter()
@@ -51,18 +66,13 @@ impl Registry {
             persistent, self.size.persistent_clients,
             "clients of persistent instances"
         );
+
         let connected = self
             .clients
             .iter()
             .filter(|(_, client)| !client.id.is_address())
             .count();
         assert_eq!(connected, self.size.connected_clients, "connected clients");
-        self.assert_client_invariants();
-        self.assert_service_invariants();
-        self.assert_listener_invariants();
-        self.assert_status_invariants();
-        self.empty.assert_invariants();
-        self.views.assert_invariants(self.services.count());
     }
 
     /// Panics unless exactly the overrides without a published instance are waiting to expire.
@@ -80,22 +90,20 @@ impl Registry {
     fn assert_client_invariants(&self) {
         for (_, client) in self.clients.iter() {
             let activity = client.lock().clone();
-            let published = activity.publishes.iter().map(|service| {
-                let found = self.publisher(service, client.number);
-                let found = found.unwrap_or_else(|| {
-                    panic!("{} publishes for a service that has nothing", client.id)
-                });
-                found.publication.content.bytes()
-            });
-            let subscribed = activity.subscribes.iter().map(|service| {
-                let found = self.subscriber(service, client.number);
-                found
-                    .unwrap_or_else(|| panic!("{} has a subscription", client.id))
-                    .subscriber
-                    .bytes()
-            });
-            let kept = published.chain(subscribed).sum::<usize>()
-                + activity.listens.len() * LISTENER_BYTES;
+            let mut kept = activity.listens.len() * LISTENER_BYTES;
+            for service in activity.publishes.iter() {
+                let Some(publisher) = self.publisher(service, client.number) else {
+                    panic!("a service lacks the publication of {}", client.id);
+                };
+                kept += publisher.publication.content.bytes();
+            }
+            for service in activity.subscribes.iter() {
+                let Some(subscription) = self.subscriber(service, client.number) else {
+                    panic!("a service lacks the subscription of {}", client.id);
+                };
+                kept += subscription.subscriber.bytes();
+            }
+
             assert_eq!(
                 activity.kept, kept,
                 "what {} has kept is counted",
@@ -113,74 +121,58 @@ impl Registry {
         for (_, service) in self.services.iter() {
             let number = service.number;
             let view = service.view();
-            assert_eq!(
-                self.find(&service.key),
-                Some(number),
-                "{} is found by name",
-                service.key
-            );
+            let key = &service.key;
+            assert_eq!(self.find(key), Some(number), "{key} is found by name");
+
+            // The service and its clients know each other.
             for (client, publisher) in &view.publications {
                 assert_eq!(publisher.client.number, *client);
-                assert!(
-                    publisher.client.lock().publishes.contains(number),
-                    "{} knows its publisher",
-                    service.key
-                );
+                let publishes = publisher.client.lock().publishes.contains(number);
+                assert!(publishes, "{key} knows its publisher");
             }
             for (client, subscription) in &view.subscribers {
                 assert_eq!(subscription.client.number, *client);
                 let subscribes = subscription.client.lock().subscribes.contains(number);
-                assert!(subscribes, "{} knows its subscriber", service.key);
+                assert!(subscribes, "{key} knows its subscriber");
             }
+
+            // A service stays only while it is in use, or waits for its expiry.
             let empty = view.publications.is_empty();
-            assert!(
-                view.listed || empty,
-                "{} has publishers and is listed",
-                service.key
-            );
-            assert!(!view.is_unused(), "{} is of use to somebody", service.key);
-            assert_eq!(
-                self.empty.get(number).is_some(),
-                view.listed && empty,
-                "{} expires",
-                service.key
-            );
+            let expires = self.empty.get(number).is_some();
+            assert!(view.listed || empty, "{key} has publishers and is listed");
+            assert!(!view.is_unused(), "{key} is of use to somebody");
+            assert_eq!(expires, view.listed && empty, "{key} expires");
+
+            // The registry knows which services have settings or a selector.
             let recorded = self.recorded.contains(&number);
-            assert_eq!(
-                recorded,
-                view.record.is_some(),
-                "{} is looked at for what to forget",
-                service.key
-            );
+            assert_eq!(recorded, view.record.is_some(), "{key} has settings");
             let selects = !view.common_labels().is_empty();
             assert_eq!(
                 self.selecting.contains(&number),
                 selects,
-                "{} is known for its selector",
-                service.key
+                "{key} has a selector"
             );
+
             Self::assert_override_invariants(&view);
             view.assert_address_invariants();
             self.views.assert_encoding_invariants(service);
+
             let counted: usize = view
                 .publications
                 .values()
                 .map(|publisher| publisher.instances().len())
                 .sum();
-            assert_eq!(
-                view.instances, counted,
-                "{} counts its instances",
-                service.key
-            );
+            assert_eq!(view.instances, counted, "{key} counts its instances");
             instances += view.instances;
             subscribers += view.subscribers.len();
             listed += usize::from(view.listed);
         }
-        let counted = (
-            self.size.instances,
-            self.size.subscribers,
-            self.size.services,
+
+        assert_eq!(self.size.instances, instances, "instances are counted");
+        assert_eq!(
+            self.size.subscribers, subscribers,
+            "subscribers are counted"
         );
-        assert_eq!(counted, (instances, subscribers, listed), "counts match");
+        assert_eq!(self.size.services, listed, "services are counted");
     }
 }

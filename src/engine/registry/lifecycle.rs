@@ -63,12 +63,15 @@ impl Registry {
     /// stayed empty, and cleans up after disconnected clients. Call it again at
     /// `Registry::next_due`.
     pub(crate) fn expire(&mut self) {
+        // Each commit chooses the site of its service again, even if it changes nothing else.
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.failover.due.pop_due(self.now) else {
                 break;
             };
             self.commit(number, |_| ());
         }
+
+        // Services that have been empty for long enough leave the lists.
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.empty.pop_due(self.now) else {
                 break;
@@ -79,8 +82,9 @@ impl Registry {
             }
             self.forget_if_unused(number);
         }
-        // Last, because a service that this empties must exist until the node has followed its
-        // changes.
+
+        // Continue the removal of one client. This comes last, because a service that it empties
+        // must exist until the node has followed its changes.
         if let Some((client, cause)) = self
             .leaving_providers
             .pop_front()

@@ -121,14 +121,12 @@ impl ListenerTable {
         if !index.listeners.contains_key(&id) {
             index.add_listener(now, id.clone(), describe());
         }
-        index.put_row(
-            id,
-            &config.key,
-            ListenerRow {
-                md5: truncate_md5(&config.md5),
-                namespace: config.namespace.clone(),
-            },
-        );
+
+        let row = ListenerRow {
+            md5: truncate_md5(&config.md5),
+            namespace: config.namespace.clone(),
+        };
+        index.put_row(id, &config.key, row);
     }
 
     /// Removes the row of a gRPC client, and the client itself with its last row.
@@ -188,22 +186,24 @@ impl ListenerTable {
             index.add_listener(now, id.clone(), client);
             id
         };
+
+        // Lock for each row, so that a request with many configs does not block the node.
         for (key, md5) in configs {
-            self.0.lock().put_row(
-                id.clone(),
-                &key,
-                ListenerRow {
-                    md5: truncate_md5(&md5),
-                    namespace: CompactString::default(),
-                },
-            );
+            let row = ListenerRow {
+                md5: truncate_md5(&md5),
+                namespace: CompactString::default(),
+            };
+            self.0.lock().put_row(id.clone(), &key, row);
         }
+
+        // The request replaces the client's previous one. Without one, the client is new here.
         let mut index = self.0.lock();
         if let Some(previous) = index.previous_poll(&id) {
             self.remove_poll(index, &previous);
         } else if let Some(record) = index.listeners.get_mut(&id) {
             record.arrived = true;
         }
+
         LongPollEntry {
             table: self.clone(),
             id,
@@ -215,25 +215,26 @@ impl ListenerTable {
     /// Includes long polls that were just answered, and first removes the expired ones.
     pub fn of_config(&self, now: Tick, key: &ConfigKey) -> Vec<HeldContent> {
         self.expire_answered(now);
+
+        // Lock for each row, so that a config with many listeners does not block the node.
         let key = Arc::new(key.clone());
-        let mut all = Vec::new();
+        let mut contents = Vec::new();
         let mut cursor = (key.clone(), ListenerId::LongPoll(0));
         loop {
             let index = self.0.lock();
-            let next = index.rows.range((Excluded(&cursor), Unbounded)).next();
-            let Some((row, _)) = next.filter(|((of, _), _)| *of == key) else {
+            let mut rest = index.rows.range((Excluded(&cursor), Unbounded));
+            let Some(((config, listener), _)) = rest.next() else {
                 break;
             };
-            all.extend(index.held_content(now, &key, &row.1));
-            cursor = row.clone();
+            if *config != key {
+                break;
+            }
+            contents.extend(index.held_content(now, &key, listener));
+            cursor = (config.clone(), listener.clone());
         }
-        all.sort_by(|one, other| {
-            one.client
-                .recipient
-                .address
-                .cmp(&other.client.recipient.address)
-        });
-        all
+
+        contents.sort_by(|a, b| a.client.recipient.address.cmp(&b.client.recipient.address));
+        contents
     }
 
     /// The configs that the clients at an IP address listen to on this node, one entry for each
@@ -385,9 +386,12 @@ impl LongPollEntry {
         if index.answered_rows + record.keys.len() > ROWS_BETWEEN_POLLS {
             return;
         }
+
         record.answered = Some(now);
         index.answered_rows += record.keys.len();
         index.answered.insert((now, self.id.clone()));
+
+        // The flag in this index marks the polls that are answered.
         let address = &record.client.recipient.address;
         index
             .by_address

@@ -61,7 +61,6 @@ pub use client::{Client, ClientNo};
 pub use config_listeners::ConfigNo;
 pub(crate) use config_listeners::ListenedConfig;
 pub use encoded_service::{EncodedHosts, ListTooLongError};
-use foldhash::quality::RandomState;
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
@@ -141,7 +140,8 @@ pub struct Registry {
     service_index: HashIndex<ServiceNo>,
     /// Its key is random, so that clients cannot choose names that collide. No result of a lookup
     /// depends on the key.
-    hasher: RandomState,
+    #[expect(clippy::disallowed_types, reason = "no result depends on the key")]
+    hasher: foldhash::quality::RandomState,
     /// Configs that clients listen to.
     configs: Slots<ListenedConfig>,
     /// The number of each config in `configs`.
@@ -184,7 +184,7 @@ impl Registry {
             services: Slots::default(),
             client_index: HashIndex::default(),
             service_index: HashIndex::default(),
-            hasher: RandomState::default(),
+            hasher: Default::default(),
             configs: Slots::default(),
             listened_to: BTreeMap::new(),
             leaving: VecDeque::new(),

@@ -107,7 +107,10 @@ mod tests {
                 }
                 assert_eq!((set.len(), set.is_empty()), (model.len(), model.is_empty()));
                 assert!(set.iter().eq(model.iter().copied()));
-                assert!(set.after(Some(number)).eq(model.iter().copied().filter(|other| *other > number)));
+                assert!(
+                    set.after(Some(number))
+                        .eq(model.iter().copied().filter(|other| *other > number))
+                );
             }
         }
     }

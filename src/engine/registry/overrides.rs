@@ -12,7 +12,9 @@ use roster_model::{
     SteadyTime, limits,
 };
 
-use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address};
+use crate::registry::{
+    ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address, service::instances_of,
+};
 
 impl Registry {
     /// A client's publication for a service, but only if one of its instances has an override or a
@@ -52,32 +54,26 @@ impl Registry {
             return;
         };
         let Some(record) = &view.record else { return };
-        for address in before
-            .instances()
-            .iter()
-            .map(address)
-            .collect::<BTreeSet<_>>()
-        {
-            let Some(value) = record
-                .overrides
-                .get(&address)
-                .and_then(|set| set.value.as_ref())
-            else {
+
+        let mut addresses = BTreeSet::new();
+        addresses.extend(before.instances().iter().map(address));
+        for address in addresses {
+            let Some(set) = record.overrides.get(&address) else {
                 continue;
             };
-            let was_set_on = |other: &Publisher| other.publication.rank <= value.at;
+            let Some(value) = &set.value else { continue };
+
             // If very many clients share the address, keep the override instead of checking each of
             // them.
+            let publishers = view.at(address.parts());
+            let is_used = publishers.enumerate().any(|(checked, (publisher, _))| {
+                let is_same_client = publisher.client.id == before.client.id;
+                let was_there_when_set = publisher.publication.rank <= value.at;
+                is_same_client || was_there_when_set || checked == limits::OVERLAPPING
+            });
+            let was_set_later = at.is_some_and(|at| value.at > at);
 
-            let is_used = view
-                .at(address.parts())
-                .enumerate()
-                .any(|(count, (other, _))| {
-                    count == limits::OVERLAPPING
-                        || other.client.id == before.client.id
-                        || was_set_on(other)
-                });
-            if !is_used && at.is_none_or(|at| value.at <= at) {
+            if !is_used && !was_set_later {
                 let key = CommittedKey::Override(service.clone(), address);
                 self.apply_committed(CommittedChange::Gone(key.clone()));
                 self.ended_overrides.insert(key, value.at);
@@ -123,6 +119,7 @@ impl Registry {
         let Some(publisher) = self.publisher(service, client) else {
             return;
         };
+
         let at = self.next_revision();
         let published = publisher.publication.published;
         let service = &self.services[service.slot()];
@@ -130,27 +127,23 @@ impl Registry {
         let Some(record) = view.with_overrides() else {
             return;
         };
-        let own: BTreeSet<_> = before
-            .into_iter()
-            .flat_map(Publisher::instances)
-            .map(Instance::address)
-            .collect();
-        for address in publisher
-            .instances()
-            .iter()
-            .filter(|one| !own.contains(&one.address()))
-            .map(address)
-        {
+
+        let mut own_addresses = BTreeSet::new();
+        own_addresses.extend(instances_of(before).iter().map(Instance::address));
+        for instance in publisher.instances() {
+            if own_addresses.contains(&instance.address()) {
+                continue;
+            }
+
+            // `heir` keeps a repeated registration from causing a second event.
+            let address = address(instance);
             if let Some(set) = record.overrides.get_mut(&address)
                 && let Some(value) = &set.value
-                && set.heir.replace(published) != Some(published)
+                && set.heir != Some(published)
             {
-                self.trace.event(
-                    at,
-                    &service.key,
-                    Some(address),
-                    EventKind::Inherited(value.clone()),
-                );
+                set.heir = Some(published);
+                let inherited = EventKind::Inherited(value.clone());
+                self.trace.event(at, &service.key, Some(address), inherited);
             }
         }
     }

@@ -20,23 +20,23 @@ impl Registry {
         match proposal {
             Proposal::Metadata(operation) => self.validate_operation(operation),
             Proposal::Instance(PersistentOperation::Register { service, instance }) => {
-                let known =
-                    self.numbers(service, &ClientId::persistent(&instance.ip, instance.port));
-                let replaced = known.and_then(|(service, client)| self.publisher(service, client));
+                let client = ClientId::persistent(&instance.ip, instance.port);
+                let replaced = self
+                    .numbers(service, &client)
+                    .and_then(|(service, client)| self.publisher(service, client));
                 self.check_quota(
                     service,
                     std::slice::from_ref(instance),
                     usize::from(replaced.is_some()),
                 )?;
-                let listed = self.listed(service);
-                let is_ephemeral = listed
-                    .map(|number| self.service(number).lock())
-                    .is_some_and(|view| view.ephemeral && !view.takes_any_kind);
-                if is_ephemeral {
-                    Err(RegistryError::IsEphemeral(service.clone()))
-                } else {
-                    Ok(true)
+
+                if let Some(number) = self.listed(service) {
+                    let view = self.service(number).lock();
+                    if view.ephemeral && !view.takes_any_kind {
+                        return Err(RegistryError::IsEphemeral(service.clone()));
+                    }
                 }
+                Ok(true)
             }
             _ => Ok(true),
         }
@@ -45,10 +45,6 @@ impl Registry {
     /// Checks an operation on the settings of a service against this node's registry. Returns
     /// `false` if it would change nothing, and so need not be proposed.
     fn validate_operation(&self, operation: &MetadataOperation) -> Result<bool, RegistryError> {
-        let require = |service| {
-            self.listed(service)
-                .ok_or_else(|| RegistryError::NoService(service.clone()))
-        };
         match operation {
             MetadataOperation::Create { service, .. } => match self.listed(service) {
                 Some(_) => Err(RegistryError::ServiceExists(service.clone())),
@@ -56,18 +52,18 @@ impl Registry {
             },
             MetadataOperation::Update { service, .. }
             | MetadataOperation::UpdateCluster { service, .. }
-            | MetadataOperation::HealthCheck { service, .. } => require(service).map(|_| true),
+            | MetadataOperation::HealthCheck { service, .. } => match self.listed(service) {
+                Some(_) => Ok(true),
+                None => Err(RegistryError::NoService(service.clone())),
+            },
             MetadataOperation::Protect { service, threshold } => {
                 Ok(threshold.is_some() || self.listed(service).is_some())
             }
-            MetadataOperation::Remove { service } => {
-                let is_empty = self.instances(require(service)?) == 0;
-                if is_empty {
-                    Ok(true)
-                } else {
-                    Err(RegistryError::NotEmpty(service.clone()))
-                }
-            }
+            MetadataOperation::Remove { service } => match self.listed(service) {
+                Some(number) if self.instances(number) == 0 => Ok(true),
+                Some(_) => Err(RegistryError::NotEmpty(service.clone())),
+                None => Err(RegistryError::NoService(service.clone())),
+            },
             MetadataOperation::Override {
                 service,
                 amendments,
@@ -89,24 +85,29 @@ impl Registry {
         service: ServiceNo,
         amendments: &[(Address, Amendment)],
     ) -> Result<(), RegistryError> {
-        let new = |amendment: &Amendment| match &amendment.metadata {
-            AmendedMetadata::Merge(labels)
-            | AmendedMetadata::Replace(labels)
-            | AmendedMetadata::Remove(labels) => labels.bytes(),
-            AmendedMetadata::Keep => 0,
-        };
-        let all = amendments.iter().map(|(_, amendment)| new(amendment)).sum();
-        if all > limits::LABELS_TOGETHER {
-            return Err(RegistryError::TooManyLabels(all));
+        use AmendedMetadata::{Keep, Merge, Remove, Replace};
+
+        let mut total = 0;
+        for (_, amendment) in amendments {
+            total += match &amendment.metadata {
+                Merge(labels) | Replace(labels) | Remove(labels) => labels.bytes(),
+                Keep => 0,
+            };
         }
+        if total > limits::LABELS_TOGETHER {
+            return Err(RegistryError::TooManyLabels(total));
+        }
+
         let record = self.service(service).lock().record.clone();
-        let adds_labels = |amendment: &Amendment| {
-            new(amendment) > 0 && !matches!(amendment.metadata, AmendedMetadata::Remove(_))
-        };
-        for (address, amendment) in amendments
-            .iter()
-            .filter(|(_, amendment)| adds_labels(amendment))
-        {
+        for (address, amendment) in amendments {
+            let adds_labels = match &amendment.metadata {
+                Merge(labels) | Replace(labels) => labels.bytes() > 0,
+                Remove(_) | Keep => false,
+            };
+            if !adds_labels {
+                continue;
+            }
+
             let before = record
                 .as_ref()
                 .and_then(|record| record.overrides.get(address))
@@ -136,13 +137,11 @@ impl Registry {
         after: Option<ServiceNo>,
     ) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let services = self.recorded.range((from, Bound::Unbounded));
+
         let mut keys = Vec::new();
         let mut last = None;
-        for number in self
-            .recorded
-            .range((from, Bound::Unbounded))
-            .take(SEARCHED_AT_ONCE)
-        {
+        for number in services.take(SEARCHED_AT_ONCE) {
             last = Some(*number);
             let service = self.service(*number);
             let view = service.view();

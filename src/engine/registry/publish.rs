@@ -2,7 +2,10 @@
 
 use roster_model::{Attributes, ClientId, Publication, Published, RegistryError, ServiceKey};
 
-use crate::registry::{Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher};
+use crate::registry::{
+    Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher,
+    service::{bytes_of, instances_of},
+};
 
 impl Registry {
     /// Stores a client's publication for a service, replacing its previous one. Creates the service
@@ -15,64 +18,54 @@ impl Registry {
         &mut self,
         client: &ClientId,
         service: &ServiceKey,
-        publication: Publication,
+        mut publication: Publication,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
-        let found = if client.origin().is_some() {
+        let is_import = client.origin().is_some();
+        let service_no = if is_import {
             self.find(service)
         } else {
             self.find_ephemeral(service, &publication)?
         };
-        let known = self.connected(client).ok();
-        let before = found
-            .zip(known)
-            .and_then(|(service, client)| self.publisher(service, client));
-        if client.origin().is_none() {
-            self.check_quota(
-                service,
-                publication.content.instances(),
-                before.as_ref().map_or(0, |before| before.instances().len()),
-            )?;
+        let client_no = self.connected(client).ok();
+        let previous = match (service_no, client_no) {
+            (Some(service), Some(client)) => self.publisher(service, client),
+            _ => None,
+        };
+
+        // Check the limits before anything changes. The replaced publication frees its part of
+        // them.
+        if !is_import {
+            let replaced = instances_of(previous.as_deref()).len();
+            self.check_quota(service, publication.content.instances(), replaced)?;
         }
-        let client = match known {
-            Some(client) => {
-                let bytes = before
-                    .as_ref()
-                    .map_or(0, |before| before.publication.content.bytes());
-                self.check_room(client, publication.content.bytes(), bytes)?;
-                client
-            }
+        if let Some(client) = client_no {
+            let freed = bytes_of(previous.as_deref());
+            self.check_room(client, publication.content.bytes(), freed)?;
+        }
+
+        // A client over HTTP has no connection, so it begins with its first registration.
+        let client = match client_no {
+            Some(client) => client,
             None if client.is_address() => self.connect(client, Attributes::default()),
             None => return Err(RegistryError::ClientGone(client.clone())),
         };
-        let service = found.unwrap_or_else(|| self.create(service));
-        // Over HTTP a new process has the same id as the last one at its address.
-        let same_process = before
-            .clone()
-            .filter(|before| !before.client.id.is_address());
-        // After a reconnect clients repeat all their registrations. A repeated one changes nothing,
+        let service = service_no.unwrap_or_else(|| self.create(service));
+
+        // After a reconnect clients repeat all their registrations. A repeated one keeps its times,
         // so that no subscriber and no other node is told of it. But a drained instance that is
         // registered again has started again.
-        let is_hidden = |before: &Publisher| {
-            found.is_some_and(|number| self.service(number).lock().hides(before))
-        };
-        let repeated = before.filter(|before| {
-            before.publication.content == publication.content && !is_hidden(before)
-        });
-        let Publication {
-            published, rank, ..
-        } = *repeated
-            .as_ref()
-            .map_or(&publication, |before| &before.publication);
-        self.publish(
-            service,
-            client,
-            Publication {
-                published,
-                rank,
-                ..publication
-            },
-        );
-        self.trace_inherited(service, client, same_process.as_deref());
+        if let Some(previous) = &previous
+            && previous.publication.content == publication.content
+            && !self.service(service).lock().hides(previous)
+        {
+            publication.published = previous.publication.published;
+            publication.rank = previous.publication.rank;
+        }
+        self.publish(service, client, publication);
+
+        // Over HTTP a new process has the same id as the last one at its address.
+        let of_same_process = previous.filter(|previous| !previous.client.id.is_address());
+        self.trace_inherited(service, client, of_same_process.as_deref());
         Ok((service, client))
     }
 
@@ -118,40 +111,42 @@ impl Registry {
             service: number,
             client,
         };
-        let now = SharedPublisher::new(Publisher {
+        let publisher = SharedPublisher::new(Publisher {
             client: self.shared_client(client),
             publication,
         });
+
+        // A repeated registration changes no list. Other nodes must still learn if the client
+        // starts or stops sending heartbeats.
         let mut service = self.services[number.slot()].lock();
-        if let Some(Publisher {
-            publication: known, ..
-        }) = service
-            .publications
-            .get(&client)
-            .map(SharedPublisher::as_ref)
-            && (known.published, &known.content)
-                == (now.publication.published, &now.publication.content)
+        if let Some(previous) = service.publications.get(&client)
+            && previous.publication.published == publisher.publication.published
+            && previous.publication.content == publisher.publication.content
         {
-            if known.beating != now.publication.beating {
-                service.replace(client, Some(&now));
-                now.client.lock().updated = self.now;
+            if previous.publication.beating != publisher.publication.beating {
+                service.replace(client, Some(&publisher));
+                publisher.client.lock().updated = self.now;
                 self.changes.events.push(changed);
             }
             return;
         }
+
+        // The first instance decides whether a new service is ephemeral.
         let is_first = service.publications.is_empty();
         let is_new = !service.listed;
         if is_new {
-            service.ephemeral = !now.client.id.is_persistent();
+            service.ephemeral = !publisher.client.id.is_persistent();
         }
         drop(service);
+
         self.changes
             .events
             .extend([Change::ClientRegistered, changed]);
-        match self.commit_publisher((number, client), Some(&now)) {
+        match self.commit_publisher((number, client), Some(&publisher)) {
             Some(replaced) => self.changes.ended.push((number, replaced)),
-            None => now.client.lock().publishes.insert(number),
+            None => publisher.client.lock().publishes.insert(number),
         }
+
         if is_new {
             self.set_listed(number, true);
         }
@@ -194,26 +189,23 @@ impl Registry {
     /// The publication keeps its registration time and rank: a heartbeat brings no newer content,
     /// so it must not hide another client's instance at the same address.
     pub(crate) fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
-        let differs = |before: &SharedPublisher| {
-            before
-                .instances()
-                .iter()
-                .any(|instance| instance.healthy != healthy)
-        };
-        let Some(mut now) = self
-            .publisher(number, client)
-            .filter(differs)
-            .map(SharedPublisher::unwrap_or_clone)
-        else {
+        let Some(publisher) = self.publisher(number, client) else {
             return;
         };
-        for instance in now.publication.content.instances_mut() {
+        let instances = publisher.instances();
+        if instances.iter().all(|instance| instance.healthy == healthy) {
+            return;
+        }
+
+        let mut publisher = SharedPublisher::unwrap_or_clone(publisher);
+        for instance in publisher.publication.content.instances_mut() {
             instance.healthy = healthy;
         }
+
         self.changes.events.push(Change::ClientChanged {
             service: number,
             client,
         });
-        self.commit_publisher((number, client), Some(&SharedPublisher::new(now)));
+        self.commit_publisher((number, client), Some(&SharedPublisher::new(publisher)));
     }
 }

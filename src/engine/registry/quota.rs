@@ -57,22 +57,24 @@ impl Registry {
         };
         let count =
             (self.quota.count(&service.namespace) + instances.len()).saturating_sub(replaced);
-        // A client that has reconnected must get in, although the instances of its last connections
-        // still count for their leases.
-        let is_returning = || {
-            let view = self.find(service).map(|number| self.service(number).view());
-            view.is_some_and(|view| {
-                instances
-                    .iter()
-                    .all(|instance| view.at(instance.address()).next().is_some())
-            })
-        };
-        if count <= limit
-            || instances.len() <= replaced
-            || (count <= limit.saturating_mul(RECONNECT_QUOTA_FACTOR) && is_returning())
-        {
+        if count <= limit || instances.len() <= replaced {
             return Ok(());
         }
+
+        // A client that has reconnected must get in, although the instances of its last connections
+        // still count for their leases.
+        if count <= limit.saturating_mul(RECONNECT_QUOTA_FACTOR)
+            && let Some(number) = self.find(service)
+        {
+            let view = self.service(number).view();
+            let is_returning = instances
+                .iter()
+                .all(|instance| view.at(instance.address()).next().is_some());
+            if is_returning {
+                return Ok(());
+            }
+        }
+
         Err(RegistryError::InstanceQuota(
             (*service.namespace).into(),
             limit,

@@ -99,12 +99,12 @@ impl ServiceRecord {
                 .map(|drained| encode(&drained.at)),
             _ => None,
         };
-        encoded.map_or(0, |encoded| {
-            let mut hash = Fingerprint::default();
-            hash.bytes(&encode(key));
-            hash.bytes(&encoded);
-            hash.finish()
-        })
+        let Some(encoded) = encoded else { return 0 };
+
+        let mut hash = Fingerprint::default();
+        hash.bytes(&encode(key));
+        hash.bytes(&encoded);
+        hash.finish()
     }
 
     /// Appends the keys of expired settings to `keys`: overrides and drains of instances that have
@@ -118,11 +118,10 @@ impl ServiceRecord {
         keys: &mut Vec<CommittedKey>,
     ) {
         steps::count(self.absent.len());
-        for (address, _) in self
-            .absent
-            .iter()
-            .filter(|(_, since)| now.since(**since) >= OVERRIDE_EXPIRY)
-        {
+        for (address, since) in &self.absent {
+            if now.since(*since) < OVERRIDE_EXPIRY {
+                continue;
+            }
             let set = &self.overrides[address];
             if set.value.is_some() {
                 keys.push(CommittedKey::Override(service.clone(), address.clone()));
@@ -131,12 +130,11 @@ impl ServiceRecord {
                 keys.push(CommittedKey::Drained(service.clone(), address.clone()));
             }
         }
+
         if idle {
-            keys.extend(
-                self.clusters
-                    .keys()
-                    .map(|cluster| CommittedKey::Cluster(service.clone(), cluster.clone())),
-            );
+            for cluster in self.clusters.keys() {
+                keys.push(CommittedKey::Cluster(service.clone(), cluster.clone()));
+            }
             keys.push(CommittedKey::Service(service.clone()));
         }
     }

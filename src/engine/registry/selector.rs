@@ -24,23 +24,31 @@ impl RequiredLabels {
         labels: &[CompactString],
         instances: impl IntoIterator<Item = &'a Instance>,
     ) -> Self {
-        let mut values: BTreeMap<&str, Option<&str>> =
-            labels.iter().map(|label| (label.as_str(), None)).collect();
+        if labels.is_empty() {
+            return Self::default();
+        }
+        let mut values = BTreeMap::new();
+        for label in labels {
+            values.insert(label.as_str(), None);
+        }
+
         // One pass, because each search in metadata reads all of it.
-        for (key, value) in instances
-            .into_iter()
-            .take_while(|_| !labels.is_empty())
-            .flat_map(|instance| instance.metadata.iter())
-        {
-            if let Some(found) = values.get_mut(key) {
-                found.get_or_insert(value);
+        for instance in instances {
+            for (key, value) in instance.metadata.iter() {
+                if let Some(first_value) = values.get_mut(key) {
+                    first_value.get_or_insert(value);
+                }
             }
         }
-        let pairs: Option<_> = values
-            .into_iter()
-            .map(|(label, value)| Some((label.into(), value?.into())))
-            .collect();
-        Self(pairs.unwrap_or_default())
+
+        let mut pairs = Vec::with_capacity(values.len());
+        for (label, value) in values {
+            let Some(value) = value else {
+                return Self::default();
+            };
+            pairs.push((label.into(), value.into()));
+        }
+        Self(pairs.into())
     }
 
     /// The approximate heap memory of the labels, for the budget of the cache of encoded lists.
@@ -81,6 +89,7 @@ impl Views {
         if labels.is_empty() {
             return selection;
         }
+
         let published = self.publications_of(consumer);
         let instances = published
             .iter()
@@ -98,29 +107,33 @@ impl Views {
     /// and persistent clients with its IP. At most [`SEARCHED`].
     fn publications_of(&self, consumer: &ClientId) -> Vec<SharedPublisher> {
         let index = self.index.read();
+        let own = index.clients.get(consumer);
+
+        // Clients are sorted by id, and the ids of HTTP and persistent clients begin with `ip:`.
         let (ip, _) = consumer.host_port();
-        let first = ClientId::from(format!("{ip}:").as_str());
+        let prefix = ClientId::from(format!("{ip}:").as_str());
         let neighbours = index
             .clients
-            .range(first.clone()..)
-            .take_while(|(id, _)| id.as_str().starts_with(first.as_str()));
-        let neighbours = neighbours
+            .range(prefix.clone()..)
+            .take_while(|(id, _)| id.as_str().starts_with(prefix.as_str()))
             .filter(|(id, _)| id.host_port().0 == ip)
             .map(|(_, client)| client);
-        let clients = index
-            .clients
-            .get(consumer)
-            .into_iter()
-            .chain(neighbours)
-            .take(SEARCHED);
-        let published = clients.flat_map(|client| {
+
+        let mut publications = Vec::new();
+        for client in own.into_iter().chain(neighbours).take(SEARCHED) {
             let services: Vec<ServiceNo> = client.lock().publishes.iter().take(SEARCHED).collect();
-            let services = services
-                .into_iter()
-                .filter_map(|service| index.service(service));
-            services.filter_map(|service| service.lock().publications.get(&client.number).cloned())
-        });
-        published.take(SEARCHED).collect()
+            for service in services {
+                if let Some(service) = index.service(service)
+                    && let Some(publisher) = service.lock().publications.get(&client.number)
+                {
+                    publications.push(publisher.clone());
+                }
+                if publications.len() == SEARCHED {
+                    return publications;
+                }
+            }
+        }
+        publications
     }
 }
 
@@ -138,16 +151,17 @@ impl Registry {
     /// its own labels change. Empty once the client has disconnected, so that removing its
     /// publications does not scan its subscriptions for each of them.
     pub(crate) fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
-        let Some(client) = self
-            .clients
-            .get(client.0 as usize)
-            .filter(|_| !self.selecting.is_empty())
-        else {
+        if self.selecting.is_empty() {
+            return Vec::new();
+        }
+        let Some(client) = self.clients.get(client.0 as usize) else {
             return Vec::new();
         };
         if self.connected(&client.id) != Ok(client.number) {
             return Vec::new();
         }
+
+        // Intersect the two sets by going through the smaller one.
         let subscribes = client.lock().subscribes.clone();
         if subscribes.len() < self.selecting.len() {
             subscribes

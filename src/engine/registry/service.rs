@@ -125,6 +125,16 @@ impl Publisher {
     }
 }
 
+/// The instances of a publication. Empty if there is no publication.
+pub(super) fn instances_of(publisher: Option<&Publisher>) -> &[Instance] {
+    publisher.map_or(&[], Publisher::instances)
+}
+
+/// What a publication uses of its client's memory limit. Zero if there is no publication.
+pub(super) fn bytes_of(publisher: Option<&Publisher>) -> usize {
+    publisher.map_or(0, |publisher| publisher.publication.content.bytes())
+}
+
 /// A service, shared by the node and all readers.
 #[derive(Debug)]
 pub struct Service {
@@ -284,25 +294,27 @@ impl ServiceView {
             Some(publisher) => self.publications.insert(client, publisher.clone()),
             None => self.publications.remove(&client),
         };
-        let [before, now] =
-            [replaced.as_ref(), publisher].map(|one| one.map_or(&[][..], |one| one.instances()));
-        self.instances = self.instances + now.len() - before.len();
-        let weight =
-            |one: Option<&SharedPublisher>| one.map_or(0, |one| one.publication.content.weight());
-        self.weight = self.weight + weight(publisher) - weight(replaced.as_ref());
-        self.index(client, before, now);
-        if let Some(id) = publisher
-            .or(replaced.as_ref())
-            .map(|one| &one.client.id)
-            .filter(|id| id.origin().is_some())
-        {
-            let counted =
-                |count| count + u32::from(publisher.is_some()) - u32::from(replaced.is_some());
-            self.imports = counted(self.imports);
-            if id.site().is_some() {
-                self.site_imports = counted(self.site_imports);
+
+        if let Some(added) = publisher {
+            self.instances += added.instances().len();
+            self.weight += added.publication.content.weight();
+            if added.client.id.origin().is_some() {
+                self.imports += 1;
+                self.site_imports += u32::from(added.client.id.site().is_some());
             }
         }
+        if let Some(removed) = &replaced {
+            self.instances -= removed.instances().len();
+            self.weight -= removed.publication.content.weight();
+            if removed.client.id.origin().is_some() {
+                self.imports -= 1;
+                self.site_imports -= u32::from(removed.client.id.site().is_some());
+            }
+        }
+
+        let before = instances_of(replaced.as_deref());
+        let now = instances_of(publisher.map(SharedPublisher::as_ref));
+        self.index(client, before, now);
         replaced
     }
 

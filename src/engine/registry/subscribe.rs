@@ -17,17 +17,16 @@ impl Registry {
         subscriber: Subscriber,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
         let number = self.connected(client)?;
-        let known = self
+        let previous = self
             .find(service)
             .and_then(|service| self.subscriber(service, number));
-        self.check_room(
-            number,
-            subscriber.bytes(),
-            known.map_or(0, |known| known.subscriber.bytes()),
-        )?;
+        let bytes = subscriber.bytes();
+        let freed = previous.map_or(0, |previous| previous.subscriber.bytes());
+        self.check_room(number, bytes, freed)?;
+
+        // The service gets the subscriber.
         let service = self.find_or_create(service);
         let client = self.shared_client(number);
-        let bytes = subscriber.bytes();
         let subscription = Arc::new(Subscription {
             client: client.clone(),
             subscriber,
@@ -37,11 +36,10 @@ impl Registry {
             .lock()
             .subscribers
             .insert(number, subscription);
+
+        // The client gets the service. With its first one, readers find it among the subscribers.
         let mut activity = client.lock();
-        activity.kept += bytes;
-        activity.kept -= replaced
-            .as_ref()
-            .map_or(0, |replaced| replaced.subscriber.bytes());
+        activity.kept = activity.kept + bytes - freed;
         let is_first = activity.subscribes.is_empty();
         activity.subscribes.insert(service);
         drop(activity);
@@ -51,6 +49,7 @@ impl Registry {
                 .subscribers
                 .insert(client.id.clone(), client);
         }
+
         self.size.subscribers += usize::from(replaced.is_none());
         self.changes.events.push(Change::ClientSubscribed {
             service,

@@ -4,16 +4,17 @@
 //! cheap. The caller that takes the entries turns them into [`Event`]s after it has released the
 //! lock.
 
-use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
     Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HybridTime,
-    Instance, InstanceDiff, Millis, ServiceKey, limits,
+    Instance, InstanceDiff, Millis, Requester, ServiceKey, limits,
 };
 
 use crate::registry::{
     ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address, commit::ServiceCommit,
+    service::instances_of, view::InstanceAddress,
 };
 
 /// Something that happened to a service.
@@ -100,26 +101,21 @@ impl ServiceCommit<'_> {
         before: Option<&SharedPublisher>,
         now: Option<&SharedPublisher>,
     ) {
-        if self.trace.is_recording()
-            && before
-                .or(now)
-                .is_none_or(|one| one.client.id.site().is_none())
-        {
-            let weight = [before, now]
-                .into_iter()
-                .flatten()
-                .map(|publisher| publisher.instances().len())
-                .sum();
-            let before = before.cloned();
-            let now = now.cloned();
-            let cause = self.trace.cause.clone();
-            self.trace.add(
-                self.revision,
-                self.key,
-                weight,
-                TraceKind::Published { before, now, cause },
-            );
+        if !self.trace.is_recording() {
+            return;
         }
+        if let Some(publisher) = before.or(now)
+            && publisher.client.id.site().is_some()
+        {
+            return;
+        }
+
+        let before = before.cloned();
+        let now = now.cloned();
+        let weight = instances_of(before.as_deref()).len() + instances_of(now.as_deref()).len();
+        let cause = self.trace.cause.clone();
+        let kind = TraceKind::Published { before, now, cause };
+        self.trace.add(self.revision, self.key, weight, kind);
     }
 
     /// Records an event of this commit for the flight recorder, unless tracing is off or the change
@@ -177,12 +173,13 @@ impl Registry {
     ) {
         // A failed node may leave more leases than the trace has room for. Leases get only half of
         // the room, so that they do not displace the changes of lists.
-        let Some(publisher) = self
-            .publisher(service, client)
-            .filter(|_| self.trace.weight < limits::TRACE / 2)
-        else {
+        if self.trace.weight >= limits::TRACE / 2 {
+            return;
+        }
+        let Some(publisher) = self.publisher(service, client) else {
             return;
         };
+
         let at = self.next_revision();
         let weight = publisher.instances().len();
         self.trace.add(
@@ -212,66 +209,70 @@ impl Registry {
             change,
             Put(CommittedValue::Instance { .. }) | Gone(CommittedKey::Instance(..))
         );
-        let Some(service) = change
-            .service()
-            .filter(|_| !is_instance && self.trace.is_recording())
-            .cloned()
-        else {
+        if is_instance || !self.trace.is_recording() {
+            return self.apply_change(change);
+        }
+        let Some(service) = change.service().cloned() else {
             return self.apply_change(change);
         };
+
         // A deregistration also ends an override, but its requester did not set anything.
         let by = if let Cause::Committed(by) = &self.trace.cause {
             by.as_deref().cloned()
         } else {
             None
         };
-        let changes = InstanceDiff::default();
-        let (address, mut kind) = match &change {
-            Put(CommittedValue::Override { address, value, .. }) => (
-                Some(address),
-                EventKind::Set {
-                    value: Some(value.clone()),
-                    changes,
-                    by,
-                },
-            ),
-            Gone(CommittedKey::Override(_, address)) => (
-                Some(address),
-                EventKind::Set {
-                    value: None,
-                    changes,
-                    by,
-                },
-            ),
-            Put(CommittedValue::Drained { address, at, .. }) => {
-                (Some(address), EventKind::Drained { at: Some(*at), by })
-            }
-            Gone(CommittedKey::Drained(_, address)) => {
-                (Some(address), EventKind::Drained { at: None, by })
-            }
-            _ => (None, EventKind::Configured(by)),
-        };
+        let (address, mut kind) = operator_event(&change, by);
+
+        // The event of an override also says how the instance has changed for readers.
         let at = self.next_revision();
         let before = self.shown_at(&service, address);
         let address = address.cloned();
         self.apply_change(change);
         if let EventKind::Set { changes, .. } = &mut kind
-            && let Some((before, now)) = before.zip(self.shown_at(&service, address.as_ref()))
+            && let Some(before) = before
+            && let Some(now) = self.shown_at(&service, address.as_ref())
         {
             *changes = difference(&before, &now);
         }
+
         self.trace.event(at, &Arc::new(service), address, kind);
     }
 
     /// The instance at an address as readers see it, with overrides and probe results applied.
     /// `None` if there is none, or `address` is `None`.
     fn shown_at(&self, service: &ServiceKey, address: Option<&Address>) -> Option<Instance> {
-        Some(
-            self.service(self.find(service)?)
-                .lock()
-                .instance(address?)?
-                .1,
-        )
+        let view = self.service(self.find(service)?).lock();
+        let (_, instance) = view.instance(address?)?;
+        Some(instance)
+    }
+}
+
+/// The event for a setting that an operator has changed, with the address of its instance if it has
+/// one. The caller fills in the effect of an override.
+fn operator_event(
+    change: &CommittedChange,
+    by: Option<Requester>,
+) -> (Option<&Address>, EventKind) {
+    use CommittedChange::{Gone, Put};
+
+    let changes = InstanceDiff::default();
+    match change {
+        Put(CommittedValue::Override { address, value, .. }) => {
+            let value = Some(value.clone());
+            (Some(address), EventKind::Set { value, changes, by })
+        }
+        Gone(CommittedKey::Override(_, address)) => {
+            let value = None;
+            (Some(address), EventKind::Set { value, changes, by })
+        }
+        Put(CommittedValue::Drained { address, at, .. }) => {
+            (Some(address), EventKind::Drained { at: Some(*at), by })
+        }
+        Gone(CommittedKey::Drained(_, address)) => {
+            (Some(address), EventKind::Drained { at: None, by })
+        }
+        _ => (None, EventKind::Configured(by)),
     }
 }
 
@@ -287,18 +288,17 @@ impl TraceEntry {
                 service: Some(service.clone()),
                 address,
                 kind,
-            })
+            });
         };
+
         match what {
             TraceKind::Published { before, now, cause } => {
-                compare(
-                    before.as_deref(),
-                    now.as_deref(),
-                    &cause,
-                    |instance, kind| {
-                        emit(Some(address(instance)), kind);
-                    },
-                );
+                if let Some(now) = &now {
+                    describe_published(before.as_deref(), now, &cause, &mut emit);
+                }
+                if let Some(before) = &before {
+                    describe_ended(before, now.as_deref(), &cause, &mut emit);
+                }
             }
             TraceKind::Held {
                 publisher,
@@ -319,110 +319,113 @@ impl TraceEntry {
     }
 }
 
-/// Calls `add` with an event for each instance that was registered, changed or ended, or whose
-/// health changed, when a client's publication went from `before` to `now`. `None` stands for no
-/// publication.
-fn compare(
+/// Emits an event for each instance of the publication `now` that is new, has changed, or has
+/// another health than in the client's publication `before`.
+fn describe_published(
     before: Option<&Publisher>,
-    now: Option<&Publisher>,
+    now: &Publisher,
     cause: &Cause,
-    mut add: impl FnMut(&Instance, EventKind),
+    emit: &mut dyn FnMut(Option<Address>, EventKind),
 ) {
-    let [old, new] = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-    let in_old = by_address(old);
-    let in_new = by_address(new);
-    if let Some(Publisher {
-        client,
-        publication,
-    }) = now
-    {
-        let published = publication.published;
-        // Somebody who registers the same again has started again, see `Registry::register`.
-        let is_restart =
-            before.is_some_and(|before| publication.is_restart_of(&before.publication));
-        for (place, instance) in new.iter().enumerate() {
-            let client_id = client.id.clone();
-            let cause = cause.clone();
-            let Some(known) = in_old(place, instance).filter(|_| !is_restart) else {
-                let agent = client.attributes().agent.clone();
-                add(
-                    instance,
-                    EventKind::Registered {
-                        client: client_id,
-                        agent,
-                        published,
-                        cause,
-                    },
-                );
-                continue;
-            };
-            let changes = difference(known, instance);
-            if changes != InstanceDiff::default() {
-                add(
-                    instance,
-                    EventKind::Changed {
-                        client: client_id.clone(),
-                        published,
-                        changes,
-                        cause: cause.clone(),
-                    },
-                );
-            }
-            if known.healthy != instance.healthy {
-                add(
-                    instance,
-                    EventKind::Health {
-                        client: client_id,
-                        healthy: instance.healthy,
-                        cause,
-                    },
-                );
-            }
-        }
-    }
-    if let Some(Publisher {
-        client,
-        publication,
-    }) = before
-    {
-        let cause = if now.is_some() {
-            &Cause::Instead
-        } else {
-            cause
-        };
-        for (_, instance) in old
-            .iter()
-            .enumerate()
-            .filter(|(place, instance)| in_new(*place, instance).is_none())
-        {
-            let client = client.id.clone();
-            let published = publication.published;
-            let zone = instance.zone().into();
-            let ended = EventKind::Ended {
-                client,
+    let client = &now.client.id;
+    let published = now.publication.published;
+    // After a restart of the client all instances count as new, see `Registry::register`.
+    let before = before.filter(|before| !now.publication.is_restart_of(&before.publication));
+    let mut old_instances = InstanceFinder::new(before);
+
+    for (position, instance) in now.instances().iter().enumerate() {
+        let Some(old) = old_instances.find(position, instance) else {
+            let registered = EventKind::Registered {
+                client: client.clone(),
+                agent: now.client.attributes().agent.clone(),
                 published,
                 cause: cause.clone(),
-                zone,
-                healthy: instance.healthy,
             };
-            add(instance, ended);
+            emit(Some(address(instance)), registered);
+            continue;
+        };
+
+        let changes = difference(old, instance);
+        if changes != InstanceDiff::default() {
+            let changed = EventKind::Changed {
+                client: client.clone(),
+                published,
+                changes,
+                cause: cause.clone(),
+            };
+            emit(Some(address(instance)), changed);
+        }
+
+        if old.healthy != instance.healthy {
+            let health = EventKind::Health {
+                client: client.clone(),
+                healthy: instance.healthy,
+                cause: cause.clone(),
+            };
+            emit(Some(address(instance)), health);
         }
     }
 }
 
-/// Returns a function that finds the instance in `all` with the same address as a given instance.
-/// It tries the given position first, and builds an index only if that fails, because most batches
-/// keep their order.
-fn by_address<'a>(all: &'a [Instance]) -> impl Fn(usize, &'a Instance) -> Option<&'a Instance> {
-    let index = LazyCell::new(|| {
-        all.iter()
-            .map(|one| (one.address(), one))
-            .collect::<BTreeMap<_, _>>()
-    });
-    move |place, other| {
-        all.get(place)
-            .filter(|one| one.address() == other.address())
-            .or_else(|| index.get(&other.address()).copied())
+/// Emits an event for each instance of the publication `before` that the client does not publish
+/// `now`.
+fn describe_ended(
+    before: &Publisher,
+    now: Option<&Publisher>,
+    cause: &Cause,
+    emit: &mut dyn FnMut(Option<Address>, EventKind),
+) {
+    let cause = if now.is_some() {
+        &Cause::Instead
+    } else {
+        cause
+    };
+    let mut new_instances = InstanceFinder::new(now);
+
+    for (position, instance) in before.instances().iter().enumerate() {
+        if new_instances.find(position, instance).is_none() {
+            let ended = EventKind::Ended {
+                client: before.client.id.clone(),
+                published: before.publication.published,
+                cause: cause.clone(),
+                zone: instance.zone().into(),
+                healthy: instance.healthy,
+            };
+            emit(Some(address(instance)), ended);
+        }
+    }
+}
+
+/// Finds the instances of one publication by their address.
+struct InstanceFinder<'a> {
+    instances: &'a [Instance],
+    /// Empty until a search needs it.
+    index: BTreeMap<InstanceAddress<'a>, &'a Instance>,
+}
+
+impl<'a> InstanceFinder<'a> {
+    fn new(publisher: Option<&'a Publisher>) -> Self {
+        Self {
+            instances: instances_of(publisher),
+            index: BTreeMap::new(),
+        }
+    }
+
+    /// The instance with the address of `other`. Tries `position` first, because most batches keep
+    /// their order.
+    fn find(&mut self, position: usize, other: &'a Instance) -> Option<&'a Instance> {
+        if let Some(instance) = self.instances.get(position)
+            && instance.address() == other.address()
+        {
+            return Some(instance);
+        }
+
+        if self.index.is_empty() {
+            for instance in self.instances {
+                self.index.insert(instance.address(), instance);
+            }
+        }
+        self.index.get(&other.address()).copied()
     }
 }
 
@@ -480,7 +483,7 @@ mod tests {
         let mut events = Vec::new();
         for entry in registry.trace.entries {
             entry.describe(|event| {
-                events.push((event.address.expect("of an instance").port, event.kind))
+                events.push((event.address.expect("of an instance").port, event.kind));
             });
         }
         events

@@ -75,6 +75,7 @@ impl ViewIndex {
             revision,
             *self.absent_stamp.get_mut(),
         ));
+
         let slot = number.slot();
         if self.services.len() <= slot {
             self.services.resize(slot + 1, None);
@@ -274,25 +275,27 @@ impl Views {
         page: usize,
         size: usize,
     ) -> (usize, Vec<CompactString>) {
-        // Not in the last line: the lock would be held while the names are looked up, and the node
-        // may ask for it meanwhile.
+        // Release the lock before the names are looked up, because the node may ask for it
+        // meanwhile.
         let count = self.index.read().directory.listed(group);
+
         let first = ServiceKey {
             name: CompactString::default(),
             ..group.clone()
         };
-        let within =
-            |key: &ServiceKey| (&key.namespace, &key.group) == (&group.namespace, &group.group);
         let listed = self
-            .services_behind(first, within)
+            .services_behind(first, |key| {
+                key.namespace == group.namespace && key.group == group.group
+            })
             .filter(|service| service.lock().listed);
-        let page = listed
-            .skip(page.saturating_sub(1).saturating_mul(size))
-            .take(size);
-        (
-            count,
-            page.map(|service| service.key.name.clone()).collect(),
-        )
+
+        let skipped = page.saturating_sub(1).saturating_mul(size);
+        let names = listed
+            .skip(skipped)
+            .take(size)
+            .map(|service| service.key.name.clone())
+            .collect();
+        (count, names)
     }
 
     /// Scans all clients in the order of their ids. Clients that come or go during the scan may be
@@ -365,34 +368,22 @@ impl Views {
     pub fn client(&self, id: &ClientId) -> Option<ClientDetail> {
         let client = self.index.read().clients.get(id)?.clone();
         let updated = client.lock().updated;
-        // What the client took back meanwhile is left out.
-        let publishes = self
-            .published_by(&client)
-            .into_iter()
-            .filter_map(|service| {
-                let content = service
-                    .lock()
-                    .publications
-                    .get(&client.number)?
-                    .publication
-                    .content
-                    .clone();
-                Some((service.key.clone(), content))
-            });
-        let subscribes = self
-            .subscribed_by(&client)
-            .into_iter()
-            .filter_map(|service| {
-                let attributes = service
-                    .lock()
-                    .subscribers
-                    .get(&client.number)?
-                    .attributes()
-                    .clone();
-                Some((service.key.clone(), attributes))
-            });
-        let publishes = publishes.collect();
-        let subscribes = subscribes.collect();
+
+        // The node runs meanwhile, so a service may no longer have the client.
+        let mut publishes = Vec::new();
+        for service in self.published_by(&client) {
+            if let Some(publisher) = service.lock().publications.get(&client.number) {
+                publishes.push((service.key.clone(), publisher.publication.content.clone()));
+            }
+        }
+
+        let mut subscribes = Vec::new();
+        for service in self.subscribed_by(&client) {
+            if let Some(subscription) = service.lock().subscribers.get(&client.number) {
+                subscribes.push((service.key.clone(), subscription.attributes().clone()));
+            }
+        }
+
         Some(ClientDetail {
             attributes: client.attributes().clone(),
             updated,
@@ -456,6 +447,7 @@ impl Views {
             services,
             "no number without a service"
         );
+
         let unlisted = index
             .services
             .iter()
@@ -467,6 +459,7 @@ impl Views {
                 .eq(index.unlisted.iter().copied()),
             "lists show the others"
         );
+
         for service in index.services.iter().flatten() {
             assert!(
                 index

@@ -135,21 +135,27 @@ impl WatchScope {
         } else {
             group
         };
-        let [plain_namespace, plain_group, plain_name] =
-            [namespace, group, name].map(|it| it.trim_end_matches('*'));
-        let key = ServiceKey::new(plain_namespace, plain_group, plain_name)?;
-        let pattern = |given: &str, key| {
-            if given.ends_with('*') {
-                NamePart::parse(given)
-            } else {
-                NamePart::Is(key)
-            }
-        };
+
+        // The key validates the three parts, and fills in their defaults.
+        let key = ServiceKey::new(
+            namespace.trim_end_matches('*'),
+            group.trim_end_matches('*'),
+            name.trim_end_matches('*'),
+        )?;
         Ok(Self {
-            namespace: pattern(namespace, key.namespace),
-            group: pattern(group, key.group),
-            name: pattern(name, key.name),
+            namespace: Self::parse_part(namespace, key.namespace),
+            group: Self::parse_part(group, key.group),
+            name: Self::parse_part(name, key.name),
         })
+    }
+
+    /// The pattern in `text` if that ends with `*`, and otherwise the exact name.
+    fn parse_part(text: &str, exact: CompactString) -> NamePart {
+        if text.ends_with('*') {
+            NamePart::parse(text)
+        } else {
+            NamePart::Is(exact)
+        }
     }
 
     /// All services.
@@ -260,23 +266,7 @@ impl Watcher {
     /// waits. A watcher that has fallen behind the history starts over with [`WatchEvent::Reset`].
     pub fn next(&mut self, views: &Views) -> WatchUpdate {
         match self.cursor.clone() {
-            WatchCursor::Start => match self.scope.one() {
-                Some(key) => {
-                    let mut update = self.follow_one(views, &key, None);
-                    update.events.insert(0, WatchEvent::Reset);
-                    update
-                }
-                None => {
-                    self.cursor = WatchCursor::Listing {
-                        reported: None,
-                        since: views.history.lock().last,
-                    };
-                    WatchUpdate {
-                        events: vec![WatchEvent::Reset],
-                        state: None,
-                    }
-                }
-            },
+            WatchCursor::Start => self.start(views),
             WatchCursor::Listing { reported, since } => {
                 self.list(views, reported.as_deref(), since)
             }
@@ -285,14 +275,32 @@ impl Watcher {
         }
     }
 
+    /// Tells the watcher to forget what it has. A single service follows at once, and several
+    /// services with the next updates.
+    fn start(&mut self, views: &Views) -> WatchUpdate {
+        if let Some(key) = self.scope.one() {
+            let mut update = self.follow_one(views, &key, None);
+            update.events.insert(0, WatchEvent::Reset);
+            return update;
+        }
+
+        self.cursor = WatchCursor::Listing {
+            reported: None,
+            since: views.history.lock().last,
+        };
+        WatchUpdate {
+            events: vec![WatchEvent::Reset],
+            state: None,
+        }
+    }
+
     /// Continues the initial listing with one batch of services after `reported`. At the end it
     /// goes on with the changes after change `since`.
     fn list(&mut self, views: &Views, reported: Option<&ServiceKey>, since: u64) -> WatchUpdate {
-        let mut events = Vec::new();
-        let mut instances = 0;
+        // The scan begins behind a key. So the first batch must look up the service whose name is
+        // the prefix itself.
         let first = self.scope.first();
-        // A service may have the name that the others begin with.
-        let shortest = if reported.is_none() {
+        let exact_match = if reported.is_none() {
             views.find(&first)
         } else {
             None
@@ -300,7 +308,10 @@ impl Watcher {
         let behind = views.services_behind(reported.cloned().unwrap_or(first), |key| {
             self.scope.reaches(key)
         });
-        for service in shortest.into_iter().chain(behind) {
+
+        let mut events = Vec::new();
+        let mut instances = 0;
+        for service in exact_match.into_iter().chain(behind) {
             let view = service.view();
             self.cursor = WatchCursor::Listing {
                 reported: Some(service.key.clone()),
@@ -318,8 +329,9 @@ impl Watcher {
                 };
             }
         }
+
+        // The list is complete. Add the changes that happened while it was read.
         let mut update = self.follow(views, since);
-        // The watcher must hear that the list is complete, also if it is empty.
         events.append(&mut update.events);
         WatchUpdate {
             events,
@@ -340,32 +352,37 @@ impl Watcher {
             hash,
         }) = later
         else {
+            // The history no longer goes back that far.
             self.cursor = WatchCursor::Start;
             return self.next(views);
         };
+
         let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<ServiceDelta>> = BTreeMap::new();
-        for (service, changed) in changed {
-            by_service.entry(service).or_default().push(match changed {
+        for (service, delta) in changed {
+            let delta = match delta {
                 ServiceDelta::Standby(address) if self.sees_standby_sites => {
                     ServiceDelta::Instance(address)
                 }
-                changed => changed,
-            });
+                delta => delta,
+            };
+            by_service.entry(service).or_default().push(delta);
         }
-        let events = by_service.into_iter().filter_map(|(key, changed)| {
+
+        let mut events = Vec::new();
+        for (key, deltas) in by_service {
             let Some(service) = views.find(&key) else {
-                return Some(WatchEvent::Gone(key));
+                events.push(WatchEvent::Gone(key));
+                continue;
             };
             let view = service.view();
             self.ahead = self.ahead.max(view.last_change);
-            event(service, view, changed)
-        });
-        let events = events.collect();
-        self.cursor = WatchCursor::Following(read);
-        WatchUpdate {
-            events,
-            state: hash.filter(|_| self.ahead <= read),
+            events.extend(event(service, view, deltas));
         }
+
+        // The hash does not describe the watcher's state if a view already had later changes.
+        let state = if self.ahead <= read { hash } else { None };
+        self.cursor = WatchCursor::Following(read);
+        WatchUpdate { events, state }
     }
 
     /// Returns what changed in a single watched service after change `since`, or the whole service
@@ -374,12 +391,16 @@ impl Watcher {
     fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> WatchUpdate {
         let Some((service, view)) = views.listed(key) else {
             self.cursor = WatchCursor::One(None);
-            let gone = since.map(|_| WatchEvent::Gone(Arc::new(key.clone())));
+            let mut events = Vec::new();
+            if since.is_some() {
+                events.push(WatchEvent::Gone(Arc::new(key.clone())));
+            }
             return WatchUpdate {
-                events: gone.into_iter().collect(),
+                events,
                 state: Some(StateHash::default()),
             };
         };
+
         let last_change = view.last_change;
         let state = Some(view.hash);
         let changed = match since {
@@ -387,9 +408,11 @@ impl Watcher {
             Some(since) => views.history.lock().of_service(since, last_change),
         };
         let Some(changed) = changed else {
+            // The history no longer goes back that far.
             self.cursor = WatchCursor::Start;
             return self.next(views);
         };
+
         self.cursor = WatchCursor::One(Some(last_change));
         WatchUpdate {
             events: event(service, view, changed).into_iter().collect(),
@@ -406,22 +429,23 @@ fn event(
 ) -> Option<WatchEvent> {
     if !view.listed {
         return Some(WatchEvent::Gone(service.key.clone()));
-    } else if changed.contains(&ServiceDelta::Everything) {
+    }
+    if changed.contains(&ServiceDelta::Everything) {
         return Some(WatchEvent::Service(service, view));
     }
+
     let settings = changed.contains(&ServiceDelta::Settings);
-    let instances = changed.into_iter();
-    let instances: BTreeSet<Address> = instances
-        .filter_map(|it| {
-            if let ServiceDelta::Instance(address) = it {
-                Some(*address)
-            } else {
-                None
-            }
-        })
-        .collect();
-    let is_visible = settings || !instances.is_empty();
-    is_visible.then_some(WatchEvent::Changed {
+    let mut instances = BTreeSet::new();
+    for delta in changed {
+        if let ServiceDelta::Instance(address) = delta {
+            instances.insert(*address);
+        }
+    }
+    if !settings && instances.is_empty() {
+        return None;
+    }
+
+    Some(WatchEvent::Changed {
         service,
         view,
         settings,

@@ -170,6 +170,7 @@ fn a_full_cache_evicts_a_service_that_was_not_read_again() {
 
 /// Once, bytes were counted twice when more filters were read at the same time than are kept.
 #[test]
+#[expect(clippy::disallowed_methods, reason = "it tests concurrent readers")]
 fn nothing_is_counted_after_concurrent_readers_have_left() {
     let mut registry = registry(60_000);
     let services = ["a", "b", "c"].map(|name| fill(&mut registry, name, 40));

@@ -168,7 +168,7 @@ impl Checked {
         healthy: bool,
     ) -> Result<Vec<Change>, RegistryError> {
         self.with(client, service, |registry, service, client| {
-            registry.set_healthy(service, client, healthy)
+            registry.set_healthy(service, client, healthy);
         })
     }
 
@@ -539,9 +539,12 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => client.clone().prop_map(Step::Disconnect),
         6 => (client.clone(), service.clone(), proptest::collection::vec(1u16..5, 0..4))
             .prop_map(|(client, service, ports)| Step::Register(client, service, ports)),
-        2 => (client.clone(), service.clone()).prop_map(|(client, service)| Step::Deregister(client, service)),
-        2 => (client.clone(), service.clone()).prop_map(|(client, service)| Step::Subscribe(client, service)),
-        1 => (client, service.clone()).prop_map(|(client, service)| Step::Unsubscribe(client, service)),
+        2 => (client.clone(), service.clone())
+            .prop_map(|(client, service)| Step::Deregister(client, service)),
+        2 => (client.clone(), service.clone())
+            .prop_map(|(client, service)| Step::Subscribe(client, service)),
+        1 => (client, service.clone())
+            .prop_map(|(client, service)| Step::Unsubscribe(client, service)),
         3 => (service, any::<bool>()).prop_map(|(service, healthy)| Step::Read(service, healthy)),
         1 => (0u64..70_000).prop_map(Step::Wait),
     ];
@@ -583,27 +586,45 @@ proptest! {
                     model.clients.remove(&client(c));
                 }
                 Step::Register(c, s, ports) => {
-                    let content = Published::Batch(ports.iter().map(|port| instance(*port)).collect());
-                    let known = model.clients.get_mut(&client(c)).map(|published| published.insert(service(s), ports));
-                    let registered = registry.try_register(&client(c).as_str().into(), &service(s), content);
+                    let content =
+                        Published::Batch(ports.iter().map(|port| instance(*port)).collect());
+                    let known = model
+                        .clients
+                        .get_mut(&client(c))
+                        .map(|published| published.insert(service(s), ports));
+                    let registered =
+                        registry.try_register(&client(c).as_str().into(), &service(s), content);
                     prop_assert_eq!(registered.is_ok(), known.is_some());
                 }
                 Step::Deregister(c, s) => {
-                    let known = model.clients.get_mut(&client(c)).map(|published| published.remove(&service(s)));
-                    prop_assert_eq!(registry.deregister(&client(c), &service(s)).is_ok(), known.is_some());
+                    let known = model
+                        .clients
+                        .get_mut(&client(c))
+                        .map(|published| published.remove(&service(s)));
+                    prop_assert_eq!(
+                        registry.deregister(&client(c), &service(s)).is_ok(),
+                        known.is_some()
+                    );
                 }
                 Step::Subscribe(c, s) => {
                     let subscribed = registry.subscribe(&client(c), &service(s), "");
                     prop_assert_eq!(subscribed.is_ok(), model.clients.contains_key(&client(c)));
                 }
                 Step::Unsubscribe(c, s) => {
-                    let unsubscribed = registry.with(&client(c), &service(s), Registry::unsubscribe);
+                    let unsubscribed =
+                        registry.with(&client(c), &service(s), Registry::unsubscribe);
                     prop_assert_eq!(unsubscribed.is_ok(), model.clients.contains_key(&client(c)));
                 }
                 Step::Read(s, healthy_only) => {
-                    let selection = Selection { healthy_only, ..Selection::default() };
+                    let selection = Selection {
+                        healthy_only,
+                        ..Selection::default()
+                    };
                     let ports: Vec<u64> = registry.ports(&service(s), &selection);
-                    prop_assert_eq!(ports.iter().copied().collect::<BTreeSet<_>>(), model.ports(&service(s)));
+                    prop_assert_eq!(
+                        ports.iter().copied().collect::<BTreeSet<_>>(),
+                        model.ports(&service(s))
+                    );
                     prop_assert!(ports.is_sorted(), "the order of hosts is fixed");
                 }
                 Step::Wait(millis) => {
@@ -613,8 +634,15 @@ proptest! {
             }
         }
         for s in 0..3 {
-            let ports: BTreeSet<u64> = registry.ports(&service(s), &Selection::default()).into_iter().collect();
-            prop_assert_eq!(ports, model.ports(&service(s)), "reads show every acknowledged write");
+            let ports: BTreeSet<u64> = registry
+                .ports(&service(s), &Selection::default())
+                .into_iter()
+                .collect();
+            prop_assert_eq!(
+                ports,
+                model.ports(&service(s)),
+                "reads show every acknowledged write"
+            );
         }
     }
 }

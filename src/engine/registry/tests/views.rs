@@ -366,6 +366,7 @@ fn a_client_shows_what_it_does_and_since_when() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "it tests concurrent readers")]
 fn readers_and_the_node_never_deadlock() {
     let mut scene = Scene::new();
     let (views, group) = (scene.registry.views().clone(), key("", "", ""));
