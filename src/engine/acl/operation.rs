@@ -82,7 +82,10 @@ macro_rules! given_id {
 /// Each entry: the operation, its name, and its need. If it is `Audited`, also the operation whose
 /// answer shows what changes.
 macro_rules! operations {
-    ($($(#[doc = $summary:literal])+ $id:ident $name:literal $need:expr $(, $audited:ident $($shown_by:ident)?)?;)*) => {
+    ($(
+        $(#[doc = $summary:literal])+
+        $id:ident $name:literal $need:expr $(, $audited:ident $($shown_by:ident)?)?;
+    )*) => {
         /// An operation, whatever protocol it is requested over.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum OperationId {

@@ -128,6 +128,7 @@ impl AccessRules {
             CommittedChange::Gone(CommittedKey::User(name)) => {
                 Arc::make_mut(self).users.remove(name);
             }
+
             CommittedChange::Put(CommittedValue::RoleMember(member)) => {
                 Arc::make_mut(self).members.insert(member.clone());
                 Arc::make_mut(self)
@@ -142,6 +143,7 @@ impl AccessRules {
                     roles.remove(&member.role);
                 }
             }
+
             CommittedChange::Put(CommittedValue::Permission(permission)) => {
                 Arc::make_mut(self)
                     .permissions
@@ -150,10 +152,11 @@ impl AccessRules {
                     .insert(permission.clone());
             }
             CommittedChange::Gone(CommittedKey::Permission(permission)) => {
-                if let Some(all) = Arc::make_mut(self).permissions.get_mut(&permission.role) {
-                    all.remove(permission);
+                if let Some(of_role) = Arc::make_mut(self).permissions.get_mut(&permission.role) {
+                    of_role.remove(permission);
                 }
             }
+
             CommittedChange::Put(CommittedValue::TokenKeys(keys)) => {
                 Arc::make_mut(self).keys = Some(Arc::new(keys.clone()));
             }
@@ -182,30 +185,37 @@ impl AccessRules {
         let logouts = match &session.user {
             Account::External(identity) => self.external_logouts.get(&identity.name),
             Account::Local(name) => {
-                let has_password = |user: &&Arc<User>| match session.password {
+                let Some(user) = self.users.get(name) else {
+                    return false;
+                };
+                let has_same_password = match session.password {
                     Some(password) => password == Session::fingerprint(&user.password),
                     None => self
                         .keys
                         .as_ref()
                         .is_some_and(|keys| !keys.changed_users.contains(name)),
                 };
-                let Some(user) = self.users.get(name).filter(has_password) else {
+                if !has_same_password {
                     return false;
-                };
+                }
                 Some(&user.logouts)
             }
         };
-        let mut keys = self.keys.iter().flat_map(|keys| {
-            keys.previous
+
+        let Some((token, signed_with)) = session.token else {
+            return true;
+        };
+        if logouts.is_some_and(|logouts| logouts.contains(&token)) {
+            return false;
+        }
+
+        // Only a token of the provider can exist before the first key.
+        let Some(keys) = &self.keys else { return true };
+        Session::fingerprint(&keys.current) == signed_with
+            || keys
+                .previous
                 .iter()
-                .map(|(key, _)| key)
-                .chain([&keys.current])
-        });
-        session.token.is_none_or(|(token, key)| {
-            logouts.is_none_or(|logouts| !logouts.contains(&token))
-                // Only a token of the provider can exist before the first key.
- && (self.keys.is_none() || keys.any(|known| Session::fingerprint(known) == key))
-        })
+                .any(|(key, _)| Session::fingerprint(key) == signed_with)
     }
 
     fn roles_of<'a>(&'a self, user: &'a Account) -> Option<&'a OrdSet<CompactString>> {
@@ -282,22 +292,13 @@ impl AccessRules {
     /// that needs at most a login still needs read permission if the target is services or configs.
     /// Does not authenticate the user.
     pub fn allows(&self, user: &Account, operation: OperationId, target: &AccessTarget) -> bool {
-        let permits = |action| match target {
-            AccessTarget::Services(place) => {
-                self.permits(user, action, ResourceKind::Services, place)
-            }
-            AccessTarget::Configs(place) => {
-                self.permits(user, action, ResourceKind::Configs, place)
-            }
-            AccessTarget::Account(_) | AccessTarget::Server => false,
-        };
         let is_allowed = match operation.need() {
             Need::Nothing | Need::Login => match target {
                 AccessTarget::Server => match user {
                     Account::Local(name) => self.users.contains_key(name),
                     Account::External(_) => true,
                 },
-                _ => permits(Action::Read),
+                _ => self.permits_target(user, Action::Read, target),
             },
             Need::Admin => false,
             // An external identity has no password. A local user of the same name is somebody else.
@@ -305,10 +306,22 @@ impl AccessRules {
                 matches!(target, AccessTarget::Account(name) if name == user.name())
                     && (matches!(user, Account::Local(_)) || operation == OperationId::Logout)
             }
-            Need::Read(_) => permits(Action::Read),
-            Need::Write(_) => permits(Action::Write),
+            Need::Read(_) => self.permits_target(user, Action::Read, target),
+            Need::Write(_) => self.permits_target(user, Action::Write, target),
         };
         is_allowed || self.is_admin(user)
+    }
+
+    /// Whether a permission of the user covers an action on the target. Permissions exist only for
+    /// services and configs.
+    fn permits_target(&self, user: &Account, action: Action, target: &AccessTarget) -> bool {
+        match target {
+            AccessTarget::Services(path) => {
+                self.permits(user, action, ResourceKind::Services, path)
+            }
+            AccessTarget::Configs(path) => self.permits(user, action, ResourceKind::Configs, path),
+            AccessTarget::Account(_) | AccessTarget::Server => false,
+        }
     }
 
     /// Whether a role of the user has a permission for this action on this resource. Makes no

@@ -157,6 +157,7 @@ impl Protected for Proposal {
             Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster,
         };
         use PersistentOperation::{Deregister, Health, Register};
+
         match self {
             Self::Instance(
                 Register { service, .. } | Deregister { service, .. } | Health { service, .. },

@@ -92,25 +92,25 @@ impl Configs {
     pub(crate) fn change(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
         match change {
             CommittedChange::Put(CommittedValue::Config(config)) => {
-                return Some(self.set(
-                    &config.key,
-                    config.audience.gray_name(),
-                    Some(Arc::new(Config::clone(config))),
-                ));
+                let stored = Arc::new(Config::clone(config));
+                Some(self.set(&config.key, config.audience.gray_name(), Some(stored)))
             }
             CommittedChange::Gone(CommittedKey::Config(key, gray)) => {
-                return Some(self.set(key, gray.clone(), None));
+                Some(self.set(key, gray.clone(), None))
             }
-            CommittedChange::Put(CommittedValue::FormerConfig(former)) => self.former.insert(
-                (former.config.key.clone(), former.end.revision),
-                Arc::new((**former).clone()),
-            ),
+
+            // Listeners do not see the history.
+            CommittedChange::Put(CommittedValue::FormerConfig(former)) => {
+                let key = (former.config.key.clone(), former.end.revision);
+                self.former.insert(key, Arc::new((**former).clone()));
+                Some(ConfigChange::Unnoticed)
+            }
             CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => {
-                self.former.remove(&(key.clone(), *until))
+                self.former.remove(&(key.clone(), *until));
+                Some(ConfigChange::Unnoticed)
             }
-            _ => return None,
-        };
-        Some(ConfigChange::Unnoticed)
+            _ => None,
+        }
     }
 
     /// Stores or, for `None`, removes a config or its gray release `gray`, and updates indexes and
@@ -129,6 +129,8 @@ impl Configs {
             Some(new) => self.current.insert(key.clone(), new),
             None => self.current.remove(key),
         };
+
+        // A gray release needs memory, but is neither indexed nor counted as a config.
         self.bytes = self.bytes + size(new.as_deref()) - size(old.as_deref());
         if !is_gray {
             if let Some(old) = &old {
@@ -143,8 +145,9 @@ impl Configs {
         let uses_quota = self.uses_quota(key);
         self.quota_usage
             .update(&key.namespace, used_quota, uses_quota);
+
         match (old, new) {
-            (Some(old), Some(new)) if (&old.md5, &old.audience) == (&new.md5, &new.audience) => {
+            (Some(old), Some(new)) if old.md5 == new.md5 && old.audience == new.audience => {
                 ConfigChange::Unnoticed
             }
             (Some(_), None) | (None, Some(_)) if !is_gray => ConfigChange::Existence(key.clone()),
@@ -288,12 +291,10 @@ impl Configs {
         let mut counts = BTreeMap::new();
         for config in new {
             config.check()?;
+
             let namespace = &config.key.namespace;
-            if let Some(limit) = self
-                .quotas
-                .configs
-                .of(namespace)
-                .filter(|_| !self.uses_quota(&config.key))
+            if let Some(limit) = self.quotas.configs.of(namespace)
+                && !self.uses_quota(&config.key)
             {
                 let count = counts
                     .entry(namespace)
@@ -303,12 +304,15 @@ impl Configs {
                     return Err(ConfigError::Quota(namespace.clone(), limit));
                 }
             }
+
             if config.content.len() > self.limits.one {
                 return Err(ConfigError::TooLong(config.content.len(), self.limits.one));
             }
-            bytes = (bytes + size(Some(config)))
-                .saturating_sub(size(self.get(&config.key, &config.audience.gray_name())));
+            let replaced = self.get(&config.key, &config.audience.gray_name());
+            bytes = (bytes + size(Some(config))).saturating_sub(size(replaced));
         }
+
+        // Above the limit, changes that need no more memory still pass.
         if bytes > self.bytes.max(self.limits.all) {
             Err(ConfigError::Full(self.limits.all))
         } else {

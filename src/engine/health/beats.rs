@@ -194,9 +194,9 @@ impl Beats {
         registry: &Registry,
         mut may_remove: impl FnMut(ServiceNo) -> bool,
     ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
-        let mut silent = Vec::new();
-
         self.last_poll = now;
+
+        let mut silent = Vec::new();
         for _ in 0..limits::SILENT_PER_POLL {
             let Some(((service, client), mut beating)) = self.beating.pop_due(now) else {
                 break;
@@ -204,43 +204,45 @@ impl Beats {
             let publisher = published(registry, (service, client));
             let instance = &publisher.instances()[0];
             let last = beating.last.max(self.restarted);
+            let silence = now.since(last);
             let (unhealthy_after, removed_after) = timeouts(instance);
-            let (member_silent, lease) = self.hold;
-            let is_held = last <= member_silent
-                && (unhealthy_after..lease).contains(&now.since(last))
+
+            // The heartbeat may be waiting at a silent member.
+            let (member_silent_at, lease) = self.hold;
+            let is_held = last <= member_silent_at
+                && (unhealthy_after..lease).contains(&silence)
                 && instance.healthy
                 && !instance.has_own_timeouts();
+
+            // Or it may be waiting at this node: one turn for its connection, and one for itself.
             let timeout = deadline(instance, last);
-            let due = if is_held {
-                if !std::mem::replace(&mut beating.is_held, true) {
-                    silent.push((
-                        service,
-                        client,
-                        now.since(last),
-                        Silence::Held(lease - now.since(last)),
-                    ));
+            let queued_until = timeout + 2 * self.queue_delay;
+            let may_be_queued = (timeout..queued_until).contains(&now);
+
+            let next_check = if is_held {
+                if !beating.is_held {
+                    beating.is_held = true;
+                    silent.push((service, client, silence, Silence::Held(lease - silence)));
                 }
                 // Not later than the timeout of a heartbeat that arrives now.
                 (last + lease).min(now + unhealthy_after)
-            } else if (timeout..timeout + 2 * self.queue_delay).contains(&now) {
-                // Twice the delay: a heartbeat may need one turn for its connection, and one for
-                // itself.
-                (timeout + 2 * self.queue_delay).min(now + unhealthy_after.min(removed_after))
-            } else if now.since(last) >= removed_after {
+            } else if may_be_queued {
+                queued_until.min(now + unhealthy_after.min(removed_after))
+            } else if silence >= removed_after {
                 if may_remove(service) {
                     self.counts.removed += 1;
-                    silent.push((service, client, now.since(last), Silence::Removed));
+                    silent.push((service, client, silence, Silence::Removed));
                     continue;
                 }
                 now + limits::SELF_PRESERVATION_RETRY_MILLIS
-            } else if instance.healthy && now.since(last) >= unhealthy_after {
+            } else if instance.healthy && silence >= unhealthy_after {
                 self.counts.unhealthy += 1;
-                silent.push((service, client, now.since(last), Silence::Unhealthy));
+                silent.push((service, client, silence, Silence::Unhealthy));
                 last + removed_after
             } else {
                 timeout
             };
-            self.beating.add((service, client), beating, due);
+            self.beating.add((service, client), beating, next_check);
         }
         silent
     }

@@ -17,7 +17,7 @@ use roster_model::{
 use roster_wire::peer::{MemberState, Phase};
 
 use crate::{
-    membership::{Cluster, Peer},
+    membership::Cluster,
     registry::{ClientNo, Registry, ServiceNo},
     task::DelayedTasks,
 };
@@ -98,14 +98,26 @@ struct ProbedInstance {
 struct OwnProbes {
     /// Since when this node is responsible for it. None while another node is.
     ours: Option<Tick>,
-    /// How many results in a row were the same, and whether these probes passed.
-    streak: (bool, u32),
+    /// Whether the last probe passed.
+    last_passed: bool,
+    /// How many results in a row were the same.
+    streak: u32,
     /// The time of the first probe after a takeover. Later probes follow the slots.
     first: Option<Tick>,
     /// When this node last began to probe it.
     begun: Option<Tick>,
     /// The probe that has no result yet, and when its result is lost.
     running: Option<(u64, Tick)>,
+}
+
+/// An instance whose time for a probe has come.
+struct DueProbe {
+    instance: ProbeKey,
+    /// `None` if this node must not probe the instance.
+    probe: Option<Probe>,
+    interval: Millis,
+    /// By how many milliseconds the probe is behind its slot.
+    late: Millis,
 }
 
 impl ProbedInstance {
@@ -183,36 +195,44 @@ impl ProbeScheduler {
         location: (ServiceNo, ClientNo),
         registry: &Registry,
     ) {
-        let Some(publisher) = registry.publisher(location.0, location.1) else {
+        let (service, client) = location;
+        let Some(publisher) = registry.publisher(service, client) else {
             return;
         };
+        let instances = publisher.instances();
         let is_persistent = publisher.client.id.is_persistent();
-        let can_be_probed = |instance: &Instance| instance.can_be_probed(is_persistent);
-        if !publisher.instances().iter().any(can_be_probed) {
+        if !instances
+            .iter()
+            .any(|instance| instance.can_be_probed(is_persistent))
+        {
             return self.forget(location);
         }
-        let key = |index: u32| (location.0, location.1, index);
-        let service = &registry.service(location.0).key;
-        for (index, instance) in (0..).zip(publisher.instances()) {
-            let hash = can_be_probed(instance).then(|| hash(service, instance));
-            if self.instances.get(key(index)).map(|known| known.hash) == hash {
+
+        let service_key = &registry.service(service).key;
+        for (index, instance) in instances.iter().enumerate() {
+            let key = (service, client, index as u32);
+            if !instance.can_be_probed(is_persistent) {
+                self.instances.remove(key);
                 continue;
             }
-            self.instances.remove(key(index));
-            if let Some(hash) = hash {
-                let new = ProbedInstance {
-                    hash,
-                    handled_until: time + limits::PROBE_FIRST_MILLIS,
-                    own: None,
-                };
-                let due = new.next_check(
-                    now,
-                    time,
-                    &registry.probe(location.0, location.1, index as usize).1,
-                );
-                self.instances.add(key(index), new, due);
+
+            // An instance with the same address keeps its schedule.
+            let hash = hash(service_key, instance);
+            if self.instances.get(key).is_some_and(|old| old.hash == hash) {
+                continue;
             }
+
+            let probed = ProbedInstance {
+                hash,
+                handled_until: time + limits::PROBE_FIRST_MILLIS,
+                own: None,
+            };
+            let (_, pace, _) = registry.probe(service, client, index);
+            let due = probed.next_check(now, time, &pace);
+            self.instances.remove(key);
+            self.instances.add(key, probed, due);
         }
+
         self.truncate(location, publisher.instances().len() as u32);
     }
 
@@ -236,22 +256,15 @@ impl ProbeScheduler {
     pub(crate) fn apply_member_changes(&mut self, now: Tick, before: &Cluster, cluster: &Cluster) {
         if !before.has_same_owners(cluster) {
             // A death does not shorten the wait after the change before it.
-            let waited =
-                self.silence + now.since(std::mem::replace(&mut self.last_reassignment, now));
-            let died = |peer: &Peer| {
-                let before = before
-                    .peers
-                    .iter()
-                    .find(|known| known.listed_address == peer.listed_address);
-                peer.state == MemberState::Down
-                    && before.is_some_and(|before| before.state != MemberState::Down)
-            };
-            self.silence = if cluster.peers.iter().any(died) {
+            let waited = self.silence + now.since(self.last_reassignment);
+            self.silence = if has_member_died(before, cluster) {
                 DEAD.min(waited)
             } else {
                 0
             };
+            self.last_reassignment = now;
         }
+
         if is_cut_off(before) && !is_cut_off(cluster) {
             self.resumed = now;
             self.last_reassignment = now;
@@ -283,34 +296,30 @@ impl ProbeScheduler {
             let Some((key, mut probed)) = self.instances.pop_due(now) else {
                 break;
             };
-            let (probe, pace, _) = registry.probe(key.0, key.1, key.2 as usize);
+            let (service, client, index) = key;
+            let (probe, pace, _) = registry.probe(service, client, index as usize);
             let slot = last_slot(time, probed.hash, pace.interval());
             let mut own = probed.own.as_deref().cloned().unwrap_or_default();
-            // A shorter interval may have been set meanwhile.
+
+            // The first probe after a takeover has its own time, and all others follow the slots. A
+            // shorter interval may have been set meanwhile.
             own.first = own.first.map(|first| first.min(now + pace.interval()));
-            if own
-                .first
-                .map_or(slot > probed.handled_until, |first| first <= now)
-            {
-                let is_ours = |probe: &Probe| {
-                    may_probe
-                        && cluster.responsible(&ClientId::address(&probe.ip, probe.port))
-                            == cluster.this.node
+            let (is_due, late) = match own.first {
+                Some(first) => (first <= now, 0),
+                None => (slot > probed.handled_until, time - slot),
+            };
+            if is_due {
+                own.first = None;
+                let due = DueProbe {
+                    instance: key,
+                    probe: probe.filter(|probe| may_probe && is_responsible(cluster, probe)),
+                    interval: pace.interval(),
+                    late,
                 };
-                let late = if own.first.take().is_some() {
-                    0
-                } else {
-                    time - slot
-                };
-                let is_alone = cluster.peers.is_empty();
-                probes.extend(self.begin(
-                    now,
-                    (key, &mut own),
-                    probe.filter(is_ours),
-                    (&pace, late),
-                    is_alone,
-                ));
+                probes.extend(self.begin(now, due, &mut own, cluster));
             }
+
+            // Instances that this node has never probed need no memory for its probes.
             if own.ours.is_some() || probed.own.is_some() {
                 **probed.own.get_or_insert_default() = own;
             }
@@ -321,39 +330,53 @@ impl ProbeScheduler {
         probes
     }
 
-    /// Starts a due probe, which is `late` milliseconds behind its slot. Returns None if the probe
-    /// is postponed after a takeover, or skipped as too early or too late. `probe` is None if this
-    /// node must not probe the instance.
+    /// Starts a due probe. Returns None if this node must not make it, if it is postponed after a
+    /// takeover, or if it is skipped as too early or too late.
     fn begin(
         &mut self,
         now: Tick,
-        (instance, own): (ProbeKey, &mut OwnProbes),
-        probe: Option<Probe>,
-        (pace, late): (&ProbePace, Millis),
-        is_alone: bool,
+        due: DueProbe,
+        own: &mut OwnProbes,
+        cluster: &Cluster,
     ) -> Option<ScheduledProbe> {
-        self.counts.lost += u64::from(own.running.take().is_some());
-        let since = own
-            .ours
-            .filter(|since| *since >= self.resumed)
-            .unwrap_or(now);
-        own.ours = probe.is_some().then_some(since);
-        let probe = probe?;
-        // Another node may have probed it just before this one became responsible.
-        let pause = pace.interval() - self.silence.min(pace.interval());
-        if since == now && now.since(self.last_reassignment) < pause && !is_alone {
+        let DueProbe {
+            instance,
+            probe,
+            interval,
+            late,
+        } = due;
+        if own.running.take().is_some() {
+            self.counts.lost += 1;
+        }
+        let Some(probe) = probe else {
+            own.ours = None;
+            return None;
+        };
+
+        // After a pause or a partition, the instance counts as newly taken over.
+        if own.ours.is_none_or(|since| since < self.resumed) {
+            own.ours = Some(now);
+        }
+
+        // Another node may have probed the instance just before this node became responsible.
+        let is_takeover = own.ours == Some(now) && !cluster.peers.is_empty();
+        let pause = interval.saturating_sub(self.silence);
+        if is_takeover && now.since(self.last_reassignment) < pause {
             own.first = Some(now + pause);
             return None;
         }
-        // What was due while this node did not run is not made up for, or all of it would come at
-        // once. If the clock jumps, moments follow each other faster.
+
+        // Slots follow each other faster if the clock jumps. Probes that were due while this node
+        // did not run are left out, or they would all come at once.
         let is_early = own
             .begun
-            .is_some_and(|last| now.since(last) < pace.interval() * 9 / 10);
-        if is_early || late > now.since(self.awake).min(pace.interval() / 2) {
+            .is_some_and(|last| now.since(last) < interval * 9 / 10);
+        let is_late = late > now.since(self.awake).min(interval / 2);
+        if is_early || is_late {
             self.counts.skipped += 1;
             return None;
         }
+
         self.last_number += 1;
         own.begun = Some(now);
         own.running = Some((
@@ -383,42 +406,51 @@ impl ProbeScheduler {
     ) -> Option<HealthChange> {
         let probed = self.instances.get_mut(id.instance)?.own.as_mut()?;
         let (_, until) = probed.running.take_if(|(number, _)| *number == id.number)?;
-        let (passed, certain, found) = match result {
-            _ if now > until => {
-                self.counts.lost += 1;
-                return None;
-            }
+        if now > until {
+            self.counts.lost += 1;
+            return None;
+        }
+
+        let (passed, certain, finding) = match result {
             ProbeResult::Unknown => {
                 self.counts.unknown += 1;
                 return None;
             }
-            ProbeResult::Passed => (true, false, "works".into()),
-            ProbeResult::Failed { certain, reason } => (false, certain, reason),
+            ProbeResult::Passed => {
+                self.counts.passed += 1;
+                (true, false, "works".into())
+            }
+            ProbeResult::Failed { certain, reason } => {
+                self.counts.failed += 1;
+                (false, certain, reason)
+            }
         };
-        self.counts.passed += u64::from(passed);
-        self.counts.failed += u64::from(!passed);
-        probed.streak = (
-            passed,
-            if probed.streak.0 == passed {
-                probed.streak.1.saturating_add(1)
-            } else {
-                1
-            },
-        );
+
+        if probed.last_passed != passed {
+            probed.last_passed = passed;
+            probed.streak = 0;
+        }
+        probed.streak = probed.streak.saturating_add(1);
+
+        // By default one certain failure is enough. Other results must repeat.
         let (service, client, index) = id.instance;
         let (probe, pace, worked) = registry.probe(service, client, index as usize);
-        let needed = match passed {
-            true => pace.recoveries.unwrap_or(self.times),
-            false => pace
-                .failures
-                .unwrap_or(if certain { 1 } else { self.times }),
+        let configured = if passed {
+            pace.recoveries
+        } else {
+            pace.failures
         };
-        if probe.is_none() || worked == passed || probed.streak.1 < needed {
+        let needed = configured.unwrap_or(if certain { 1 } else { self.times });
+        if probe.is_none() || worked == passed || probed.streak < needed {
             return None;
         }
-        self.counts.recovered += u64::from(passed);
-        self.counts.unhealthy += u64::from(!passed);
-        let reason = format_compact!("{found}, {needed} of {needed} from node {node}");
+
+        if passed {
+            self.counts.recovered += 1;
+        } else {
+            self.counts.unhealthy += 1;
+        }
+        let reason = format_compact!("{finding}, {needed} of {needed} from node {node}");
         Some(HealthChange {
             location: (service, client),
             index: index as usize,
@@ -434,23 +466,42 @@ impl ProbeScheduler {
             let number = registry.number_of(&service).expect("it was just found");
             for (client, publisher) in &service.view().publications {
                 for (index, instance) in (0..).zip(publisher.instances()) {
-                    let known = self
-                        .instances
-                        .get((number, *client, index))
-                        .map(|probed| probed.hash);
-                    let can_be_probed = instance.can_be_probed(publisher.client.id.is_persistent());
-                    assert_eq!(
-                        known,
-                        can_be_probed.then(|| hash(&service.key, instance)),
-                        "{instance:?}"
-                    );
-                    count += usize::from(can_be_probed);
+                    let probed = self.instances.get((number, *client, index));
+                    if instance.can_be_probed(publisher.client.id.is_persistent()) {
+                        let scheduled = probed.map(|probed| probed.hash);
+                        assert_eq!(
+                            scheduled,
+                            Some(hash(&service.key, instance)),
+                            "{instance:?}"
+                        );
+                        count += 1;
+                    } else {
+                        assert!(probed.is_none(), "{instance:?}");
+                    }
                 }
             }
         }
+
         assert_eq!(count, self.instances.len(), "nothing else is checked");
         self.instances.assert_invariants();
     }
+}
+
+/// Whether this node is responsible for the address that a probe goes to.
+fn is_responsible(cluster: &Cluster, probe: &Probe) -> bool {
+    cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
+}
+
+/// Whether a member is down in `cluster` that was not down `before`.
+fn has_member_died(before: &Cluster, cluster: &Cluster) -> bool {
+    cluster.peers.iter().any(|peer| {
+        let earlier = before
+            .peers
+            .iter()
+            .find(|earlier| earlier.listed_address == peer.listed_address);
+        peer.state == MemberState::Down
+            && earlier.is_some_and(|earlier| earlier.state != MemberState::Down)
+    })
 }
 
 /// Whether more than half of the other members are suspect. This node's own network may then be

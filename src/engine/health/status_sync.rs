@@ -146,15 +146,17 @@ impl StatusSync {
     ) {
         self.next = now + PAUSE;
         self.members.retain(|member, _| members.contains(member));
-        let some = self.news.len().min(limits::HEALTH_STATUSES);
-        let news: Vec<InstanceHealth> = self.news.drain(..some).collect();
+
+        // All members get the new results of this node's probes.
+        let count = self.news.len().min(limits::HEALTH_STATUSES);
+        let news: Vec<InstanceHealth> = self.news.drain(..count).collect();
         if !news.is_empty() {
-            out.extend(
-                members
-                    .iter()
-                    .map(|member| (*member, Message::HealthStatuses(news.clone()))),
-            );
+            for member in members {
+                out.push((*member, Message::HealthStatuses(news.clone())));
+            }
         }
+
+        // A member whose statuses differ gets the next page of all statuses.
         for (member, difference) in &mut self.members {
             let Some(after) = difference.next.take() else {
                 continue;

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use compact_str::CompactString;
 use roster_model::{
     ADMIN_ROLE, AccessOperation, Amended, AmendedMetadata, Amendment, Audience, ChangedBy,
     ClusterMetadata, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation,
@@ -35,32 +34,37 @@ pub enum CopyConflict {
 /// The hash of those parts of a value that both Nacos and Roster can store, to tell which side
 /// changed it. `None` for default settings of a service or cluster, which thus count as absent.
 pub fn digest(value: &CommittedValue) -> Option<u64> {
-    let text = |text: &Option<CompactString>| text.clone().unwrap_or_default();
     let encoded = match value {
         CommittedValue::Service { metadata, .. } => {
-            encode(Some(metadata).filter(|set| **set != ServiceMetadata::default())?)
+            if *metadata == ServiceMetadata::default() {
+                return None;
+            }
+            encode(metadata)
         }
         CommittedValue::Cluster { metadata, .. } => {
             let metadata = ClusterMetadata {
                 pace: ProbePace::default(),
                 ..metadata.clone()
             };
-            encode(&Some(metadata).filter(|set| *set != ClusterMetadata::default())?)
+            if metadata == ClusterMetadata::default() {
+                return None;
+            }
+            encode(&metadata)
         }
         CommittedValue::Config(config) if config.audience == Audience::All => {
-            let of = &config.attributes;
-            let tags = config.attributes.each_tag().collect::<BTreeSet<_>>();
-            encode(&(
-                &config.md5,
-                of.format,
-                text(&of.description),
-                text(&of.app),
-                tags,
-            ))
+            let attributes = &config.attributes;
+            let description = attributes.description.clone().unwrap_or_default();
+            let app = attributes.app.clone().unwrap_or_default();
+            let mut tags = BTreeSet::new();
+            for tag in attributes.each_tag() {
+                tags.insert(tag);
+            }
+            encode(&(&config.md5, attributes.format, description, app, tags))
         }
         CommittedValue::Config(gray) => encode(&(&gray.md5, &gray.audience)),
         CommittedValue::Namespace(namespace) => {
-            encode(&(&namespace.name, text(&namespace.description)))
+            let description = namespace.description.clone().unwrap_or_default();
+            encode(&(&namespace.name, description))
         }
         CommittedValue::User(user) => encode(&user.password),
         other => encode(other),
@@ -79,41 +83,60 @@ pub fn plan_copy(
     by: ChangedBy,
 ) -> Result<Option<ValueCopy>, CopyConflict> {
     let ours = state.get(key);
-    let base = state.copied(key);
-    let [own, wanted] = [&ours, &theirs].map(|value| value.as_ref().and_then(digest));
-    let copy = |change| ValueCopy {
+    let our_digest = ours.as_ref().and_then(digest);
+    let their_digest = theirs.as_ref().and_then(digest);
+    let base_digest = state.copied(key);
+
+    // Nacos never had the value, or nothing has changed since the last copy.
+    if their_digest == base_digest && (their_digest.is_none() || their_digest == our_digest) {
+        return Ok(None);
+    }
+
+    // If both sides are equal, only their digest is stored as the new base.
+    let mut copy = ValueCopy {
         key: key.clone(),
         expected: state.fingerprint(key),
-        change,
-        digest: wanted,
+        change: None,
+        digest: their_digest,
     };
-    if own == wanted || (wanted, base) == (None, None) {
-        return Ok((base != wanted).then(|| copy(None)));
+    if our_digest == their_digest {
+        return Ok(Some(copy));
     }
-    let admin = |user: &CompactString| {
-        CommittedKey::RoleMember(RoleMember {
-            role: ADMIN_ROLE.into(),
-            user: user.clone(),
-        })
+
+    let changes_admin = match key {
+        CommittedKey::User(user) => {
+            let membership = RoleMember {
+                role: ADMIN_ROLE.into(),
+                user: user.clone(),
+            };
+            state.get(&CommittedKey::RoleMember(membership)).is_some()
+        }
+        CommittedKey::RoleMember(member) => member.role == ADMIN_ROLE && their_digest.is_none(),
+        _ => false,
     };
-    match key {
-        CommittedKey::User(user) if state.get(&admin(user)).is_some() => {
-            return Err(CopyConflict::Admin);
-        }
-        CommittedKey::RoleMember(member) if member.role == ADMIN_ROLE && wanted.is_none() => {
-            return Err(CopyConflict::Admin);
-        }
-        // Settings expire while their service is empty.
-        CommittedKey::Service(_) | CommittedKey::Cluster(..) if ours.is_none() => {}
-        _ if overwrite || own == base => {}
-        _ if own.is_none() => return Err(CopyConflict::Removed),
-        _ => return Err(CopyConflict::Different),
+    if changes_admin {
+        return Err(CopyConflict::Admin);
     }
-    let change = match theirs {
+
+    // A change in Roster is a conflict. But settings expire by themselves while their service is
+    // empty.
+    let has_expired =
+        ours.is_none() && matches!(key, CommittedKey::Service(_) | CommittedKey::Cluster(..));
+    if our_digest != base_digest && !has_expired && !overwrite {
+        return Err(match our_digest {
+            Some(_) => CopyConflict::Different,
+            None => CopyConflict::Removed,
+        });
+    }
+
+    copy.change = match theirs {
         Some(value) => proposal_for(value, ours.is_some()),
         None => removing(key.clone(), by),
     };
-    Ok(change.map(|change| copy(Some(change))))
+    if copy.change.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(copy))
 }
 
 /// The proposal that stores a value, for a migration or for restoring a namespace from a backup.
@@ -142,6 +165,7 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
             cluster,
             metadata,
         }),
+
         CommittedValue::Instance { service, instance } => {
             Proposal::Instance(PersistentOperation::Register { service, instance })
         }
@@ -161,12 +185,14 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
                 amendments: vec![(address, amendment)],
             })
         }
+
         CommittedValue::Namespace(namespace) if exists => {
             Proposal::Namespace(NamespaceOperation::Update(namespace))
         }
         CommittedValue::Namespace(namespace) => {
             Proposal::Namespace(NamespaceOperation::Create(namespace))
         }
+
         CommittedValue::User(user) if exists => {
             Proposal::Access(AccessOperation::SetPassword(user))
         }
@@ -175,6 +201,7 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
         CommittedValue::Permission(permission) => {
             Proposal::Access(AccessOperation::AddPermission(permission))
         }
+
         CommittedValue::Config(mut config) => {
             // Without a value, these two would stay as they were.
             config.attributes.app.get_or_insert_default();

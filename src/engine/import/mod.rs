@@ -99,6 +99,18 @@ fn weight(instance: &Instance) -> usize {
     instance.bytes().div_ceil(1024)
 }
 
+/// Keeps one instance for each address, a callable one if possible. Nacos lists an address once for
+/// each client, in any order, and the choice must not depend on that order.
+fn dedup_addresses(instances: &mut Vec<Instance>) {
+    instances.sort_by(|a, b| {
+        a.address()
+            .cmp(&b.address())
+            .then_with(|| b.is_callable().cmp(&a.is_callable()))
+            .then_with(|| encode(a).cmp(&encode(b)))
+    });
+    instances.dedup_by(|a, b| a.address() == b.address());
+}
+
 /// The instances of a service that were imported from `origin`, including those that lists hide
 /// from callers.
 pub(crate) fn imports_of<'a>(
@@ -191,30 +203,31 @@ impl Importer {
     /// The addresses that the origin has listed so far, and would no longer list after `update`.
     /// Changes nothing, so a caller can check for removals before it applies the update.
     pub fn dropped_by(&self, update: &ImportedService) -> Vec<Address> {
-        let Some(known) = self.listed.get(&update.key) else {
+        let Some(listed) = self.listed.get(&update.key) else {
             return Vec::new();
         };
-        let staying: BTreeSet<_> = update
-            .instances
-            .iter()
-            .filter(|one| self.accepts(one))
-            .map(Instance::address)
-            .collect();
-        let is_dropped =
-            |address: &Address| !staying.contains(&address.parts()) && known.contains_key(address);
-        match &update.removed {
-            None => known
-                .keys()
-                .filter(|address| is_dropped(address))
-                .cloned()
-                .collect(),
-            Some(removed) => removed
-                .iter()
-                .cloned()
-                .chain(update.instances.iter().map(address))
-                .filter(is_dropped)
-                .collect(),
+        let mut staying = BTreeSet::new();
+        for instance in &update.instances {
+            if self.accepts(instance) {
+                staying.insert(instance.address());
+            }
         }
+
+        // A full list drops all that it lacks.
+        let Some(removed) = &update.removed else {
+            return listed
+                .keys()
+                .filter(|address| !staying.contains(&address.parts()))
+                .cloned()
+                .collect();
+        };
+
+        // A partial list drops what it removes, and its instances that are no longer accepted.
+        let mut dropped = removed.clone();
+        dropped.extend(update.instances.iter().map(address));
+        dropped
+            .retain(|address| listed.contains_key(address) && !staying.contains(&address.parts()));
+        dropped
     }
 
     /// Records what the origin reports about a service, and queues the writes. Callable instances
@@ -227,20 +240,14 @@ impl Importer {
         for address in &dropped {
             self.set(&key, address, None);
         }
+
         instances.retain(|instance| self.accepts(instance));
-        // Nacos lists an address once for each client, in any order. The choice must not depend on
-        // that.
-        let rank = |instance: &Instance| (!instance.is_callable(), encode(instance));
-        instances.sort_by(|a, b| {
-            a.address()
-                .cmp(&b.address())
-                .then_with(|| rank(a).cmp(&rank(b)))
-        });
-        instances.dedup_by(|a, b| a.address() == b.address());
+        dedup_addresses(&mut instances);
         instances.sort_by_key(|instance| !instance.is_callable());
         for instance in instances {
             self.add(&key, self.labelled(instance));
         }
+
         for address in dropped {
             match self.rules.linger {
                 0 => self.ready.push_back((key.clone(), address)),
@@ -329,68 +336,79 @@ impl Importer {
     /// more batches remain.
     pub fn confirm(&mut self, now: Tick, views: &Views) -> bool {
         let update = self.watcher.next(views);
-        for place in update
-            .events
-            .into_iter()
-            .flat_map(|event| self.touched_by(event, views))
-            .collect::<Vec<_>>()
-        {
-            if self.differs(views, &place) {
-                let earliest = if self.get(&place).is_some() {
-                    now
-                } else {
-                    self.hold_until.max(now + self.rules.linger)
-                };
-                self.delayed
-                    .add(place, (), earliest.max(now + CORRECTION_MILLIS));
-            } else {
-                self.delayed.remove(place);
+        for event in update.events {
+            for place in self.touched_by(event, views) {
+                self.schedule_correction(now, place, views);
             }
         }
-        self.ready
-            .extend(std::iter::from_fn(|| self.delayed.pop_due(now)).map(|(place, ())| place));
-        if update.state.is_some() && self.delayed.is_empty() {
+
+        while let Some((place, ())) = self.delayed.pop_due(now) {
+            self.ready.push_back(place);
+        }
+
+        let is_complete = update.state.is_some();
+        if is_complete && self.delayed.is_empty() {
             self.growth = 0;
         }
-        update.state.is_none()
+        !is_complete
+    }
+
+    /// Schedules a write for an address at which the registry differs from the origin. Cancels that
+    /// write if they agree again.
+    fn schedule_correction(&mut self, now: Tick, place: ImportKey, views: &Views) {
+        if !self.differs(views, &place) {
+            self.delayed.remove(place);
+            return;
+        }
+
+        let mut due = now + CORRECTION_MILLIS;
+        if self.get(&place).is_none() {
+            // A removal waits longer, because the origin may list the instance again.
+            due = due.max(self.hold_until).max(now + self.rules.linger);
+        }
+        self.delayed.add(place, (), due);
     }
 
     /// The addresses to compare with the origin again after an event of the registry.
     fn touched_by(&self, event: WatchEvent, views: &Views) -> Vec<ImportKey> {
-        let listed = |key: &Arc<ServiceKey>| -> Vec<ImportKey> {
-            self.listed
-                .get(key)
-                .into_iter()
-                .flat_map(BTreeMap::keys)
-                .map(|one| (key.clone(), one.clone()))
-                .collect()
-        };
+        let mut touched = Vec::new();
         match event {
+            // Events follow for the services that the registry has, but not for those that it
+            // lacks.
             WatchEvent::Reset => {
-                let is_unlisted = |key: &&Arc<ServiceKey>| {
-                    views.find(key).is_none_or(|service| !service.view().listed)
-                };
-                self.listed
-                    .keys()
-                    .filter(is_unlisted)
-                    .flat_map(listed)
-                    .collect()
+                for key in self.listed.keys() {
+                    if views.find(key).is_none_or(|service| !service.view().listed) {
+                        self.append_listed(key, &mut touched);
+                    }
+                }
             }
-            WatchEvent::Gone(key) => listed(&key),
+            WatchEvent::Gone(key) => self.append_listed(&key, &mut touched),
             WatchEvent::Service(service, view) => {
-                let present =
-                    imports_of(&view, &self.origin).map(|one| (service.key.clone(), address(one)));
-                present
-                    .filter(|place| self.get(place).is_none())
-                    .chain(listed(&service.key))
-                    .collect()
+                for instance in imports_of(&view, &self.origin) {
+                    let place = (service.key.clone(), address(instance));
+                    if self.get(&place).is_none() {
+                        touched.push(place);
+                    }
+                }
+                self.append_listed(&service.key, &mut touched);
             }
             WatchEvent::Changed {
                 service, instances, ..
-            } => instances
-                .into_iter()
-                .map(|address| (service.key.clone(), address))
-                .collect(),
+            } => {
+                for address in instances {
+                    touched.push((service.key.clone(), address));
+                }
+            }
+        }
+        touched
+    }
+
+    /// Appends the addresses that the origin lists for a service to `out`.
+    fn append_listed(&self, key: &Arc<ServiceKey>, out: &mut Vec<ImportKey>) {
+        if let Some(instances) = self.listed.get(key) {
+            for address in instances.keys() {
+                out.push((key.clone(), address.clone()));
+            }
         }
     }
 
@@ -404,19 +422,24 @@ impl Importer {
             }
             let instance = self.get(&place).cloned();
             let (key, address) = place;
-            match &instance {
-                None => self.growth = self.growth.saturating_sub(1),
-                Some(_) if !views.is_imported(&self.origin, &key, &address, None) => {}
-                Some(new) if self.growth / 2 < self.rules.budget => self.growth += weight(new),
-                Some(_) => {
-                    self.counts.refused += 1;
-                    self.set(&key, &address, None);
-                    continue;
+
+            let what = if let Some(instance) = instance {
+                // Only an address that the registry lacks makes it grow.
+                let is_new = views.is_imported(&self.origin, &key, &address, None);
+                if is_new {
+                    if self.growth / 2 >= self.rules.budget {
+                        self.counts.refused += 1;
+                        self.set(&key, &address, None);
+                        continue;
+                    }
+                    self.growth += weight(&instance);
                 }
-            }
-            let what = instance.map_or(WriteOperation::Deregister, |one| {
-                WriteOperation::Register(Published::One(one))
-            });
+                WriteOperation::Register(Published::One(instance))
+            } else {
+                self.growth = self.growth.saturating_sub(1);
+                WriteOperation::Deregister
+            };
+
             return Some(Input::write(
                 ClientId::imported(&self.origin, &address),
                 Arc::unwrap_or_clone(key),

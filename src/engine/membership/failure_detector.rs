@@ -253,6 +253,7 @@ impl Members {
             suffrage,
             peers: Vec::new(),
         });
+
         let clock = SteadyClock::proposed(this.since);
         let mut members = Self {
             settings,
@@ -264,6 +265,7 @@ impl Members {
             transitions: Vec::new(),
             last_number: 0,
         };
+
         for address in peers.iter().cloned() {
             members.add(address, Suffrage::Voter);
         }
@@ -288,9 +290,10 @@ impl Members {
     /// Replaces the list of members. `addresses` may include this node. A removed member counts as
     /// dead, and its recent changes are relayed to the others. `time` is hybrid time.
     pub(crate) fn set(&mut self, mut addresses: BTreeMap<CompactString, Suffrage>, time: Millis) {
-        self.suffrage = addresses
-            .remove(&self.cluster.address)
-            .unwrap_or(self.suffrage);
+        // Each known address is taken out of `addresses`, so that only the new members remain.
+        if let Some(suffrage) = addresses.remove(&self.cluster.address) {
+            self.suffrage = suffrage;
+        }
         let removed: Vec<Member> = self
             .all
             .extract_if(.., |member| {
@@ -298,10 +301,11 @@ impl Members {
             })
             .collect();
         for Member { peer, .. } in &mut self.all {
-            peer.suffrage = addresses
-                .remove(&peer.listed_address)
-                .unwrap_or(peer.suffrage);
+            if let Some(suffrage) = addresses.remove(&peer.listed_address) {
+                peer.suffrage = suffrage;
+            }
         }
+
         for member in removed {
             self.last_number = self.last_number.max(member.progress.highest_number() + 1);
             let Some(incarnation) = member.peer.incarnation else {
@@ -313,6 +317,7 @@ impl Members {
                 other.progress.scan(Some(incarnation.node), recent(time));
             }
         }
+
         for (address, suffrage) in addresses {
             self.add(address, suffrage);
         }
@@ -386,26 +391,32 @@ impl Members {
             .filter(|member| member.is_long_gone(now))
             .map(|member| member.peer.id())
             .collect();
-        let is_unknown = |node: NodeId| {
-            node != self.cluster.this.node
-                && self.all.iter().all(|member| member.peer.id() != Some(node))
-        };
-        let is_gone = |node: &NodeId| {
-            gone.contains(&Some(*node)) || (gone.contains(&None) && is_unknown(*node))
-        };
-        self.all
-            .iter()
-            .filter(|member| !member.is_long_gone(now))
-            .all(|member| {
-                member.contact() == Contact::Current
-                    && member.peer.phase == Phase::Serving
-                    && !member.suspects_this_node
-                    && member.reports_silent.iter().all(is_gone)
-                    && gone
-                        .iter()
-                        .flatten()
-                        .all(|node| member.needs_relay_of(*node))
-            })
+        let has_gone_without_id = gone.contains(&None);
+
+        for member in &self.all {
+            if member.is_long_gone(now) {
+                continue;
+            }
+            if member.contact() != Contact::Current
+                || member.peer.phase != Phase::Serving
+                || member.suspects_this_node
+            {
+                return false;
+            }
+
+            // The member must miss exactly the nodes that are long gone here.
+            let misses_only_gone = member.reports_silent.iter().all(|node| {
+                gone.contains(&Some(*node)) || (has_gone_without_id && self.is_unknown(*node))
+            });
+            let misses_all_gone = gone
+                .iter()
+                .flatten()
+                .all(|node| member.needs_relay_of(*node));
+            if !misses_only_gone || !misses_all_gone {
+                return false;
+            }
+        }
+        true
     }
 
     /// Whether a client that subscribed at `subscribed` may have come from a member that is still
@@ -497,6 +508,8 @@ impl Members {
         if !is_taken {
             member.peer.address = address.into();
         }
+
+        // A new incarnation ends the previous one, and nothing is known of its liveness yet.
         if member.peer.incarnation != Some(from) {
             self.transitions
                 .extend(member.peer.incarnation.map(Transition::Replaced));
@@ -536,41 +549,29 @@ impl Members {
             self.clock
                 .merge(now.tick, *steady, *phase == Phase::Serving);
         }
-        let lacks = heartbeat.map(|heartbeat| self.known_incarnations(&heartbeat.lacks));
-        let Some(member) = self
+
+        let Some(index) = self
             .all
-            .iter_mut()
-            .find(|member| member.peer.id() == Some(from))
+            .iter()
+            .position(|member| member.peer.id() == Some(from))
         else {
             return;
         };
+        if let Some(heartbeat) = heartbeat {
+            self.record_reports(now, time, index, heartbeat);
+        }
+
+        let member = &mut self.all[index];
         member.stale_since = member.stale_since.or(member.silent_since);
         member.heard = Some(now.tick);
         member.silent_since = None;
+
+        // The phase never goes back, because a heartbeat may have been overtaken.
         let before = member.peer.phase;
-        let mut phase = before;
-        if let Some(heartbeat) = heartbeat {
-            member.backlog_until.take_if(|resumed| {
-                heartbeat.steady + limits::STEADY_SKEW_MILLIS >= self.clock.at(*resumed)
-            });
-            let reports_silent: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
-            for node in reports_silent.difference(&member.reports_silent) {
-                member.progress.scan(
-                    Some(*node),
-                    recent(time.saturating_sub(heartbeat.stale_for)),
-                );
-            }
-            member.reports_silent = reports_silent;
-            member.suspects_this_node = heartbeat.receiver_state != MemberState::Up;
-            // A heartbeat may have been overtaken.
-            phase = phase.max(heartbeat.phase);
-            member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
-            member.known = heartbeat.known.clone();
-            member.peer_count = heartbeat.peer_count;
-            member
-                .progress
-                .set_relay_requests(now.tick, lacks.unwrap_or_default());
-        }
+        let phase = match heartbeat {
+            Some(heartbeat) => before.max(heartbeat.phase),
+            None => before,
+        };
         // A member that does not receive this node's messages stays suspect, so that no writes are
         // forwarded to it.
         let state = if member.suspects_this_node {
@@ -583,10 +584,39 @@ impl Members {
             self.transitions
                 .extend(member.peer.incarnation.map(Transition::Leaving));
         }
-        self.apply_gossip(
-            now.tick,
-            heartbeat.map_or(&[], |heartbeat| &heartbeat.known),
-        );
+
+        if let Some(heartbeat) = heartbeat {
+            self.apply_gossip(now.tick, &heartbeat.known);
+        }
+    }
+
+    /// Stores what the member at `index` reports in a heartbeat, and starts the relays that it
+    /// needs. `time` is hybrid time.
+    fn record_reports(&mut self, now: Now, time: Millis, index: usize, heartbeat: &Heartbeat) {
+        let relay_requests = self.known_incarnations(&heartbeat.lacks);
+        let member = &mut self.all[index];
+
+        // A heartbeat from after this node's pause shows that the messages before it are all read.
+        if let Some(resumed) = member.backlog_until
+            && heartbeat.steady + limits::STEADY_SKEW_MILLIS >= self.clock.at(resumed)
+        {
+            member.backlog_until = None;
+        }
+
+        // The member may lack the recent changes of the nodes that it has just lost.
+        let mut reports_silent = BTreeSet::new();
+        reports_silent.extend(heartbeat.missed.iter().copied());
+        for node in reports_silent.difference(&member.reports_silent) {
+            let since = recent(time.saturating_sub(heartbeat.stale_for));
+            member.progress.scan(Some(*node), since);
+        }
+        member.reports_silent = reports_silent;
+        member.progress.set_relay_requests(now.tick, relay_requests);
+
+        member.suspects_this_node = heartbeat.receiver_state != MemberState::Up;
+        member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
+        member.known = heartbeat.known.clone();
+        member.peer_count = heartbeat.peer_count;
     }
 
     /// Marks members as suspect when they have been silent for too long. Marks them as down, and
@@ -595,29 +625,34 @@ impl Members {
     pub(crate) fn poll(&mut self, now: Tick) {
         // Find all silent members first, because their last reports must not count as votes.
         for member in &mut self.all {
-            if let Some(at) = member
-                .heard
-                .filter(|at| now.since(*at) >= self.settings.suspect)
+            if let Some(heard) = member.heard
+                && now.since(heard) >= self.settings.suspect
             {
-                member.silent_since.get_or_insert(at);
+                member.silent_since.get_or_insert(heard);
             }
-            member.absent_since =
-                (member.contact() != Contact::Current).then(|| member.absent_since.unwrap_or(now));
+            if member.contact() == Contact::Current {
+                member.absent_since = None;
+            } else {
+                member.absent_since.get_or_insert(now);
+            }
         }
+
         for index in 0..self.all.len() {
             let member = &self.all[index];
-            let Some(since) = member
-                .silent_since
-                .filter(|_| member.peer.state != MemberState::Down)
-            else {
+            let Some(since) = member.silent_since else {
                 continue;
             };
+            if member.peer.state == MemberState::Down {
+                continue;
+            }
+
             let is_silent_for_majority = self.is_silent_for_majority(member);
             let member = &mut self.all[index];
             if !is_silent_for_majority && now.since(since) < ALONE_MILLIS {
                 member.peer.state = MemberState::Suspect;
                 continue;
             }
+
             member.peer.state = MemberState::Down;
             member.replicas_verified = None;
             let transition = if is_silent_for_majority {
@@ -691,21 +726,18 @@ impl Members {
             let Some(to) = member.progress.receiver() else {
                 continue;
             };
+
             if member.progress.next_heartbeat <= now.tick {
                 member.progress.next_heartbeat = now.tick + self.settings.heartbeat;
-                due.push((
-                    to,
-                    Message::Heartbeat(self.heartbeat(&self.all[index], now, time, status_digest)),
-                ));
+                let heartbeat = self.heartbeat(&self.all[index], now, time, status_digest);
+                due.push((to, Message::Heartbeat(heartbeat)));
             }
-            // Behind the heartbeat: a starting node that hears this one must know whether it
-            // serves.
-            due.extend(
-                self.all[index]
-                    .owed_acks
-                    .drain(..)
-                    .map(|number| (to, Message::SyncTaken { number })),
-            );
+
+            // Acks follow the heartbeat: a starting node that gets a message from this node must
+            // already know whether this node serves.
+            for number in self.all[index].owed_acks.drain(..) {
+                due.push((to, Message::SyncTaken { number }));
+            }
         }
         due
     }
@@ -729,6 +761,7 @@ impl Members {
             .iter()
             .filter(|member| member.contact().is_silent());
         let stale_since = silent.clone().filter_map(|member| member.stale_since).min();
+
         Heartbeat {
             time,
             steady: self.clock.at(now.tick),

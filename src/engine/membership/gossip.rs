@@ -5,7 +5,7 @@
 //! without ever having reached B.
 
 use compact_str::CompactString;
-use roster_model::{Incarnation, NodeId, Tick};
+use roster_model::{NodeId, Tick};
 use roster_wire::peer::{MemberGossip, MemberState, Phase};
 
 use crate::{
@@ -17,85 +17,80 @@ impl Members {
     /// The reports about third members for the next heartbeat to `to`: the incarnations of those
     /// that it cannot reach or knows by an old id.
     pub(super) fn gossip_for(&self, to: &Member) -> Vec<MemberGossip> {
-        // The incarnation is reported before the relay is complete. Otherwise the receiver would
-        // take the relayed publications for orphans.
-        let serves = |incarnation: &Incarnation| {
-            self.all.iter().any(|member| {
-                member.peer.incarnation == Some(*incarnation) && member.peer.takes_clients()
-            })
-        };
-        let answer = |request: &MemberGossip| MemberGossip {
-            incarnation: request.incarnation.filter(serves),
-            ..request.clone()
-        };
-        let mut gossip: Vec<_> = to.progress.relay_requests.iter().map(answer).collect();
-        // It misses a node that is unknown here, so a machine may have come back with an empty
-        // disk. Unless it learns the new id, the two never confirm the death of that member.
-        let is_unknown = |node: &NodeId| {
-            self.all
-                .iter()
-                .all(|member| member.peer.id() != Some(*node))
-        };
-        if to
-            .reports_silent
-            .iter()
-            .any(|node| *node != self.cluster().this.node && is_unknown(node))
-        {
-            let is_lacked = |member: &Member| {
-                to.progress
-                    .relay_requests
-                    .iter()
-                    .any(|request| request.address == member.peer.listed_address)
-            };
-            let heard = self
-                .all
-                .iter()
-                .filter(|member| member.contact().is_receiving() && member.peer.takes_clients());
-            gossip.extend(
-                heard
-                    .filter(|member| {
-                        member.peer.listed_address != to.peer.listed_address && !is_lacked(member)
-                    })
-                    .map(|member| MemberGossip {
-                        address: member.peer.listed_address.clone(),
-                        incarnation: member.peer.incarnation,
-                        is_relayed: false,
-                    }),
-            );
+        let requests = &to.progress.relay_requests;
+
+        // Answer the requests, but name only incarnations that serve. They are named before the
+        // relay is complete. Otherwise the receiver would take the relayed publications for
+        // orphans.
+        let mut gossip = requests.clone();
+        for answer in &mut gossip {
+            let serves = self.all.iter().any(|member| {
+                member.peer.incarnation == answer.incarnation && member.peer.takes_clients()
+            });
+            if !serves {
+                answer.incarnation = None;
+            }
+        }
+
+        if !to.reports_silent.iter().any(|node| self.is_unknown(*node)) {
+            return gossip;
+        }
+
+        // The receiver misses a node that is unknown here, so a machine may have come back with an
+        // empty disk. Unless the receiver learns the new id, the two never confirm the death of
+        // that member.
+        for member in &self.all {
+            let address = &member.peer.listed_address;
+            let is_requested = requests.iter().any(|request| request.address == address);
+            if is_requested || *address == to.peer.listed_address {
+                continue;
+            }
+            if member.contact().is_receiving() && member.peer.takes_clients() {
+                gossip.push(MemberGossip {
+                    address: address.clone(),
+                    incarnation: member.peer.incarnation,
+                    is_relayed: false,
+                });
+            }
         }
         gossip
+    }
+
+    /// Whether neither this node nor any member has this id.
+    pub(super) fn is_unknown(&self, node: NodeId) -> bool {
+        node != self.cluster().this.node
+            && self.all.iter().all(|member| member.peer.id() != Some(node))
     }
 
     /// Learns the incarnations of unreachable members from another member's report. They count as
     /// serving but silent from now on. So their publications have an owner, and other members relay
     /// their changes.
-    pub(super) fn apply_gossip(&mut self, now: Tick, known: &[MemberGossip]) {
-        let lacks = self.relay_requests();
-        for MemberGossip {
-            address,
-            incarnation,
-            ..
-        } in known
-        {
-            let Some(incarnation) = *incarnation else {
+    pub(super) fn apply_gossip(&mut self, now: Tick, reports: &[MemberGossip]) {
+        let requested = self.relay_requests();
+        for report in reports {
+            let Some(incarnation) = report.incarnation else {
                 continue;
             };
-            let is_unheard = |member: &&Member| {
-                member.peer.incarnation != Some(incarnation) || member.contact() == Contact::Unknown
-            };
-            let found = self
-                .find(address, incarnation)
-                .map(|index| &self.all[index])
-                .filter(is_unheard);
-            let Some(found) = found.filter(|member| member.peer.listed_address == address) else {
+            let Some(index) = self.find(&report.address, incarnation) else {
                 continue;
             };
-            let is_replaced =
-                found.contact().is_silent() && found.peer.id() != Some(incarnation.node);
-            if !lacks.contains(address) && !is_replaced {
+
+            // A report adds nothing if this node already has news of that incarnation.
+            let member = &self.all[index];
+            let is_known = member.peer.incarnation == Some(incarnation)
+                && member.contact() != Contact::Unknown;
+            if is_known || member.peer.listed_address != report.address {
                 continue;
             }
-            let own_address = found.peer.address.clone();
+
+            // A report that this node did not ask for counts only if a silent member has a new id.
+            let is_replaced =
+                member.contact().is_silent() && member.peer.id() != Some(incarnation.node);
+            if !requested.contains(&report.address) && !is_replaced {
+                continue;
+            }
+
+            let own_address = member.peer.address.clone();
             let Some(member) = self.identify(&own_address, incarnation) else {
                 continue;
             };

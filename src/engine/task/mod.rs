@@ -192,7 +192,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_task_is_lost_or_early(steps in proptest::collection::vec((0u8..3, 0u8..6, 0u64..50), 1..200)) {
+        fn no_task_is_lost_or_early(
+            steps in proptest::collection::vec((0u8..3, 0u8..6, 0u64..50), 1..200),
+        ) {
             let mut tasks = DelayedTasks::default();
             let mut model: BTreeMap<u8, (u64, u32)> = BTreeMap::new();
             for (step, key, at) in steps {
@@ -202,14 +204,22 @@ mod tests {
                         let entry = model.entry(key).or_insert((at, 0));
                         *entry = (entry.0.min(at), entry.1 + 1);
                     }
-                    1 => prop_assert_eq!(tasks.remove(key).map(|sum| sum.0), model.remove(&key).map(|(_, sum)| sum)),
-                    _ => while let Some((key, sum)) = tasks.pop_due(Tick(at)) {
-                        let (due, expected) = model.remove(&key).expect("the model has it");
-                        prop_assert!(due <= at && sum.0 == expected);
-                    },
+                    1 => prop_assert_eq!(
+                        tasks.remove(key).map(|sum| sum.0),
+                        model.remove(&key).map(|(_, sum)| sum)
+                    ),
+                    _ => {
+                        while let Some((key, sum)) = tasks.pop_due(Tick(at)) {
+                            let (due, expected) = model.remove(&key).expect("the model has it");
+                            prop_assert!(due <= at && sum.0 == expected);
+                        }
+                    }
                 }
                 tasks.assert_invariants();
-                prop_assert_eq!(tasks.next_due(), model.values().map(|(due, _)| Tick(*due)).min());
+                prop_assert_eq!(
+                    tasks.next_due(),
+                    model.values().map(|(due, _)| Tick(*due)).min()
+                );
             }
         }
     }

@@ -38,14 +38,14 @@ impl AckState {
                     missed,
                 },
                 Self::Done {
-                    at: then,
-                    subscribers: more,
-                    missed: too,
+                    at: other_at,
+                    subscribers: other_subscribers,
+                    missed: other_missed,
                 },
             ) => Self::Done {
-                at: at.max(then),
-                subscribers: subscribers + more,
-                missed: missed + too,
+                at: at.max(other_at),
+                subscribers: subscribers + other_subscribers,
+                missed: missed + other_missed,
             },
             _ => Self::Pending,
         }
@@ -68,44 +68,62 @@ impl AckWaits {
     /// Updates the waits for acks with the next event of a node. Returns true if the event is only
     /// about pushes, and so does not belong in the timeline.
     pub(super) fn follow(&mut self, node: &CompactString, event: &Event) -> bool {
-        let (revision, last, ack_state) = match event.kind {
-            EventKind::Pushed { revision } => (revision, None, AckState::Pending),
+        match event.kind {
+            EventKind::Pushed { revision } => {
+                let waits = self.waits_mut(node, event);
+                waits.pop_if(|wait| wait.last.is_none());
+                waits.push(AckWait {
+                    first: revision,
+                    last: None,
+                    ack_state: AckState::Pending,
+                });
+                true
+            }
+
+            // The acks end the open wait. If they came at once, none was recorded.
             EventKind::Acknowledged {
                 revision,
                 subscribers,
                 missed,
             } => {
-                let done = AckState::Done {
+                let waits = self.waits_mut(node, event);
+                let first = match waits.pop_if(|wait| wait.last.is_none()) {
+                    Some(open) => open.first,
+                    None => revision,
+                };
+                let ack_state = AckState::Done {
                     at: event.at,
                     subscribers: subscribers.into(),
                     missed: missed.into(),
                 };
-                (revision, Some(revision), done)
+                waits.push(AckWait {
+                    first,
+                    last: Some(revision),
+                    ack_state,
+                });
+                true
             }
-            // The end of a wait may never be recorded.
+
+            // The ends of the node's open waits may never be recorded.
             EventKind::Started | EventKind::Lost(_) => {
-                let of_node = self.0.iter_mut().filter(|((of, _), _)| of == node);
-                for wait in of_node.filter_map(|(_, waits)| waits.last_mut()) {
-                    wait.last.get_or_insert(event.at);
+                for ((waiting_node, _), waits) in &mut self.0 {
+                    if waiting_node == node
+                        && let Some(wait) = waits.last_mut()
+                    {
+                        wait.last.get_or_insert(event.at);
+                    }
                 }
-                return false;
+                false
             }
-            _ => return false,
-        };
-        let waits = self
-            .0
+            _ => false,
+        }
+    }
+
+    /// The waits of a node for the service of an event.
+    fn waits_mut(&mut self, node: &CompactString, event: &Event) -> &mut Vec<AckWait> {
+        self.0
             .entry((node.clone(), event.service.clone()))
-            .or_default();
-        let open = waits.pop_if(|wait| wait.last.is_none());
-        let first = open
-            .filter(|_| last.is_some())
-            .map_or(revision, |open| open.first);
-        waits.push(AckWait {
-            first,
-            last,
-            ack_state,
-        });
-        true
+            .or_default()
     }
 
     /// Whether the subscribers on all nodes have acknowledged the list after an event. `None` if
@@ -119,17 +137,23 @@ impl AckWaits {
         {
             return None;
         }
-        let at_node = |(node, noted): &(CompactString, HybridTime)| {
-            let waits = self.0.get(&(node.clone(), moment.service.clone()))?;
+
+        // At each node, the first wait that did not end before the event is about it, if it began
+        // soon enough.
+        let mut states = Vec::new();
+        for (node, recorded) in &moment.seen {
+            let Some(waits) = self.0.get(&(node.clone(), moment.service.clone())) else {
+                continue;
+            };
             let wait = waits
                 .iter()
-                .find(|wait| wait.last.is_none_or(|last| last >= *noted))?;
-            (wait.first.millis() <= noted.millis() + PUSHED_WITHIN).then_some(wait.ack_state)
-        };
-        moment
-            .seen
-            .iter()
-            .filter_map(at_node)
-            .reduce(AckState::merge)
+                .find(|wait| wait.last.is_none_or(|last| last >= *recorded));
+            if let Some(wait) = wait
+                && wait.first.millis() <= recorded.millis() + PUSHED_WITHIN
+            {
+                states.push(wait.ack_state);
+            }
+        }
+        states.into_iter().reduce(AckState::merge)
     }
 }

@@ -66,55 +66,56 @@ pub fn answer(
         .filter(|(place, _)| !now.contains_key(place))
         .collect();
     missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
-    let gone = missing.into_iter().map(|(place, InstanceEnd { at, why })| {
-        let place = describe(language, place);
-        let at = time(*at);
-        let missing = phrase!(language, "missing-since", place, at);
-        match why {
-            InstanceEndReason::Ended(cause) => {
-                language.join(&[missing, timeline.describe_end(cause)])
-            }
-            InstanceEndReason::Forgotten(home) => {
-                let why = phrase!(language, "node-restarted-client-did", home);
-                language.join(&[missing, why])
-            }
-            InstanceEndReason::Unknown => {
-                phrase!(language, "missing-registered-no-node", place, at)
-            }
+
+    let mut texts = Vec::new();
+    for (place, end) in missing {
+        texts.push(describe_missing(timeline, place, end));
+    }
+    for (place, shown) in now {
+        texts.push(describe_present(timeline, place, shown));
+    }
+
+    if texts.len() > DESCRIBED {
+        let more = texts.len() - DESCRIBED;
+        texts.truncate(DESCRIBED);
+        texts.push(phrase!(language, "more-instances-not-described", more));
+    }
+    if texts.is_empty() {
+        texts.push(unknown(language, asked));
+    }
+    texts
+}
+
+/// Says since when an instance is missing, and why.
+fn describe_missing(timeline: &Timeline, place: &InstanceKey, end: &InstanceEnd) -> String {
+    let language = timeline.language;
+    let place = describe(language, place);
+    let at = time(end.at);
+
+    let why = match &end.why {
+        InstanceEndReason::Ended(cause) => timeline.describe_end(cause),
+        InstanceEndReason::Forgotten(home) => phrase!(language, "node-restarted-client-did", home),
+        InstanceEndReason::Unknown => {
+            return phrase!(language, "missing-registered-no-node", place, at);
         }
-    });
-    let here = now.iter().map(|(place, shown)| {
-        let origin = shown
-            .origin
-            .as_ref()
-            .map(|origin| phrase!(language, "origin", origin));
-        let stale = shown
-            .stale_since
-            .map(time)
-            .map(|at| phrase!(language, "list-stale-since", at));
-        let reserve = shown
-            .reserve
-            .as_deref()
-            .map(|site| super::sentence::describe_failover(language, Some(site)));
-        language.join(
-            &[state(timeline, place, shown)]
-                .into_iter()
-                .chain(origin)
-                .chain(stale)
-                .chain(reserve)
-                .collect::<Vec<_>>(),
-        )
-    });
-    let mut all: Vec<String> = gone.chain(here).collect();
-    if all.len() > DESCRIBED {
-        let more = all.len() - DESCRIBED;
-        all.truncate(DESCRIBED);
-        all.push(phrase!(language, "more-instances-not-described", more));
+    };
+    language.join(&[phrase!(language, "missing-since", place, at), why])
+}
+
+/// Describes a registered instance: its state, its origin, and the site that callers get instead.
+fn describe_present(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
+    let language = timeline.language;
+    let mut sentences = vec![describe_state(timeline, place, shown)];
+    if let Some(origin) = &shown.origin {
+        sentences.push(phrase!(language, "origin", origin));
     }
-    if all.is_empty() {
-        all.push(unknown(language, asked));
+    if let Some(at) = shown.stale_since.map(time) {
+        sentences.push(phrase!(language, "list-stale-since", at));
     }
-    all
+    if let Some(site) = &shown.reserve {
+        sentences.push(super::sentence::describe_failover(language, Some(site)));
+    }
+    language.join(&sentences)
 }
 
 /// Names an instance in a sentence. Cluster, group and namespace are left out if they are the
@@ -127,6 +128,7 @@ fn describe(language: Language, (service, address): &InstanceKey) -> String {
     } = &**service;
     let cluster = &address.cluster;
     let address = address.host_port();
+
     let cluster = if cluster == DEFAULT_CLUSTER {
         String::new()
     } else {
@@ -142,6 +144,7 @@ fn describe(language: Language, (service, address): &InstanceKey) -> String {
     } else {
         phrase!(language, "namespace", namespace)
     };
+
     phrase!(
         language,
         "instance-of-service",
@@ -155,77 +158,93 @@ fn describe(language: Language, (service, address): &InstanceKey) -> String {
 
 /// Describes the state of a registered instance (disabled, unhealthy, leased, without weight, or
 /// healthy), with the last event that explains it.
-fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
+fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
     let language = timeline.language;
-    let name = describe(timeline.language, place);
-    let of_it = |moment: &&TimelineEvent| {
-        moment.address.as_ref() == Some(&place.1) && moment.service.as_ref() == Some(&place.0)
+    let name = describe(language, place);
+    let condition = InstanceCondition::of(shown);
+
+    let (service, address) = place;
+    let explanation = timeline.moments.iter().rfind(|moment| {
+        moment.address.as_ref() == Some(address)
+            && moment.service.as_ref() == Some(service)
+            && condition.is_explained_by(&moment.kind)
+    });
+
+    let state = match condition {
+        InstanceCondition::Disabled => phrase!(language, "registered-but-lists-do", name),
+        InstanceCondition::Unhealthy => phrase!(language, "unhealthy", name),
+        InstanceCondition::Leased => phrase!(language, "held", name),
+        InstanceCondition::WithoutWeight => phrase!(language, "registered-but-gets-no", name),
+        InstanceCondition::Healthy => {
+            let since = shown.since.or(explanation.map(TimelineEvent::clock));
+            return match since.map(time) {
+                Some(since) => phrase!(language, "registered-and-healthy-since", name, since),
+                None => phrase!(language, "registered-healthy", name),
+            };
+        }
     };
-    // The beginning of the sentence, and what happened last that explains it.
-    let explained = |state: String, is_wanted: fn(&EventKind) -> bool| {
-        let last = timeline
-            .moments
-            .iter()
-            .rev()
-            .filter(of_it)
-            .find(|moment| is_wanted(&moment.kind));
-        let Some(last) = last else {
-            return phrase!(language, "state", state);
-        };
-        let at = time(last.clock());
-        language.join(&[
-            phrase!(language, "state-since", state, at),
-            timeline.describe(last),
-        ])
+
+    let Some(explanation) = explanation else {
+        return phrase!(language, "state", state);
     };
-    if !shown.enabled {
-        let hidden = phrase!(language, "registered-but-lists-do", name);
-        explained(hidden, |kind| match kind {
-            EventKind::Drained { at: Some(_), .. } => true,
-            EventKind::Set {
-                value: Some(value), ..
-            }
-            | EventKind::Inherited(value) => value.enabled == Some(false),
-            EventKind::Changed { changes, .. } => changes.enabled == Some(false),
-            _ => false,
-        })
-    } else if !shown.healthy {
-        explained(phrase!(language, "unhealthy", name), |kind| {
-            matches!(
-                kind,
-                EventKind::Health { healthy: false, .. }
-                    | EventKind::Checked { healthy: false, .. }
-            )
-        })
-    } else if shown.is_held {
-        explained(phrase!(language, "held", name), |kind| {
-            matches!(kind, EventKind::Held { .. })
-        })
-    } else if shown.weight <= 0.0 {
-        let idle = phrase!(language, "registered-but-gets-no", name);
-        explained(idle, |kind| match kind {
-            EventKind::Set {
-                value: Some(value), ..
-            }
-            | EventKind::Inherited(value) => value.weight.is_some(),
-            EventKind::Changed { changes, .. } => changes.weight.is_some(),
-            _ => false,
-        })
-    } else {
-        let is_registration =
-            |moment: &&TimelineEvent| matches!(moment.kind, EventKind::Registered { .. });
-        let noted = || {
-            timeline
-                .moments
-                .iter()
-                .rev()
-                .filter(of_it)
-                .find(is_registration)
-                .map(TimelineEvent::clock)
-        };
-        match shown.since.or_else(noted).map(time) {
-            Some(since) => phrase!(language, "registered-and-healthy-since", name, since),
-            None => phrase!(language, "registered-healthy", name),
+    let at = time(explanation.clock());
+    language.join(&[
+        phrase!(language, "state-since", state, at),
+        timeline.describe(explanation),
+    ])
+}
+
+/// What matters most about a registered instance.
+#[derive(Clone, Copy)]
+enum InstanceCondition {
+    Disabled,
+    Unhealthy,
+    Leased,
+    WithoutWeight,
+    Healthy,
+}
+
+impl InstanceCondition {
+    fn of(state: &InstanceState) -> Self {
+        if !state.enabled {
+            Self::Disabled
+        } else if !state.healthy {
+            Self::Unhealthy
+        } else if state.is_held {
+            Self::Leased
+        } else if state.weight <= 0.0 {
+            Self::WithoutWeight
+        } else {
+            Self::Healthy
+        }
+    }
+
+    /// Whether an event can have brought an instance into this condition.
+    fn is_explained_by(self, event: &EventKind) -> bool {
+        match self {
+            Self::Disabled => match event {
+                EventKind::Drained { at: Some(_), .. } => true,
+                EventKind::Set {
+                    value: Some(value), ..
+                }
+                | EventKind::Inherited(value) => value.enabled == Some(false),
+                EventKind::Changed { changes, .. } => changes.enabled == Some(false),
+                _ => false,
+            },
+            Self::Unhealthy => match event {
+                EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => !healthy,
+                _ => false,
+            },
+            Self::Leased => matches!(event, EventKind::Held { .. }),
+            Self::WithoutWeight => match event {
+                EventKind::Set {
+                    value: Some(value), ..
+                }
+                | EventKind::Inherited(value) => value.weight.is_some(),
+                EventKind::Changed { changes, .. } => changes.weight.is_some(),
+                _ => false,
+            },
+            Self::Healthy => matches!(event, EventKind::Registered { .. }),
         }
     }
 }

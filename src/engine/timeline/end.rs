@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use compact_str::CompactString;
 use roster_model::{Address, Cause, ClientId, EventKind, HybridTime, Millis, ServiceKey};
 
-use crate::timeline::Timeline;
+use crate::timeline::{Timeline, TimelineEvent};
 
 /// An instance: its service and its address.
 pub type InstanceKey = (Arc<ServiceKey>, Address);
@@ -31,8 +31,29 @@ pub enum InstanceEndReason {
     Unknown,
 }
 
-/// The clients that register one address, each with the time of its registration and with its node.
-type Registrations = BTreeMap<ClientId, (HybridTime, Option<CompactString>)>;
+/// One client's registration of an address.
+struct Registration {
+    published: HybridTime,
+    /// The main address of the client's node, if it is known.
+    home: Option<CompactString>,
+}
+
+/// The latest registration of an address that has ended for one client.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct EndedRegistration {
+    published: HybridTime,
+    /// Whether the client's own node recorded the end.
+    is_final: bool,
+}
+
+/// The registrations at one point of a timeline.
+#[derive(Default)]
+struct RegistrationReplay {
+    current: BTreeMap<InstanceKey, BTreeMap<ClientId, Registration>>,
+    /// A node that lags behind may record these registrations again later.
+    ended: BTreeMap<(InstanceKey, ClientId), EndedRegistration>,
+    ends: BTreeMap<InstanceKey, InstanceEnd>,
+}
 
 impl Timeline {
     /// The last known end of each instance. It explains the instance's absence if it is not
@@ -45,83 +66,103 @@ impl Timeline {
     /// each event which other client's registration it hides or reveals, because lists show only
     /// the newest.
     pub(super) fn follow_registrations(&mut self) {
-        let mut all: BTreeMap<InstanceKey, Registrations> = BTreeMap::new();
-        // Registrations that have ended: their time, and whether their own node said so. A node
-        // that lags behind may record them again later.
-        let mut ended: BTreeMap<(InstanceKey, ClientId), (HybridTime, bool)> = BTreeMap::new();
+        let mut replay = RegistrationReplay::default();
         for moment in &mut self.moments {
             if let EventKind::Started = moment.kind {
-                let home = &moment.seen[0].0;
-                for (place, registrations) in &mut all {
-                    let forgotten = registrations
-                        .extract_if(.., |_, (_, of)| of.as_ref() == Some(home))
-                        .count();
-                    if forgotten > 0 && registrations.is_empty() {
-                        let end = InstanceEnd {
-                            at: moment.clock(),
-                            why: InstanceEndReason::Forgotten(home.clone()),
-                        };
-                        self.ends.insert(place.clone(), end);
-                    }
-                }
+                let (node, _) = &moment.seen[0];
+                replay.restart_node(node, moment.clock());
             }
-            let (Some(service), Some(address)) = (&moment.service, &moment.address) else {
-                continue;
-            };
-            let place = (service.clone(), address.clone());
-            let (client, published, why) = match &moment.kind {
-                EventKind::Registered {
-                    client, published, ..
-                }
-                | EventKind::Changed {
-                    client, published, ..
-                } => (client, *published, InstanceEndReason::Unknown),
-                EventKind::Ended {
-                    client,
-                    cause,
-                    published,
-                    ..
-                } => (client, *published, InstanceEndReason::Ended(cause.clone())),
-                _ => continue,
-            };
-            let key = (place.clone(), client.clone());
-            let is_replica = moment.kind.cause().is_some_and(Cause::is_replicated);
-            // After a long pause, a node hears of an end whose cause the others have forgotten.
-            let has_no_cause = moment
-                .kind
-                .cause()
-                .is_some_and(|cause| *cause.origin().0 == Cause::Unknown);
-            let is_late = |(last, is_final): &(HybridTime, bool)| {
-                published <= *last
-                    && (*is_final || has_no_cause || why == InstanceEndReason::Unknown)
-            };
-            if is_replica && ended.get(&key).is_some_and(is_late) {
-                continue;
-            }
-            if let InstanceEndReason::Ended(cause) = &why {
-                // A node that lags behind may also end an older registration.
-                let last = ended.entry(key).or_default();
-                *last = (published, !cause.origin().0.is_replicated()).max(*last);
-            }
-            let published = (why == InstanceEndReason::Unknown).then_some(published);
-            let registrations = all.entry(place.clone()).or_default();
-            registrations.remove(client);
-            moment.other = registrations
-                .iter()
-                .max_by_key(|(_, (since, _))| *since)
-                .map(|(other, _)| other.clone());
-            if let Some(published) = published {
-                registrations.insert(client.clone(), (published, moment.home.clone()));
-            }
-            if published.is_some() || moment.other.is_none() {
-                self.ends.insert(
-                    place,
-                    InstanceEnd {
-                        at: moment.clock(),
-                        why,
-                    },
-                );
+            replay.apply(moment);
+        }
+        self.ends = replay.ends;
+    }
+}
+
+impl RegistrationReplay {
+    /// Ends the registrations of the clients of a node that has restarted.
+    fn restart_node(&mut self, node: &CompactString, at: Millis) {
+        for (instance, registrations) in &mut self.current {
+            let was_registered = !registrations.is_empty();
+            registrations.retain(|_, registration| registration.home.as_ref() != Some(node));
+            if was_registered && registrations.is_empty() {
+                let why = InstanceEndReason::Forgotten(node.clone());
+                self.ends.insert(instance.clone(), InstanceEnd { at, why });
             }
         }
+    }
+
+    /// Applies an event that begins, changes or ends a registration, and ignores all others.
+    fn apply(&mut self, moment: &mut TimelineEvent) {
+        let (Some(service), Some(address)) = (&moment.service, &moment.address) else {
+            return;
+        };
+        let (EventKind::Registered {
+            client, published, ..
+        }
+        | EventKind::Changed {
+            client, published, ..
+        }
+        | EventKind::Ended {
+            client, published, ..
+        }) = &moment.kind
+        else {
+            return;
+        };
+        let published = *published;
+        let instance = (service.clone(), address.clone());
+        let key = (instance.clone(), client.clone());
+        if let Some(ended) = self.ended.get(&key)
+            && ended.supersedes(&moment.kind, published)
+        {
+            return;
+        }
+
+        // The event hides or reveals the newest registration of another client.
+        let registrations = self.current.entry(instance.clone()).or_default();
+        registrations.remove(client);
+        moment.other = registrations
+            .iter()
+            .max_by_key(|(_, registration)| registration.published)
+            .map(|(other, _)| other.clone());
+
+        let at = moment.clock();
+        if let EventKind::Ended { cause, .. } = &moment.kind {
+            // A node that lags behind may also end an older registration.
+            let is_final = !cause.origin().0.is_replicated();
+            let latest = self.ended.entry(key).or_default();
+            *latest = EndedRegistration {
+                published,
+                is_final,
+            }
+            .max(*latest);
+            if registrations.is_empty() {
+                let why = InstanceEndReason::Ended(cause.clone());
+                self.ends.insert(instance, InstanceEnd { at, why });
+            }
+        } else {
+            let home = moment.home.clone();
+            registrations.insert(client.clone(), Registration { published, home });
+            // If the instance is missing and no later event says why, nobody recorded its end.
+            let why = InstanceEndReason::Unknown;
+            self.ends.insert(instance, InstanceEnd { at, why });
+        }
+    }
+}
+
+impl EndedRegistration {
+    /// Whether an event about the registration from the time `published` is only a late record at a
+    /// replica, and adds nothing to this end.
+    fn supersedes(&self, event: &EventKind, published: HybridTime) -> bool {
+        let Some(cause) = event.cause() else {
+            return false;
+        };
+        if !cause.is_replicated() || published > self.published {
+            return false;
+        }
+
+        // After a long pause, a node hears of an end whose cause the others have forgotten.
+        let has_cause = *cause.origin().0 != Cause::Unknown;
+        let explains_end = has_cause && matches!(event, EventKind::Ended { .. });
+        self.is_final || !explains_end
     }
 }

@@ -87,34 +87,36 @@ impl Timeline {
         sources: Vec<NodeEvents>,
         names: impl IntoIterator<Item = (NodeId, CompactString)>,
     ) -> Self {
-        let own = sources
-            .iter()
-            .map(|node_events| (node_events.node, node_events.address.clone()));
-        let names: BTreeMap<NodeId, CompactString> = names.into_iter().chain(own).collect();
-        let mut all: Vec<(CompactString, Event)> = Vec::new();
-        for NodeEvents {
-            address, events, ..
-        } in sources
-        {
-            all.extend(events.into_iter().map(|event| (address.clone(), event)));
-        }
-        all.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
-        let mut timeline = Self {
-            names,
-            ..Self::default()
-        };
-        let mut known = BTreeMap::new();
-        let mut acks = AckWaits::default();
-        for (node, event) in all {
-            if !acks.follow(&node, &event) {
-                timeline.add(node, event, &mut known);
-            }
-        }
-        for moment in &mut timeline.moments {
-            moment.ack_state = acks.ack_state(moment);
-        }
+        let mut timeline = Self::default();
+        timeline.names.extend(names);
+        timeline.merge(sources);
         timeline.follow_registrations();
         timeline
+    }
+
+    /// Adds the events of all nodes in the order of their times.
+    fn merge(&mut self, sources: Vec<NodeEvents>) {
+        let mut events = Vec::new();
+        for source in sources {
+            self.names.insert(source.node, source.address.clone());
+            for event in source.events {
+                events.push((source.address.clone(), event));
+            }
+        }
+        events.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
+
+        // Pushes and acks are not shown by themselves, but with the changes that they are about.
+        let mut by_identity = BTreeMap::new();
+        let mut acks = AckWaits::default();
+        for (node, event) in events {
+            let is_about_pushes = acks.follow(&node, &event);
+            if !is_about_pushes {
+                self.add(node, event, &mut by_identity);
+            }
+        }
+        for moment in &mut self.moments {
+            moment.ack_state = acks.ack_state(moment);
+        }
     }
 
     /// Drops the events and instance ends of the services that `matches` rejects. Events about
@@ -143,44 +145,39 @@ impl Timeline {
     }
 
     /// Adds an event that `node` recorded, or merges it with the same event from another node and
-    /// keeps the better known cause. `known` maps each identity to the index of its last event.
-    fn add(&mut self, node: CompactString, event: Event, known: &mut BTreeMap<u64, usize>) {
+    /// keeps the better known cause. `by_identity` has the index of the last event of each
+    /// identity.
+    fn add(&mut self, node: CompactString, event: Event, by_identity: &mut BTreeMap<u64, usize>) {
         let (identity, is_exact) = identify(&event);
-        let same = identity
-            .and_then(|identity| known.get(&identity))
-            .map(|place| &mut self.moments[*place]);
-        let same = same.filter(|moment| {
+        let home = home(&event.kind, &node, &self.names);
+
+        if let Some(identity) = identity
+            && let Some(index) = by_identity.get(&identity)
+        {
+            let moment = &mut self.moments[*index];
             let is_near = event.at.millis().abs_diff(moment.at.millis()) <= TOGETHER;
-            (is_exact || is_near) && moment.seen.iter().all(|(other, _)| *other != node)
-        });
-        if let Some(moment) = same {
-            if certainty(&event.kind) > certainty(&moment.kind) {
-                moment.home = home(&event.kind, &node, &self.names).or(moment.home.take());
-                moment.kind = event.kind;
+            let is_other_node = moment.seen.iter().all(|(other, _)| *other != node);
+            if is_other_node && (is_exact || is_near) {
+                if certainty(&event.kind) > certainty(&moment.kind) {
+                    moment.home = home.or(moment.home.take());
+                    moment.kind = event.kind;
+                }
+                moment.seen.push((node, event.at));
+                return;
             }
-            moment.seen.push((node, event.at));
-            return;
         }
+
         if let Some(identity) = identity {
-            known.insert(identity, self.moments.len());
+            by_identity.insert(identity, self.moments.len());
         }
-        let Event {
-            at,
-            ahead,
-            service,
-            address,
-            kind,
-        } = event;
-        let home = home(&kind, &node, &self.names);
-        let seen = vec![(node, at)];
         self.moments.push(TimelineEvent {
-            at,
-            ahead,
-            service,
-            address,
-            kind,
+            at: event.at,
+            ahead: event.ahead,
+            service: event.service,
+            address: event.address,
+            kind: event.kind,
             home,
-            seen,
+            seen: vec![(node, event.at)],
             ack_state: None,
             other: None,
         });
@@ -230,8 +227,10 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         hash.text(cluster);
         hash.number(u64::from(*port));
     }
-    // `kind` is an arbitrary tag that keeps the hashes of different kinds of events apart.
-    let (kind, of, number, is_exact) = match &event.kind {
+
+    // `kind` is an arbitrary tag that keeps the hashes of different kinds of events apart. A text
+    // and a number tell the events of one kind apart.
+    let (kind, text, number, is_exact) = match &event.kind {
         EventKind::Registered {
             client, published, ..
         } => (1, client.as_str(), published.0, true),
@@ -274,7 +273,8 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
             return (None, false);
         }
     };
-    hash.text(of);
+
+    hash.text(text);
     hash.number(kind);
     hash.number(number);
     (Some(hash.finish()), is_exact)

@@ -84,26 +84,19 @@ pub(super) fn enabled_word(language: Language, enabled: bool) -> String {
 }
 
 /// Lists the values of an override, such as "weight 2 and disabled".
-fn describe_override(
-    language: Language,
-    Override {
-        weight,
-        enabled,
-        metadata,
-        ..
-    }: &Override,
-) -> String {
-    let weight = weight.map(|weight| phrase!(language, "weight", weight));
-    let enabled = enabled.map(|enabled| enabled_word(language, enabled));
-    let keys = metadata
-        .iter()
-        .map(|(key, _)| key)
-        .collect::<Vec<_>>()
-        .join(", ");
-    let metadata = (!keys.is_empty()).then(|| phrase!(language, "metadata", keys));
-    [weight, enabled, metadata]
-        .into_iter()
-        .flatten()
-        .collect::<Vec<_>>()
-        .join(&phrase!(language, "and-in-list"))
+fn describe_override(language: Language, value: &Override) -> String {
+    let mut parts = Vec::new();
+    if let Some(weight) = value.weight {
+        parts.push(phrase!(language, "weight", weight));
+    }
+    if let Some(enabled) = value.enabled {
+        parts.push(enabled_word(language, enabled));
+    }
+
+    let keys: Vec<_> = value.metadata.iter().map(|(key, _)| key).collect();
+    let keys = keys.join(", ");
+    if !keys.is_empty() {
+        parts.push(phrase!(language, "metadata", keys));
+    }
+    parts.join(&phrase!(language, "and-in-list"))
 }

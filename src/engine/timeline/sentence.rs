@@ -50,36 +50,36 @@ impl Timeline {
     pub fn describe(&self, moment: &TimelineEvent) -> String {
         let language = self.language;
         let mut sentences = vec![self.describe_kind(moment)];
-        let other = moment
-            .other
-            .as_ref()
-            .map(|other| client(language, other))
-            .unwrap_or_default();
-        match &moment.kind {
-            _ if other.is_empty() => {}
-            EventKind::Registered { .. } | EventKind::Changed { .. } => {
-                sentences.push(phrase!(language, "hides-registration-same-address", other));
+
+        if let Some(other) = &moment.other {
+            let other = client(language, other);
+            match &moment.kind {
+                EventKind::Registered { .. } | EventKind::Changed { .. } => {
+                    sentences.push(phrase!(language, "hides-registration-same-address", other));
+                }
+                EventKind::Ended { .. } => {
+                    sentences.push(phrase!(language, "address-still-registered", other));
+                }
+                _ => {}
             }
-            EventKind::Ended { .. } => {
-                sentences.push(phrase!(language, "address-still-registered", other));
-            }
-            _ => {}
         }
+
         if let Some(ack_state) = moment.ack_state {
             sentences.push(describe_acks(language, moment, ack_state));
         }
-        // Other things may be different events that look the same.
-        let is_one = matches!(
-            moment.kind,
-            EventKind::Registered { .. } | EventKind::Ended { .. }
-        );
-        for (node, at) in moment.seen.iter().filter(|_| is_one) {
-            let late = at.millis().saturating_sub(moment.at.millis());
-            if late >= LATE {
-                let late = span(language, late);
-                sentences.push(phrase!(language, "noticed-later", node, late));
+
+        // Name the nodes that were late. For other kinds, their records may be of different events
+        // that look the same.
+        if let EventKind::Registered { .. } | EventKind::Ended { .. } = moment.kind {
+            for (node, at) in &moment.seen {
+                let late = at.millis().saturating_sub(moment.at.millis());
+                if late >= LATE {
+                    let late = span(language, late);
+                    sentences.push(phrase!(language, "noticed-later", node, late));
+                }
             }
         }
+
         language.join(&sentences)
     }
 
@@ -87,6 +87,7 @@ impl Timeline {
     fn describe_kind(&self, moment: &TimelineEvent) -> String {
         let language = self.language;
         let seen = seen_by(moment);
+
         match &moment.kind {
             EventKind::Registered { client, agent, .. } => {
                 let home = moment.home.as_deref().unwrap_or_default();
@@ -97,7 +98,7 @@ impl Timeline {
                 phrase!(language, "registered-again", changes)
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
-            // Its client did come, so this was only the old registration.
+            // The client has registered again, so only its old registration has ended.
             EventKind::Ended { cause, .. } if moment.other.is_some() => match cause.origin().0 {
                 Cause::LeaseOver(node) => {
                     let node = self.name(*node);
@@ -124,6 +125,7 @@ impl Timeline {
                     phrase!(language, "became-unhealthy-health-check", by, reason)
                 }
             }
+
             EventKind::Set { .. }
             | EventKind::Inherited(_)
             | EventKind::Drained { .. }
@@ -135,6 +137,7 @@ impl Timeline {
             EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
                 phrase!(language, "list-pushed")
             }
+
             EventKind::Member(address, change) => {
                 describe_member_event(language, address, *change, &seen)
             }
@@ -245,6 +248,7 @@ fn describe_registered(language: Language, client: &ClientId, agent: &str, home:
     } else {
         phrase!(language, "at", home)
     };
+
     if let Some(origin) = client.origin() {
         phrase!(language, "imported", origin)
     } else if client.is_persistent() {

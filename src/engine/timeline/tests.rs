@@ -102,12 +102,12 @@ const CLIENT: &str = "1_10.0.0.5_40123";
 
 #[test]
 fn an_event_of_several_nodes_is_shown_once_from_the_best_informed_node() {
-    let told = |cause| Cause::Reported(NODES[1], cause);
+    let reported = |cause| Cause::Reported(NODES[1], cause);
     let broke = Cause::Closed(CloseReason::TransportBroke);
-    let told_by_others = vec![
-        registered(1_050, CLIENT, 1_000, told(None)),
+    let reported_by_others = vec![
+        registered(1_050, CLIENT, 1_000, reported(None)),
         // Its clock is a little behind.
-        ended(8_990, CLIENT, 1_000, told(None)),
+        ended(8_990, CLIENT, 1_000, reported(None)),
         acknowledged(9_020, 8_991, 2),
     ];
     let own = vec![
@@ -115,7 +115,7 @@ fn an_event_of_several_nodes_is_shown_once_from_the_best_informed_node() {
         ended(9_000, CLIENT, 1_000, broke),
         acknowledged(9_014, 9_000, 1),
     ];
-    let timeline = timeline([told_by_others, own]);
+    let timeline = timeline([reported_by_others, own]);
     assert_eq!(
         texts(&timeline),
         [
@@ -158,14 +158,14 @@ fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
 #[test]
 fn a_node_whose_clock_is_days_behind_does_not_put_an_end_before_the_registration() {
     let at = 300_000_000;
-    let told = ended(
+    let reported = ended(
         5,
         CLIENT,
         at,
         Cause::Reported(NODES[1], Some(Box::new(Cause::Client))),
     );
     let timeline = timeline([
-        vec![told],
+        vec![reported],
         vec![
             registered(at, CLIENT, at, Cause::Client),
             ended(at + 9, CLIENT, at, Cause::Client),
@@ -323,12 +323,12 @@ fn an_instance_is_missing_when_its_node_forgot_it() {
 
 #[test]
 fn the_end_of_a_lease_is_not_the_end_of_the_registration() {
-    let told = |cause| Cause::Reported(NODES[0], cause);
+    let reported = |cause| Cause::Reported(NODES[0], cause);
     let others = vec![
-        registered(1, CLIENT, 1, told(None)),
+        registered(1, CLIENT, 1, reported(None)),
         ended(50_000, CLIENT, 1, Cause::LeaseOver(NODES[0])),
-        registered(60_000, CLIENT, 1, told(None)),
-        ended(90_001, CLIENT, 1, told(None)),
+        registered(60_000, CLIENT, 1, reported(None)),
+        ended(90_001, CLIENT, 1, reported(None)),
     ];
     let timeline = timeline([
         vec![

@@ -72,7 +72,7 @@ impl Scene {
                 Silence::Held(_) => {}
                 Silence::Unhealthy => registry.set_healthy(*service, *client, false),
                 Silence::Removed => {
-                    assert!(registry.deregister(*service, *client), "it was published")
+                    assert!(registry.deregister(*service, *client), "it was published");
                 }
             });
         }

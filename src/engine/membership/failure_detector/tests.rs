@@ -477,8 +477,16 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let receiver_state = prop_oneof![4 => Just(MemberState::Up), 1 => Just(MemberState::Suspect), 1 => Just(MemberState::Down)];
-    let phase = prop_oneof![4 => Just(Phase::Serving), 1 => Just(Phase::Loading), 1 => Just(Phase::Leaving)];
+    let receiver_state = prop_oneof![
+        4 => Just(MemberState::Up),
+        1 => Just(MemberState::Suspect),
+        1 => Just(MemberState::Down),
+    ];
+    let phase = prop_oneof![
+        4 => Just(Phase::Serving),
+        1 => Just(Phase::Loading),
+        1 => Just(Phase::Leaving),
+    ];
     let beat = (
         0..3usize,
         prop::collection::vec(0..3u128, 0..3),
@@ -488,7 +496,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         4 => (1..14u64).prop_map(|fifty| Step::Pass(fifty * GRAIN)),
         1 => (1..4_000u64).prop_map(|fifty| Step::Pass(fifty * GRAIN)),
-        6 => beat.prop_map(|(index, missed, receiver_state, phase)| Step::Beat { index, missed, receiver_state, phase }),
+        6 => beat.prop_map(|(index, missed, receiver_state, phase)| {
+            Step::Beat { index, missed, receiver_state, phase }
+        }),
         1 => (0..3usize).prop_map(Step::Word),
         1 => (0..3usize, 1..4u64).prop_map(|(index, since)| Step::Meet { index, since }),
         1 => Just(Step::Overslept),
@@ -609,7 +619,12 @@ proptest! {
         for step in &steps {
             due.step(step, None);
             always.step(step, Some(GRAIN));
-            prop_assert_eq!(due.watch.members.cluster(), always.watch.members.cluster(), "after {:?}", step);
+            prop_assert_eq!(
+                due.watch.members.cluster(),
+                always.watch.members.cluster(),
+                "after {:?}",
+                step
+            );
         }
         prop_assert_eq!(&due.log, &always.log);
         // An incarnation must be confirmed dead or given up before it returns again. A replaced one
@@ -618,9 +633,17 @@ proptest! {
         let mut over = std::collections::BTreeSet::new();
         for (_, transition) in due.log {
             match transition {
-                Transition::Returned(incarnation) => prop_assert!(up.insert(incarnation) && !over.contains(&incarnation), "{:?}", incarnation),
-                Transition::Confirmed(incarnation) | Transition::GivenUp(incarnation) => prop_assert!(up.remove(&incarnation), "{:?}", incarnation),
-                Transition::Leaving(incarnation) => prop_assert!(up.contains(&incarnation), "{:?}", incarnation),
+                Transition::Returned(incarnation) => prop_assert!(
+                    up.insert(incarnation) && !over.contains(&incarnation),
+                    "{:?}",
+                    incarnation
+                ),
+                Transition::Confirmed(incarnation) | Transition::GivenUp(incarnation) => {
+                    prop_assert!(up.remove(&incarnation), "{:?}", incarnation);
+                }
+                Transition::Leaving(incarnation) => {
+                    prop_assert!(up.contains(&incarnation), "{:?}", incarnation);
+                }
                 Transition::Replaced(incarnation) => {
                     up.remove(&incarnation);
                     prop_assert!(over.insert(incarnation), "{:?}", incarnation);
@@ -628,14 +651,18 @@ proptest! {
             }
         }
         for peer in &due.watch.members.cluster().peers {
-            let is_up = peer.incarnation.is_some_and(|incarnation| up.contains(&incarnation));
+            let is_up = peer
+                .incarnation
+                .is_some_and(|incarnation| up.contains(&incarnation));
             prop_assert_eq!(is_up, peer.state != MemberState::Down, "{:?}", peer);
         }
     }
 
     /// All members stay up while their heartbeats are on time and report nobody as silent.
     #[test]
-    fn members_with_timely_heartbeats_stay_up(pauses in prop::collection::vec(any::<Index>(), 1..60)) {
+    fn members_with_timely_heartbeats_stay_up(
+        pauses in prop::collection::vec(any::<Index>(), 1..60),
+    ) {
         let mut watch = Watch::up(3);
         for pause in pauses {
             watch.now = watch.now + pause.index(SETTINGS.suspect as usize) as Millis;
