@@ -1,5 +1,5 @@
-//! Checks the rules that no compiler checks: a deterministic engine, unique type names, complete
-//! translations, and paths in the documentation.
+//! Finds defects that the compiler and Clippy cannot see: missing translations and icons, stale
+//! paths in the documentation, and handlers that read without authorization.
 //!
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
@@ -8,21 +8,6 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-
-/// These crates have no sockets, files, clocks or tasks.
-const PURE: [&str; 3] = ["src/model", "src/wire", "src/engine"];
-/// The parts of the standard library that a simulation cannot repeat. Cargo keeps tokio and other
-/// crates away, but not these.
-const IMPURE: [&str; 6] = [
-    "std::fs",
-    "std::net::Tcp",
-    "std::time::Instant",
-    "std::time::SystemTime",
-    "std::thread",
-    "HashMap",
-];
-/// File names that say nothing.
-const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "manager", "helper"];
 
 fn sources(root: &str) -> Vec<(PathBuf, String)> {
     files_below(root, "rs")
@@ -52,113 +37,22 @@ fn files_below(root: &str, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// The text without its tests, because tests may use everything.
-fn without_tests<'a>(path: &Path, text: &'a str) -> &'a str {
-    if path.iter().any(|part| {
-        part.to_string_lossy()
-            .trim_end_matches(".rs")
-            .ends_with("_test")
-    }) {
-        return "";
-    }
-    text.split("#[cfg(test)]\nmod tests {")
-        .next()
-        .unwrap_or(text)
-}
-
-fn impure_lines(text: &str) -> Vec<&str> {
-    let code = text
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"));
-    code.filter(|line| IMPURE.iter().any(|name| line.contains(name)))
-        .collect()
-}
-
 #[test]
-fn the_engine_uses_only_deterministic_parts_of_the_standard_library() {
-    for (path, text) in PURE.into_iter().flat_map(sources) {
-        assert_eq!(
-            impure_lines(without_tests(&path, &text)),
-            [""; 0],
-            "{}",
-            path.display()
-        );
-    }
-}
+fn the_deterministic_crates_have_the_same_clippy_rules() {
+    let rules = include_str!("../src/engine/clippy.toml");
+    assert_eq!(include_str!("../src/model/clippy.toml"), rules);
+    assert_eq!(include_str!("../src/wire/clippy.toml"), rules);
 
-#[test]
-fn only_the_platform_crate_and_the_tools_for_tests_call_unix() {
-    let may = ["src/platform", "src/chaos", "src/bench", "src/process"];
-    for (path, text) in sources("src").iter().filter(|(path, _)| {
-        !may.iter()
-            .any(|dir| path.ancestors().any(|up| up.ends_with(dir)))
-    }) {
-        let calls = ["::unix", "unix::", "rustix", "os::fd"]
-            .map(|name| without_tests(path, text).contains(name));
-        assert_eq!(
-            calls,
-            [false; 4],
-            "{} would not compile on Windows; use roster_platform",
-            path.display()
-        );
-    }
-}
-
-#[test]
-fn files_say_what_they_are_for() {
-    for (path, text) in ["src", "tests", "benches"].into_iter().flat_map(sources) {
-        assert!(
-            text.starts_with("//!") || text.starts_with("#!"),
-            "{} does not say what it is for",
-            path.display()
-        );
-        let name = path.file_stem().expect("a name").to_string_lossy();
-        assert!(
-            !EMPTY_NAMES.contains(&&*name),
-            "{} has a name that says nothing",
-            path.display()
-        );
-    }
-}
-
-/// The name of the struct, enum, trait or type alias that a line of formatted code defines.
-fn defined_type(line: &str) -> Option<&str> {
-    let mut words = line
-        .split_whitespace()
-        .skip_while(|word| word.starts_with("pub"));
-    let keyword = words.next()?;
-    // An indented `type` is an associated type.
-    let is_definition = ["struct", "enum", "trait"].contains(&keyword)
-        || (keyword == "type" && !line.starts_with(' '));
-    words
-        .next()
-        .filter(|_| is_definition)?
-        .split(['<', '(', ':', ';'])
-        .next()
-}
-
-/// The type names that are defined more than once outside of tests, each with its files.
-fn duplicate_types(files: &[(PathBuf, String)]) -> BTreeMap<String, Vec<&Path>> {
-    let mut places: BTreeMap<String, Vec<&Path>> = BTreeMap::new();
-    for (path, text) in files {
-        for name in without_tests(path, text).lines().filter_map(defined_type) {
-            places.entry(name.to_owned()).or_default().push(path);
+    // Their file replaces that of the root, so it must forbid the same.
+    for quoted in include_str!("../clippy.toml").split('"') {
+        if quoted.starts_with("std::") {
+            assert!(rules.contains(quoted), "the engine may use {quoted}");
         }
     }
-    places.retain(|_, paths| paths.len() > 1);
-    places
 }
 
-#[test]
-fn type_names_are_unique() {
-    let files = sources("src");
-    let duplicates = duplicate_types(&files);
-    assert!(
-        duplicates.is_empty(),
-        "one name, one meaning: {duplicates:#?}"
-    );
-}
-
+/// Clippy's rules apply to whole crates, and DNS, xDS and gRPC need `Runtime::reader` in the crate
+/// of the HTTP handlers. So this test searches their text.
 #[test]
 fn http_handlers_cannot_read_without_a_proof() {
     let handlers = [
@@ -173,21 +67,13 @@ fn http_handlers_cannot_read_without_a_proof() {
     for (path, text) in handlers
         .filter(|(path, _)| !path.ends_with("ops/reads.rs") && !path.ends_with("ops/watch.rs"))
     {
+        // rustfmt may break a call into lines.
+        let code: String = text.split_whitespace().collect();
         assert!(
-            !text.replace("context.reader()", "").contains(".reader()"),
+            !code.replace("context.reader()", "").contains(".reader()"),
             "{} must use reads.rs",
             path.display()
         );
-    }
-}
-
-#[test]
-fn no_test_sleeps_to_wait_for_something() {
-    for (path, text) in sources("tests").into_iter().chain(sources("src")) {
-        let slept = text
-            .lines()
-            .filter(|line| line.contains("thread::sleep(") && !line.contains("contains("));
-        assert_eq!(slept.count(), 0, "{}", path.display());
     }
 }
 
@@ -374,20 +260,6 @@ fn paths_in_the_documentation_exist() {
 
 #[test]
 fn rules_notice_what_they_forbid() {
-    assert_eq!(
-        impure_lines("use std::fs;\n// std::thread is not used here"),
-        ["use std::fs;"]
-    );
-    let files = [
-        ("a.rs", "pub(crate) struct A<T>(T);\nstruct B;"),
-        ("b.rs", "fn f() {\n    enum A {}\n}"),
-        ("b_test.rs", "struct B;"),
-    ];
-    let files = files.map(|(path, text)| (PathBuf::from(path), text.to_owned()));
-    assert_eq!(
-        duplicate_types(&files).into_keys().collect::<Vec<_>>(),
-        ["A"]
-    );
     let file = "# $no\na = { $b }\n    and { $c }\nd = e";
     assert_eq!(
         Vec::from_iter(messages(file)),

@@ -21,6 +21,10 @@ compile_error!("planted bugs are for debug builds only");
 /// Some bugs appear only once in so many times. Rare bugs are harder to find.
 const RARELY: u64 = 20;
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only builds for tests have failpoints"
+)]
 static PLANTED: LazyLock<String> = LazyLock::new(|| std::env::var("FAILPOINT").unwrap_or_default());
 static TIMES: AtomicU64 = AtomicU64::new(0);
 

@@ -2,6 +2,10 @@
 //! `roster_net::grpc`.
 
 #![allow(missing_docs, clippy::large_enum_variant)]
+#![expect(
+    clippy::disallowed_types,
+    reason = "prost generates hash maps, but the messages of the engine have none"
+)]
 
 include!("../../proto/generated/messages/proto.rs");
 
