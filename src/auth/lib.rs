@@ -46,8 +46,7 @@ use roster_engine::{
     node::NodeError,
 };
 use roster_model::{
-    AccessOperation, ClusterVersion, Millis, Permission, Proposal, RegistryError, TokenId,
-    TokenKeys, User, limits,
+    AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
 };
 use roster_runtime::{KeyedLock, Party, Quota, Runtime};
 use thiserror::Error;
@@ -603,17 +602,6 @@ impl Authorizer {
         session: &Session,
         until: Millis,
     ) -> Result<IssuedToken, AuthError> {
-        // Older members would neither understand the token, nor its logout.
-        if matches!(session.user, Account::External(_))
-            && let Ok(version) = self.group.state().map(|state| state.version())
-            && version < ClusterVersion::ENCRYPTION
-        {
-            return Err(NodeError::from(RegistryError::NeedsUpgrade(
-                ClusterVersion::ENCRYPTION,
-                version,
-            ))
-            .into());
-        }
         let rules = self.rules();
         let keys = match rules.keys() {
             Some(keys) => keys.clone(),

@@ -26,8 +26,8 @@ use super::{
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The log targets of Raft. The last one is that of earlier releases, which `--previous` runs.
-const RAFT_TARGETS: [&str; 3] = ["openraft", "roster_cluster::raft", "roster::cluster::raft"];
+/// The log targets of Raft.
+const RAFT_TARGETS: [&str; 2] = ["openraft", "roster_cluster::raft"];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether a promise was kept.

@@ -249,16 +249,7 @@ async fn break_cluster(
 ) -> Result<ChaosReport> {
     let nodes = Arc::new(ChaosCluster::start(args.size(), platform).await?);
     let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
-
-    // Earlier releases lose the instances of slow clients. They get those only with the faults that
-    // show it.
-    let has_slow_clients = args.previous.is_none() || kinds.iter().any(|kind| kind.tests_leases());
-    let behavior = if has_slow_clients {
-        sdk::ReconnectBehavior::Java
-    } else {
-        sdk::ReconnectBehavior::Eager
-    };
-    let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed, behavior).await?;
+    let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
 
     // Two tasks observe the run from the side.
     let end = CancellationToken::new();

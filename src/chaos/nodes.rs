@@ -117,9 +117,7 @@ impl ChaosCluster {
         // Upgraded nodes are held back at this version, so that they can be rolled back.
         let status = nodes.cluster(nodes.leader().await?).await;
         let newest = status.and_then(|status| status["node"]["newestVersion"].as_u64());
-        nodes.first_version = newest.context(
-            "the nodes name no cluster version; the oldest release that can be upgraded is 0.1.0",
-        )?;
+        nodes.first_version = newest.context("the nodes name no cluster version")?;
         Ok(nodes)
     }
 

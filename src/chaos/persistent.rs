@@ -77,8 +77,6 @@ pub(crate) struct PersistentWorkload {
     pub journal: Arc<RunJournal>,
     pub histories: Histories<RegisterKey>,
     pub appends: Appends,
-    /// Whether some versions of configs are large. Release 0.1.0 stops writing then.
-    pub has_large_values: bool,
     /// The first era that is not closed.
     pub first_open: AtomicUsize,
     pub versions: AtomicU64,
@@ -186,7 +184,7 @@ impl PersistentWorkload {
         let (kind, ..) = key;
         let body = match operation {
             RegisterOperation::Put(version) if kind == RegisterKind::Config => {
-                format!("content={}", self.content_of(version)).into()
+                format!("content={}", Self::content_of(version)).into()
             }
             _ => Bytes::new(),
         };
@@ -243,7 +241,7 @@ impl PersistentWorkload {
             return Ok(None);
         };
         let version = content.split('.').next().unwrap_or_default().parse()?;
-        if content != self.content_of(version) {
+        if content != Self::content_of(version) {
             self.journal.violated(
                 Promise::Linearizable,
                 format!("{node} has a content for version {version} that nobody wrote"),
@@ -255,9 +253,9 @@ impl PersistentWorkload {
     /// The content that callers write for this version of a config: its number, and sometimes many
     /// random letters, which compress badly. A version always gives the same content, so readers
     /// can check what they get.
-    fn content_of(&self, version: u64) -> String {
+    fn content_of(version: u64) -> String {
         let mut rng = seeded_rng(version, 0);
-        let length = if self.has_large_values && rng.usize(..LARGE_ONE_IN) == 0 {
+        let length = if rng.usize(..LARGE_ONE_IN) == 0 {
             rng.usize(..LARGEST_BYTES)
         } else {
             0

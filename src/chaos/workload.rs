@@ -67,12 +67,11 @@ pub(crate) struct ChaosWorkload {
 impl ChaosWorkload {
     /// Starts all clients, and waits until the clients that keep their instances have registered.
     /// Fails if that takes longer than `BEGINNING`. Of the gRPC clients that keep their instances,
-    /// half reconnect as `behavior` says. All other gRPC clients reconnect eagerly.
+    /// half reconnect like the Java SDK. All other gRPC clients reconnect eagerly.
     pub(crate) async fn begin(
         nodes: &ChaosCluster,
         journal: &Arc<RunJournal>,
         seed: u64,
-        behavior: ReconnectBehavior,
     ) -> Result<Self> {
         let shared = Arc::new(SharedChecks {
             journal: journal.clone(),
@@ -86,7 +85,6 @@ impl ChaosWorkload {
             journal: journal.clone(),
             histories: Default::default(),
             appends: Default::default(),
-            has_large_values: nodes.previous.is_none(),
             first_open: 0.into(),
             versions: 1.into(),
             answered: 0.into(),
@@ -114,7 +112,7 @@ impl ChaosWorkload {
             quiet: CancellationToken::new(),
             end: CancellationToken::new(),
         };
-        load.spawn_publishers(seed, behavior);
+        load.spawn_publishers(seed);
         load.spawn_beating(nodes, &Arc::new(mains));
         load.spawn_subscribers(seed);
         load.spawn_callers(seed);
@@ -133,11 +131,12 @@ impl ChaosWorkload {
         }
     }
 
-    /// Starts the gRPC clients that register instances. Every second steady client gets `behavior`.
-    fn spawn_publishers(&mut self, seed: u64, behavior: ReconnectBehavior) {
+    /// Starts the gRPC clients that register instances. Every second steady client reconnects like
+    /// the Java SDK.
+    fn spawn_publishers(&mut self, seed: u64) {
         for number in 0..STEADY {
             let behavior = if number % 2 == 1 {
-                behavior
+                ReconnectBehavior::Java
             } else {
                 ReconnectBehavior::Eager
             };

@@ -389,7 +389,7 @@ mod tests {
                 "heard": 2_140, "owns": 3, "behind": 2, "verified": 120_500, "hasAll": null}],
             "raft": {"part": "waiting"},
         });
-        let shown = format_members(&serde_json::from_value(cluster).expect("a status of 0.1.0"));
+        let shown = format_members(&serde_json::from_value(cluster).expect("a status"));
         let rows: Vec<String> = shown
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))

@@ -12,17 +12,13 @@ use thiserror::Error;
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// That of Roster 0.1.0, and of each cluster before its first raise.
+    /// The version at which each log begins. A new cluster has it until all of its members have
+    /// answered the leader, which usually takes a moment. It allows the same data as `OLDEST`.
     pub const FIRST: Self = Self(1);
-    /// Adds origins, and their instances in messages between nodes.
-    pub(crate) const ORIGINS: Self = Self(2);
-    /// Adds non-voters, and deduplicates the proposals of more nodes.
-    pub const NON_VOTERS: Self = Self(3);
-    /// That of Roster 0.2.0. It adds encryption at rest, single sign-on, and the time of the last
-    /// backup.
-    pub const ENCRYPTION: Self = Self(4);
+    /// The oldest version to which a cluster can be raised, that of Roster 0.2.0.
+    pub const OLDEST: Self = Self(4);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
-    pub const NEWEST: Self = Self::ENCRYPTION;
+    pub const NEWEST: Self = Self(4);
 }
 
 impl Default for ClusterVersion {
@@ -34,6 +30,26 @@ impl Default for ClusterVersion {
 impl fmt::Display for ClusterVersion {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(out)
+    }
+}
+
+/// Data has a cluster version that only development builds have used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error(
+    "the data has cluster version {0}, which is from before the first release of Roster and is \
+     not supported. Nothing was changed. Export the data with the build that wrote it, and start \
+     with an empty data directory (docs/reference/compatibility.md)"
+)]
+pub struct DataTooOld(pub ClusterVersion);
+
+impl DataTooOld {
+    /// Fails if `data` was raised to a version below [`ClusterVersion::OLDEST`]. Data that was
+    /// never raised passes, because each new cluster begins like that.
+    pub fn check(data: ClusterVersion) -> Result<(), Self> {
+        if data != ClusterVersion::FIRST && data < ClusterVersion::OLDEST {
+            return Err(Self(data));
+        }
+        Ok(())
     }
 }
 

@@ -253,30 +253,36 @@ impl Config {
     /// Fails if this version has no data key, although a plug-in of the clients has encrypted one
     /// of `stored`, which are the current config and its gray releases. The secret would be stored
     /// in the clear, and clients would fail to decrypt it. An unchanged ciphertext passes, because
-    /// it keeps its key. So does everything in a cluster whose `version` allows members that do not
-    /// know this rule.
+    /// it keeps its key. So does everything before the first raise of the cluster's `version`: the
+    /// start of existing logs was applied without this rule, and a replay must give the same state.
     pub fn check_data_key(
         &self,
         stored: impl IntoIterator<Item = impl Borrow<Self>>,
         version: ClusterVersion,
     ) -> Result<(), ConfigError> {
-        let Self {
-            key, attributes, ..
-        } = self;
-        if !key.is_cipher() || attributes.data_key.is_some() || version < ClusterVersion::ENCRYPTION
+        let key = &self.key;
+        if version < ClusterVersion::OLDEST
+            || !key.is_cipher()
+            || self.attributes.data_key.is_some()
         {
             return Ok(());
         }
-        let encrypted: Vec<_> = stored
-            .into_iter()
-            .filter(|known| known.borrow().attributes.data_key.is_some())
-            .collect();
-        let is_unchanged = |known: &Self| {
-            known.md5 == self.md5 && known.audience.gray_name() == self.audience.gray_name()
-        };
-        if encrypted.is_empty() || encrypted.iter().any(|known| is_unchanged(known.borrow())) {
+
+        let mut is_encrypted = false;
+        for stored in stored {
+            let stored: &Self = stored.borrow();
+            if stored.attributes.data_key.is_none() {
+                continue;
+            }
+            if stored.md5 == self.md5 && stored.audience.gray_name() == self.audience.gray_name() {
+                return Ok(());
+            }
+            is_encrypted = true;
+        }
+        if !is_encrypted {
             return Ok(());
         }
+
         Err(ConfigError::Invalid(format!(
             "{key} is encrypted by a plug-in of its clients, and the new content has no \
              encryptedDataKey. Publish it with a client that has the plug-in. To store it in the \

@@ -64,7 +64,7 @@ pub use attributes::{Attributes, Sdk};
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;
-pub use cluster_version::{BinaryTooOld, ClusterVersion};
+pub use cluster_version::{BinaryTooOld, ClusterVersion, DataTooOld};
 pub use committed::{CommittedChange, CommittedKey, CommittedValue};
 pub use config::{
     Audience, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,

@@ -9,7 +9,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
-use crate::{ClusterVersion, limits};
+use crate::limits;
 
 /// The namespace if a client sends none, or an empty one.
 pub const DEFAULT_NAMESPACE: &str = "public";
@@ -208,22 +208,6 @@ pub fn is_namespace(id: &str) -> bool {
 /// Whether a character is ASCII white space, like `\s` in Java's regular expressions.
 fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t'..='\r')
-}
-
-impl ClusterVersion {
-    /// The lowest cluster version in which all nodes can decode a service with these names. Roster
-    /// 0.1 had the stricter rules of Nacos 2.3, so other names are refused until the cluster is
-    /// upgraded.
-    pub fn of_service(namespace: &str, group: &str, name: &str) -> Self {
-        let is_strict = namespace.chars().all(is_word)
-            && group.is_ascii()
-            && !name.chars().skip(1).any(is_space_or_ideograph);
-        if is_strict {
-            Self::FIRST
-        } else {
-            Self::ORIGINS
-        }
-    }
 }
 
 /// Whether a character is ASCII white space or a common Chinese ideograph. Nacos 2.3 refuses both

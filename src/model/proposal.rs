@@ -56,11 +56,6 @@ impl Proposal {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),
-            Self::Origin(_) => ClusterVersion::ORIGINS,
-            Self::ConfirmBackup(_)
-            | Self::Access(
-                AccessOperation::AddExternalPermission(_) | AccessOperation::LogOutExternal { .. },
-            ) => ClusterVersion::ENCRYPTION,
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)
@@ -68,6 +63,8 @@ impl Proposal {
             | Self::Forget(_)
             | Self::Access(_)
             | Self::Config(_)
+            | Self::Origin(_)
+            | Self::ConfirmBackup(_)
             | Self::RaiseVersion(_) => ClusterVersion::FIRST,
         }
     }

@@ -98,10 +98,7 @@ impl RebalanceProgress {
 
 /// Clients are not moved now, because they might reach a node that cannot serve them.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "{0} does not answer, is not ready, or runs an older release; try again when `roster doctor` \
-     finds no problem"
-)]
+#[error("{0} does not answer, or is not ready; try again when `roster doctor` finds no problem")]
 pub struct RebalanceError(CompactString);
 
 impl Ops {

@@ -182,8 +182,7 @@ pub struct RaftMemberEntry {
     pub matched: Option<u64>,
 }
 
-/// What a node says about itself. A node of an earlier release reports only its connections and its
-/// load.
+/// What a node says about itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeReport {

@@ -312,7 +312,7 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_start_with_a_wrong_key_or_before_the_upgrade_changes_nothing() {
+async fn a_start_with_a_wrong_key_changes_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let (keys, other) = (dir.path().join("keys"), dir.path().join("other"));
     let id = add_key(&keys);
@@ -322,27 +322,12 @@ async fn a_start_with_a_wrong_key_or_before_the_upgrade_changes_nothing() {
         data: dir.path().join("data"),
         ..Launch::default()
     };
-    let held_back = Launch {
-        more: vec!["--max-cluster-version".into(), "3".into()],
-        ..plain.clone()
-    };
     let run = async |launch: Launch| {
         let mut node = Node::start(launch);
         publish_with_retries(&node, "db", "secret").await;
         node.stop().await;
     };
-    run(held_back.clone()).await;
-    for early in [&held_back, &plain] {
-        let error = refusal(with_keys(early.clone(), &keys)).await;
-        assert!(error.contains("needs cluster version 4"), "{error}");
-    }
-    let mut upgraded = Node::start(plain.clone());
-    eventually("the version is noted", async || {
-        fs::read_to_string(plain.data.join("raft/version"))
-            .is_ok_and(|line| line.contains("version 4 "))
-    })
-    .await;
-    upgraded.stop().await;
+    run(plain.clone()).await;
     run(with_keys(plain.clone(), &keys)).await;
 
     for wrong in [plain.clone(), with_keys(plain.clone(), &other)] {

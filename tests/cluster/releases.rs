@@ -1,5 +1,5 @@
 //! This version reads the data directory and the backup of each release (`tests/releases`), and
-//! refuses those of a later one.
+//! refuses older and newer data. `tests/releases/README.md` describes the samples.
 
 use std::{
     collections::BTreeMap,
@@ -8,11 +8,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster_model::ClusterVersion;
+use roster_cluster::{
+    encryption::KeyRing,
+    raft::{
+        VersionFileError, check_version,
+        store::{Store, StoreError, read_snapshot},
+    },
+};
+use roster_model::{ClusterVersion, DataTooOld};
 use serde_json::json;
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 
 use crate::support::{Node, eventually, group, leader, put_done, read, roster};
+
+/// What a node logs after an upgrade.
+const RAISED: &str = "the cluster version was raised";
 
 /// Requests that make the data, each with a request that shows it and a text in the response.
 const DATA: [[&str; 3]; 7] = [
@@ -201,29 +211,116 @@ async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
 #[test]
 fn a_data_directory_with_a_newer_cluster_version_is_refused_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
-    unpack(&releases().join("0.1.0"), dir.path());
+    unpack(&releases().join("0.2.0"), dir.path());
     let line = format!("roster-cluster-version {}", ClusterVersion::NEWEST.0 + 1);
     let sealed = format!("{line} {:08x}\n", crc32fast::hash(line.as_bytes()));
     fs::write(dir.path().join("raft/version"), sealed).expect("is written");
-    let before = content(dir.path());
-    for command in [
-        &["server", "--port", "0"][..],
+    assert_directory_is_refused(dir.path(), "Use a newer release of Roster");
+}
+
+/// Checks that a command fails with `words`, and does not change the directory `data`.
+fn assert_refused(command: &[&str], data: &Path, words: &str) {
+    let before = content(data);
+    let output = roster()
+        .args(command)
+        .arg("--data")
+        .arg(data)
+        .output()
+        .expect("runs");
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && said.contains(words),
+        "{command:?}: {said}"
+    );
+    assert!(content(data) == before, "{command:?} changed the directory");
+}
+
+fn assert_directory_is_refused(data: &Path, words: &str) {
+    assert_refused(&["server", "--port", "0"], data, words);
+    assert_refused(
         &["cluster", "recover", "--advertise", "127.0.0.1:8848"],
-    ] {
-        let output = roster()
-            .args(command)
-            .arg("--data")
-            .arg(dir.path())
-            .output()
-            .expect("runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && said.contains("Use a newer release of Roster"),
-            "{command:?}: {said}"
-        );
-        assert!(
-            content(dir.path()) == before,
-            "{command:?} changed the directory"
-        );
+        data,
+        words,
+    );
+}
+
+#[test]
+fn data_of_a_development_build_is_refused_and_not_changed() {
+    const TOO_OLD: DataTooOld = DataTooOld(ClusterVersion(3));
+    let sample = releases().join("0.2.0/version-3");
+    let dir = tempfile::tempdir().expect("a directory");
+    let raft = dir.path().join("raft");
+    unpack(&sample, dir.path());
+
+    let checked = check_version(&raft, ClusterVersion::NEWEST);
+    assert!(matches!(
+        checked,
+        Err(VersionFileError::DataTooOld(_, TOO_OLD))
+    ));
+    assert_directory_is_refused(dir.path(), "has cluster version 3");
+
+    // A recovery finds the version in the data itself.
+    fs::write(raft.join("version"), "damaged").expect("is written");
+    let recover = ["cluster", "recover", "--advertise", "127.0.0.1:8848"];
+    assert_refused(&recover, dir.path(), "has cluster version 3");
+
+    let (snapshot, _) = content(&raft.join("store/snapshots"))
+        .pop_first()
+        .expect("a snapshot");
+    for file in [snapshot, sample.join("backup")] {
+        let read = read_snapshot(&file, &KeyRing::default());
+        assert!(matches!(read, Err(StoreError::TooOld(_, TOO_OLD))));
+    }
+}
+
+#[test]
+fn a_cluster_cannot_be_held_below_the_oldest_version() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let command = ["server", "--port", "0", "--max-cluster-version", "3"];
+    assert_refused(&command, dir.path(), "must be 0, or at least 4");
+}
+
+#[test]
+fn a_replay_gives_the_state_of_the_release_that_wrote_the_log() {
+    for name in ["0.2.0", "0.2.0/before-raise", "0.2.0/late-raise"] {
+        let sample = releases().join(name);
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(&sample, dir.path());
+
+        let keys = KeyRing::default();
+        let (expected, meta) = read_snapshot(&sample.join("backup"), &keys).expect("is read");
+        let store = Store::open(&dir.path().join("raft/store"), &keys).expect("opens");
+
+        let replayed = store.shared().current();
+        assert_eq!(replayed.meta.last_log_id, meta.last_log_id, "{name}");
+        assert_eq!(replayed.state.hash(), expected.hash(), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_from_before_the_first_raise_is_used_and_the_raise_is_logged() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("data");
+    unpack(&releases().join("0.2.0/before-raise"), &data);
+
+    let node = start(&data).await;
+    assert_eq!(read(&node.address, "ledger", 1).await, Ok(Some(7)));
+    eventually("the raise is logged", async || node.log().contains(RAISED)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_a_new_cluster_nor_a_restart_logs_a_raise() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("data");
+    for run in 1..=2 {
+        let mut node = start(&data).await;
+        put_done(&node, "ledger", 1, run).await;
+        eventually("the version is noted", async || {
+            data.join("raft/version").exists()
+        })
+        .await;
+        node.stop().await;
+        assert!(!node.log().contains(RAISED), "in run {run}");
     }
 }

@@ -255,7 +255,7 @@ fn a_dns_question_whose_name_points_into_the_header_is_a_format_error() {
 
 /// The backup of the first release, without its checksum.
 fn backup() -> Vec<u8> {
-    let whole = include_bytes!("../releases/0.1.0/backup");
+    let whole = include_bytes!("../releases/0.2.0/backup");
     whole[..whole.len() - 4].to_vec()
 }
 

@@ -145,22 +145,10 @@ fn raft_messages_are_those_of_all_releases() {
 /// This also covers the messages without a sample.
 #[test]
 fn no_field_or_call_between_nodes_is_changed() {
-    // Names are not sent, so a field may be renamed if it keeps its meaning. These are the names
-    // that releases recorded.
-    const FORMER_NAMES: [(&str, &str); 5] = [
-        ("Incarnation ", "Life "),
-        (" incarnation =", " life ="),
-        (" receiver_state =", " regard ="),
-        (" is_relayed =", " told ="),
-        (" timeout =", " patience ="),
-    ];
     let mut all = Vec::new();
     for name in ["peer", "raft", "operator"] {
         let text = fs::read_to_string(format!("{}/proto/{name}.proto", env!("CARGO_MANIFEST_DIR")))
             .expect("a file");
-        let text = FORMER_NAMES.iter().fold(text, |text, (current, former)| {
-            text.replace(current, former)
-        });
         let mut within = "";
         for line in text.lines().filter_map(|line| line.split("//").next()) {
             if line.starts_with(char::is_alphabetic) {

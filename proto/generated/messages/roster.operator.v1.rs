@@ -56,7 +56,7 @@ pub struct ConnectionsAnswer {
     /// Whether the node is ready, and holds the instances of clients that it moves.
     #[prost(bool, tag = "4")]
     pub can_rebalance: bool,
-    /// The version of Roster. This field and the next ones are absent in 0.1.0.
+    /// The version of Roster.
     #[prost(string, optional, tag = "5")]
     pub release: ::core::option::Option<::prost::alloc::string::String>,
     /// The instances in the lists of all services. Absent if they were not counted in time.
@@ -375,7 +375,7 @@ pub struct ExamineRequest {
 pub struct ExamineAnswer {
     #[prost(message, repeated, tag = "1")]
     pub findings: ::prost::alloc::vec::Vec<Finding>,
-    /// The setting `auth` of the node. Empty in 0.1.0.
+    /// The setting `auth` of the node.
     #[prost(string, tag = "2")]
     pub auth: ::prost::alloc::string::String,
 }

@@ -116,7 +116,7 @@ pub struct Heartbeat {
     /// For how many milliseconds the sender's copies from the `missed` members may be incomplete, because of an earlier silence.
     #[prost(uint64, tag = "10")]
     pub stale_for: u64,
-    /// How many other members the sender has. 0 from releases that do not say so.
+    /// How many other members the sender has.
     #[prost(uint32, tag = "11")]
     pub peer_count: u32,
 }

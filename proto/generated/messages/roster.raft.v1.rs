@@ -150,7 +150,7 @@ pub struct Member {
     pub address: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub node: ::core::option::Option<super::super::peer::v1::Node>,
-    /// Whether it stays without a vote after it has caught up. Needs cluster version 3.
+    /// Whether it stays without a vote after it has caught up.
     #[prost(bool, tag = "4")]
     pub non_voter: bool,
 }

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use compact_str::CompactString;
 use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
-use roster_model::{ClusterVersion, NodeId, Suffrage, limits::OPERATION_TIMEOUT};
+use roster_model::{ClusterVersion, DataTooOld, NodeId, Suffrage, limits::OPERATION_TIMEOUT};
 use roster_net::is_refused;
 use roster_runtime::random_bits;
 use roster_wire::{
@@ -152,110 +152,70 @@ impl Group {
     /// Asks the seeds for their status, and decides whether this node joins an existing group,
     /// bootstraps a new group, or waits.
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
-        let own_address = self.address();
         let (answers, silent) = self.ask_seeds().await;
 
         let with_data = answers.iter().filter(|other| other.has_data);
-        if let Some(member) =
-            with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless))
-        {
+        let in_largest_group =
+            with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless));
+        if let Some(member) = in_largest_group {
             self.recovery.found_group();
-            // A seed may be a stray node with a group of its own. Only the operator knows which
-            // data counts, unless the largest group works.
-            let is_rival = |other: &&NodeStatus| {
-                other.has_data
-                    && other.group().is_some()
-                    && other.group() != member.group()
-                    && (member.is_leaderless || other.members.len() == member.members.len())
-            };
-            if let Some(rival) = answers.iter().find(is_rival) {
-                return BootstrapStep::Wait(format!(
-                    "{} and {} belong to different clusters; stop the nodes of the one that you \
-                     do not keep",
-                    member.address, rival.address
-                ));
-            }
-            let own_group = running.map(|running| running.identity.group);
-            if own_group.is_some() && member.group() == own_group {
-                return BootstrapStep::Wait(
-                    "this node was added to the group and waits for the leader".into(),
-                );
-            }
-            let needed = ClusterVersion::NON_VOTERS;
-            // A node that replaces a member gets the suffrage of that member, whatever its settings
-            // say.
-            let is_new = member
-                .addresses
-                .iter()
-                .all(|address| *address != own_address);
-            if is_new
-                && self.bootstrap.suffrage.is_non_voter()
-                && answers.iter().all(|other| other.version < needed)
-            {
-                // The leader may run an older release, which would try to make this node a voter.
-                return BootstrapStep::Wait(format!(
-                    "non-voters need cluster version {needed}, which {} does not have yet; finish \
-                     the upgrade of the cluster",
-                    member.address
-                ));
-            }
-            // A single member may have stored an address that only its own machine reaches.
-            let known = if member.leader.is_empty() || member.members.len() == 1 {
-                &*member.address
-            } else {
-                &*member.leader
-            };
-            return BootstrapStep::Join(known.into());
+            return plan_join(member, &answers, running);
         }
+
         // Right after the start, openraft does not know yet whether this node votes.
         if running.is_some_and(RunningRaft::has_data) {
             return BootstrapStep::Wait(
                 "this node has data of a group and waits for its leader".into(),
             );
         }
+
         if !self.bootstrap.is_initial_member {
-            let none = format!(
-                "none of {} is a member of a group",
-                self.bootstrap.seeds.join(", ")
-            );
-            return BootstrapStep::Wait(match silent.first() {
-                Some((address, why)) => format!("{none}, and {address} does not answer: {why}"),
-                None => none,
-            });
+            let seeds = self.bootstrap.seeds.join(", ");
+            let mut reason = format!("none of {seeds} is a member of a group");
+            if let Some((address, why)) = silent.first() {
+                reason = format!("{reason}, and {address} does not answer: {why}");
+            }
+            return BootstrapStep::Wait(reason);
         }
+
+        // A silent node may have a group already.
         if let Some((address, why)) = silent.first() {
             return BootstrapStep::Wait(format!(
                 "all nodes must answer before they found a group, and {address} does not answer: \
                  {why}"
             ));
         }
-        let initial_members: Vec<String> = self
-            .initial_members()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        if let Some(other) = answers
-            .iter()
-            .find(|other| other.initial_members != initial_members)
-        {
-            return BootstrapStep::Wait(format!(
-                "all nodes must be started with the same peers, and {} was started with {}",
-                other.address,
-                other.initial_members.join(", ")
-            ));
+        self.plan_bootstrap(answers)
+    }
+
+    /// Decides whether this node founds the group, after all other initial members have answered
+    /// that they have no data.
+    fn plan_bootstrap(&self, answers: Vec<NodeStatus>) -> BootstrapStep {
+        let initial_members = self.initial_members();
+        for other in &answers {
+            if other.initial_members != initial_members {
+                return BootstrapStep::Wait(format!(
+                    "all nodes must be started with the same peers, and {} was started with {}",
+                    other.address,
+                    other.initial_members.join(", ")
+                ));
+            }
         }
-        if initial_members
-            .first()
-            .is_some_and(|first| *first != own_address)
+
+        // All nodes have the same list, so they choose the same founder.
+        let own_address = self.address();
+        if let Some(founder) = initial_members.first()
+            && *founder != own_address
         {
-            return BootstrapStep::Wait(format!("{} bootstraps the group", initial_members[0]));
+            return BootstrapStep::Wait(format!("{founder} bootstraps the group"));
         }
-        let this = RaftMember::voter(own_address, self.disk_id);
-        let others = answers
-            .into_iter()
-            .map(|other| RaftMember::voter(other.address, other.disk_id));
-        let mut members: Vec<RaftMember> = others.chain([this]).collect();
-        members.sort_by(|a, b| a.address.cmp(&b.address));
+
+        // The members are numbered in the order of their addresses.
+        let mut members = vec![RaftMember::voter(own_address, self.disk_id)];
+        for other in answers {
+            members.push(RaftMember::voter(other.address, other.disk_id));
+        }
+        members.sort_unstable_by(|a, b| a.address.cmp(&b.address));
         BootstrapStep::Bootstrap((1..).zip(members).collect())
     }
 
@@ -470,6 +430,51 @@ impl Group {
                 tracing::error!(%panic, "storing which member of the group this node is failed")
             }
         }
+    }
+}
+
+/// Decides whether and where this node asks to join the group of `member`, which is the largest
+/// among the `answers` of the seeds.
+fn plan_join(
+    member: &NodeStatus,
+    answers: &[NodeStatus],
+    running: Option<&RunningRaft>,
+) -> BootstrapStep {
+    // A seed may be a stray node with a group of its own. Only the operator knows which data
+    // counts, unless the largest group works.
+    for other in answers {
+        let has_other_group =
+            other.has_data && other.group().is_some() && other.group() != member.group();
+        let is_as_large = other.members.len() == member.members.len();
+        if has_other_group && (member.is_leaderless || is_as_large) {
+            return BootstrapStep::Wait(format!(
+                "{} and {} belong to different clusters; stop the nodes of the one that you do \
+                 not keep",
+                member.address, other.address
+            ));
+        }
+    }
+
+    if let Some(running) = running
+        && member.group() == Some(running.identity.group)
+    {
+        return BootstrapStep::Wait(
+            "this node was added to the group and waits for the leader".into(),
+        );
+    }
+
+    // A node reports its version only while Raft runs there.
+    if member.group().is_some()
+        && let Err(error) = DataTooOld::check(member.version)
+    {
+        return BootstrapStep::Wait(format!("cannot join {}: {error}", member.address));
+    }
+
+    // A single member may have stored an address that only its own machine reaches.
+    if member.leader.is_empty() || member.members.len() == 1 {
+        BootstrapStep::Join(member.address.clone())
+    } else {
+        BootstrapStep::Join(member.leader.as_str().into())
     }
 }
 

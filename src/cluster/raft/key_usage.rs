@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use roster_model::ClusterVersion;
 use thiserror::Error;
 
 use crate::{
@@ -10,7 +9,6 @@ use crate::{
     raft::{
         quarantine,
         store::{stored_copies, stored_key},
-        version,
     },
 };
 
@@ -20,27 +18,15 @@ pub enum KeyCheckError {
     /// The ring lacks the key of the data.
     #[error(transparent)]
     MissingKey(#[from] MissingKey),
-    /// The cluster may still be rolled back to a release that cannot decrypt.
-    #[error(
-        "encryption needs cluster version {needed}, and the data has version {0}. Start this node without \
-         encryption_key_file, and finish the upgrade first (docs/guides/upgrade.md). Nothing was changed",
-        needed = ClusterVersion::ENCRYPTION
-    )]
-    NeedsUpgrade(ClusterVersion),
 }
 
-/// Checks before a start that `keys` can decrypt the Raft data in `dir`, and may encrypt it.
-/// Changes nothing. Missing or damaged data passes, because opening it gives the better error.
+/// Checks before a start that `keys` can decrypt the Raft data in `dir`. Changes nothing. Missing
+/// or damaged data passes, because opening it gives the better error.
 pub fn check_keys(dir: &Path, keys: &KeyRing) -> Result<(), KeyCheckError> {
-    match (stored_key(&dir.join("store")), version::load(dir)) {
-        (Ok(Some(id)), _) => Ok(keys.find(id, dir).map(drop)?),
-        (Ok(None), Ok(version))
-            if keys.primary().is_some() && version < ClusterVersion::ENCRYPTION =>
-        {
-            Err(KeyCheckError::NeedsUpgrade(version))
-        }
-        _ => Ok(()),
+    if let Ok(Some(id)) = stored_key(&dir.join("store")) {
+        keys.find(id, dir)?;
     }
+    Ok(())
 }
 
 /// With which keys the data of a node is encrypted.

@@ -218,38 +218,66 @@ impl Group {
             // With a second member, the stored address could not be corrected without a loss.
             return Err(MemberChangeError::refused(problem));
         }
-        let NodeStatus {
-            disk_id,
-            has_data,
-            newest_version,
-            suffrage,
-            ..
-        } = self.node_at(address).await?;
-        BinaryTooOld::check(running.shared.version(), newest_version)
+
+        let node = self.node_at(address).await?;
+        let needed_version = running.shared.version().max(ClusterVersion::OLDEST);
+        BinaryTooOld::check(needed_version, node.newest_version)
             .map_err(|error| format!("{address} cannot join: {error}"))?;
+
+        let (id, suffrage) = self.add_as_learner(running, &node).await?;
+
+        if suffrage.is_voter() {
+            if !running.has_caught_up(id, deadline).await {
+                return Err(self.give_up_joining(running, id, address).await);
+            }
+            let add_voter = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
+            running.commit_members(add_voter).await?;
+        }
+
+        tracing::info!(address, id, ?suffrage, "a member joined");
+        Ok(id)
+    }
+
+    /// As the leader: makes `node` a learner, in place of any former member at its address.
+    /// Returns its member id, and whether it is meant to vote.
+    async fn add_as_learner(
+        &self,
+        running: &RunningRaft,
+        node: &NodeStatus,
+    ) -> Result<(u64, Suffrage), MemberChangeError> {
+        let address = node.address.as_str();
+        let existing = running.member_at(address);
+
+        // An earlier attempt added the node, but may not have made it a voter.
+        if let Some((id, member)) = &existing
+            && member.node == node.disk_id
+        {
+            return Ok((*id, member.suffrage));
+        }
+        if node.has_data {
+            let why = format!("{address} has data of a group; start it with a new data directory");
+            return Err(MemberChangeError::Refused(why));
+        }
+
+        // A replacement inherits the suffrage of the former member, whatever its settings say.
+        let suffrage = match &existing {
+            Some((_, former)) => former.suffrage,
+            None => node.suffrage,
+        };
         let member = RaftMember {
             address: address.into(),
-            node: disk_id,
+            node: node.disk_id,
             suffrage,
         };
-        let (id, suffrage) = match running.member_at(address) {
-            // An earlier attempt added it, but may not have made it a voter.
-            Some((id, known)) if known.node == disk_id => (id, known.suffrage),
-            _ if has_data => {
-                let why =
-                    format!("{address} has data of a group; start it with a new data directory");
-                return Err(MemberChangeError::Refused(why));
-            }
-            Some((old, known)) if known.suffrage.is_non_voter() => {
+
+        let id = match existing {
+            Some((old, _)) if suffrage.is_non_voter() => {
                 tracing::info!(
                     address,
                     old,
                     "replacing the non-voter at this address: its directory was emptied"
                 );
-                (
-                    running.replace_non_voter(old, member).await?,
-                    Suffrage::NonVoter,
-                )
+                running.replace_non_voter(old, member).await?
             }
             Some((old, _)) => {
                 self.check_quorum_without(running, old).await?;
@@ -259,39 +287,15 @@ impl Group {
                     "removing the old member at this address: its directory was emptied"
                 );
                 running.remove(old).await?;
-                (
-                    running
-                        .add(RaftMember {
-                            suffrage: Suffrage::Voter,
-                            ..member
-                        })
-                        .await?,
-                    Suffrage::Voter,
-                )
+                running.add(member).await?
             }
-            None => {
-                if suffrage.is_non_voter() {
-                    running.check_version_for_non_voters()?;
-                }
-                if running.members().nodes().count() >= CLUSTER_SIZE {
-                    return Err(format!(
-                        "a cluster has at most {CLUSTER_SIZE} members; remove one first"
-                    )
-                    .into());
-                }
-                (running.add(member).await?, suffrage)
+            None if running.members().nodes().count() >= CLUSTER_SIZE => {
+                let why = format!("a cluster has at most {CLUSTER_SIZE} members; remove one first");
+                return Err(MemberChangeError::Refused(why));
             }
+            None => running.add(member).await?,
         };
-        if suffrage.is_voter() {
-            if !running.has_caught_up(id, deadline).await {
-                return Err(self.give_up_joining(running, id, address).await);
-            }
-            running
-                .commit_members(ChangeMembers::AddVoterIds(BTreeSet::from([id])))
-                .await?;
-        }
-        tracing::info!(address, id, ?suffrage, "a member joined");
-        Ok(id)
+        Ok((id, suffrage))
     }
 
     /// Handles a new voter that has not caught up in time. A learner that still answers stays
@@ -377,7 +381,7 @@ impl Group {
         if member.suffrage.is_non_voter() {
             return Ok(id);
         }
-        running.check_version_for_non_voters()?;
+
         self.prepare_to_end_vote(running, id).await?;
         running
             .set_suffrage(
@@ -579,18 +583,6 @@ impl RunningRaft {
         let best = others
             .max_by_key(|(id, matched)| (is_up(id), matched.as_ref().map(|matched| matched.index)));
         best.map(|(id, _)| id)
-    }
-
-    /// Refuses a non-voter while a member may run a release that would give it a vote.
-    fn check_version_for_non_voters(&self) -> Result<(), MemberChangeError> {
-        let (version, needed) = (self.shared.version(), ClusterVersion::NON_VOTERS);
-        if version < needed {
-            return Err(MemberChangeError::Refused(format!(
-                "non-voters need cluster version {needed}, and the cluster has {version}. Upgrade \
-                 all nodes, and remove max_cluster_version"
-            )));
-        }
-        Ok(())
     }
 
     /// As the leader: commits a blank entry, whose index makes the id of a new member unique.

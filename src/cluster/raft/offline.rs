@@ -16,7 +16,7 @@ use openraft::{
     type_config::TypeConfigExt,
 };
 use roster_engine::state_machine::State;
-use roster_model::{ClusterVersion, NodeId};
+use roster_model::{ClusterVersion, DataTooOld, NodeId};
 use roster_runtime::{DataDir, DataDirError, durable, random_bits};
 use thiserror::Error;
 
@@ -45,7 +45,7 @@ pub enum OfflineError {
     /// The store, or the backup, cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A newer release has written the data.
+    /// This binary does not support the cluster version of the data.
     #[error(transparent)]
     Version(#[from] VersionFileError),
     /// The store cannot be written.
@@ -276,6 +276,10 @@ async fn recover_damaged(
     dry_run: bool,
 ) -> Result<String, OfflineError> {
     let saved = salvage(&dir.join("store"), keys).map_err(OfflineError::Salvage)?;
+    // The file with the cluster version may be the damaged one.
+    DataTooOld::check(saved.applied.state.version())
+        .map_err(|error| StoreError::TooOld(dir.to_owned(), error))?;
+
     let gaps: Vec<String> = saved
         .lost
         .iter()

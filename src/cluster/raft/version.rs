@@ -15,7 +15,7 @@ use std::{
 
 use compact_str::CompactString;
 use openraft::ServerState;
-use roster_model::{BinaryTooOld, ClusterVersion, Proposal};
+use roster_model::{BinaryTooOld, ClusterVersion, DataTooOld, Proposal};
 use roster_runtime::durable;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,19 +39,25 @@ pub enum VersionFileError {
     Io(PathBuf, io::Error),
     /// A newer release has written the data.
     #[error("cannot use {0}: {1}")]
-    TooOld(PathBuf, BinaryTooOld),
+    BinaryTooOld(PathBuf, BinaryTooOld),
+    /// A development build has written the data.
+    #[error("cannot use {0}: {1}")]
+    DataTooOld(PathBuf, DataTooOld),
 }
 
 /// Checks before a start or a recovery that this binary can use the Raft data in `dir`. Fails if
-/// the cluster version noted there is above `newest`, the newest that the binary understands, or
-/// cannot be read. Changes nothing.
+/// the cluster version noted there cannot be read, is too old, or is above `newest`, the newest
+/// that the binary understands. Changes nothing.
 pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
-    BinaryTooOld::check(load(dir)?, newest)
-        .map_err(|error| VersionFileError::TooOld(dir.to_owned(), error))
+    let version = load(dir)?;
+    DataTooOld::check(version)
+        .map_err(|error| VersionFileError::DataTooOld(dir.to_owned(), error))?;
+    BinaryTooOld::check(version, newest)
+        .map_err(|error| VersionFileError::BinaryTooOld(dir.to_owned(), error))
 }
 
 /// Reads the cluster version that is noted in `dir`. Without the file it is the first version.
-pub(super) fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
+fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
     let failed = |cause| VersionFileError::Io(dir.join(NAME), cause);
     let Some(line) = durable::read(&dir.join(NAME)).map_err(failed)? else {
         return Ok(ClusterVersion::FIRST);
@@ -63,14 +69,16 @@ pub(super) fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
 }
 
 /// Writes the cluster version to the file `version` in `dir`, so that older releases refuse this
-/// data. Never lowers it. Durable when this returns.
-pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), VersionFileError> {
+/// data. Never lowers it. Returns whether the file has changed, which is durable by then.
+pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<bool, VersionFileError> {
     if load(dir)? >= version {
-        return Ok(());
+        return Ok(false);
     }
+
     let line = durable::seal(&format!("{PREFIX}{version}"));
-    let written = durable::replace(dir, NAME, |file| file.write_all(line.as_bytes()));
-    written.map_err(|cause| VersionFileError::Io(dir.join(NAME), cause))
+    durable::replace(dir, NAME, |file| file.write_all(line.as_bytes()))
+        .map_err(|cause| VersionFileError::Io(dir.join(NAME), cause))?;
+    Ok(true)
 }
 
 impl Group {
@@ -93,22 +101,33 @@ impl Group {
     /// why this node must leave Raft: the version is too new for this binary, or the file cannot be
     /// written.
     pub(super) async fn follow_version(&self, running: &RunningRaft) -> String {
-        let mut known = ClusterVersion::FIRST;
+        let mut version = ClusterVersion::FIRST;
         loop {
-            known = running.shared.version_after(known).await;
-            tracing::info!(
-                version = known.0,
-                "the cluster version was raised; older releases cannot join any more"
-            );
+            let previous = running.shared.version();
+            let had_data = running.shared.current().state.count() > 0;
+            version = running.shared.version_after(version).await;
+
+            // Only an upgrade is worth a message: neither the version that the store had at the
+            // start, nor the first raise of a new cluster, nor the log that a new member receives.
+            let is_upgrade = version > previous && had_data && running.has_joined();
+
+            // The version is noted even if it is too new, so that this binary does not start again.
             let dir = self.bootstrap.dir.clone();
-            let noted = off_thread(move || note_version(&dir, known)).await;
-            if let Err(error) = self.check_binary(known) {
+            let noted = off_thread(move || note_version(&dir, version)).await;
+            if let Err(error) = self.check_binary(version) {
                 return error.to_string();
             }
-            match noted {
-                Ok(Ok(())) => {}
+            let is_replay = match noted {
+                Ok(Ok(has_changed)) => !has_changed,
                 Ok(Err(error)) => return error.to_string(),
                 Err(panic) => return panic.to_string(),
+            };
+
+            if is_upgrade && !is_replay {
+                tracing::info!(
+                    version = version.0,
+                    "the cluster version was raised; older releases cannot join any more"
+                );
             }
         }
     }
@@ -117,43 +136,48 @@ impl Group {
     /// allow, which enables newer kinds of log entries. Logs which members prevent that, and asks
     /// them again every 2 s. Never returns.
     pub(super) async fn raise_version(&self, running: &RunningRaft) {
-        let mut logged = Vec::new();
-        let leads = async || {
-            running
-                .raft
-                .wait(None)
+        let allowed = self.settings.allowed_version();
+        let mut logged_blockers = Vec::new();
+        while running.shared.version() < allowed {
+            let wait = running.raft.wait(None);
+            let has_stopped = wait
                 .state(ServerState::Leader, "this node leads")
                 .await
-                .is_ok()
-        };
-        let can_raise = || running.shared.version() < self.settings.allowed_version();
-        while can_raise() && leads().await && can_raise() {
-            // With the lock no member joins between the question and the raise.
-            if let Ok(_lock) = self.changing_members.try_lock() {
-                match self.version_allowed_by_all(running).await {
-                    Ok(allowed) => {
-                        let deadline = Instant::now() + self.settings.write_deadline;
-                        if let Err(error) = self
-                            .commit(&Proposal::RaiseVersion(allowed), deadline)
-                            .await
-                        {
-                            tracing::debug!(%error, "the cluster version is not raised yet; trying again");
-                        }
-                    }
-                    Err(members) if members == logged => {}
-                    Err(members) => {
-                        tracing::info!(
-                            ?members,
-                            "the cluster version stays: these members are older, hold it back, or \
-                             do not answer"
-                        );
-                        logged = members;
-                    }
-                }
+                .is_err();
+            // Another leader may have raised the version meanwhile.
+            if has_stopped || running.shared.version() >= allowed {
+                break;
+            }
+
+            if let Err(members) = self.try_raise(running).await
+                && members != logged_blockers
+            {
+                tracing::info!(
+                    ?members,
+                    "the cluster version stays: these members are older, hold it back, or do not \
+                     answer"
+                );
+                logged_blockers = members;
             }
             sleep(PAUSE).await;
         }
         std::future::pending::<()>().await;
+    }
+
+    /// Proposes the newest cluster version that all members allow, unless the members are being
+    /// changed. The error lists the members that prevent a raise.
+    async fn try_raise(&self, running: &RunningRaft) -> Result<(), Vec<CompactString>> {
+        // With the lock no member joins between the question and the raise.
+        let Ok(_lock) = self.changing_members.try_lock() else {
+            return Ok(());
+        };
+        let raise = Proposal::RaiseVersion(self.version_allowed_by_all(running).await?);
+
+        let deadline = Instant::now() + self.settings.write_deadline;
+        if let Err(error) = self.commit(&raise, deadline).await {
+            tracing::debug!(%error, "the cluster version is not raised yet; trying again");
+        }
+        Ok(())
     }
 
     /// In a new, empty cluster: waits for the first raise of the cluster version, so that it does
@@ -163,10 +187,7 @@ impl Group {
     pub(super) async fn first_version(&self) {
         let Ok(running) = self.running() else { return };
         let is_new = running.shared.current().state.is_empty();
-        if is_new
-            && self.settings.allowed_version() > ClusterVersion::FIRST
-            && self.version_allowed_by_all(&running).await.is_ok()
-        {
+        if is_new && self.version_allowed_by_all(&running).await.is_ok() {
             // A member may fail before the leader asks it.
             let _ = timeout(
                 self.settings.recovery,
@@ -186,21 +207,22 @@ impl Group {
         running: &RunningRaft,
     ) -> Result<ClusterVersion, Vec<CompactString>> {
         let (answers, silent) = self.ask_all(running.other_addresses(), None).await;
-        let older = answers
-            .iter()
-            .filter(|other| other.allowed_version <= running.shared.version());
-        let against: Vec<_> = older
-            .map(|other| other.address.clone())
-            .chain(silent.into_iter().map(|(address, _)| address))
-            .collect();
-        let allowed = answers
-            .iter()
-            .map(|other| other.allowed_version)
-            .fold(self.settings.allowed_version(), Ord::min);
-        if against.is_empty() {
+
+        let current = running.shared.version();
+        let mut allowed = self.settings.allowed_version();
+        let mut blockers = Vec::new();
+        for other in answers {
+            allowed = allowed.min(other.allowed_version);
+            if other.allowed_version <= current || other.allowed_version < ClusterVersion::OLDEST {
+                blockers.push(other.address);
+            }
+        }
+        blockers.extend(silent.into_iter().map(|(address, _)| address));
+
+        if blockers.is_empty() {
             Ok(allowed)
         } else {
-            Err(against)
+            Err(blockers)
         }
     }
 }

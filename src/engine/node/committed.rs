@@ -9,7 +9,6 @@ use roster_model::{
 };
 
 use crate::{
-    acl::{AccessTarget, Protected},
     configs::ConfigChange,
     node::{Input, Node, NodeError, Output, Poll, Reply},
 };
@@ -101,7 +100,7 @@ impl Node {
 
     /// Fails if the cluster version is below `needed`. Call it before a change that needs a newer
     /// data format, because a member with an older release could not decode that change.
-    pub(super) fn require_version(&self, needed: ClusterVersion) -> Result<(), RegistryError> {
+    fn require_version(&self, needed: ClusterVersion) -> Result<(), RegistryError> {
         if needed > self.cluster_version {
             Err(RegistryError::NeedsUpgrade(needed, self.cluster_version))
         } else {
@@ -127,13 +126,6 @@ impl Node {
         }
 
         self.require_version(proposal.since())?;
-        if let AccessTarget::Services(path) = proposal.target() {
-            self.require_version(ClusterVersion::of_service(
-                &path.namespace,
-                &path.group,
-                &path.name,
-            ))?;
-        }
         match &*proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => {
                 let configs = self.reader.configs();

@@ -4,8 +4,8 @@
 
 use compact_str::format_compact;
 use roster_model::{
-    Cause, ClientId, ClusterVersion, HybridTime, Instance, InstanceId, Now, Publication, Published,
-    Requester, ServiceKey, SteadyTime,
+    Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester,
+    ServiceKey, SteadyTime,
 };
 
 use crate::node::{Input, Node, NodeError, Reply};
@@ -133,11 +133,6 @@ impl Node {
         mut content: Published,
         beating: bool,
     ) -> Result<Reply, NodeError> {
-        self.require_version(ClusterVersion::of_service(
-            &service.namespace,
-            &service.group,
-            &service.name,
-        ))?;
         let published = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank(now, client, service, &content);
         let is_batch = matches!(content, Published::Batch(_));

@@ -200,12 +200,12 @@ fn the_number_of_remembered_outcomes_is_bounded() {
         Outcome::Late,
         "known no more"
     );
-    for origin in 100..100 + deduplication::FORMER_ORIGINS as u128 {
+    for origin in 100..100 + deduplication::INITIAL_ORIGINS as u128 {
         state.apply(&of(origin, 0, 0), register("s", 80));
     }
     assert_eq!(
         state.len(),
-        deduplication::FORMER_ORIGINS + 1,
+        deduplication::INITIAL_ORIGINS + 1,
         "the one that did nothing for the longest is forgotten"
     );
 }
@@ -213,10 +213,7 @@ fn the_number_of_remembered_outcomes_is_bounded() {
 #[test]
 fn a_retry_is_recognized_after_all_members_of_the_largest_cluster_have_proposed_and_restarted() {
     let mut state = State::default();
-    state.apply(
-        &of(7, 0, 0),
-        Proposal::RaiseVersion(ClusterVersion::NON_VOTERS),
-    );
+    state.apply(&of(7, 0, 0), Proposal::RaiseVersion(ClusterVersion::OLDEST));
     state.apply(&of(7, 1, 1), register("s", 80));
     for origin in 100..100 + 2 * limits::CLUSTER_SIZE as u128 {
         state.apply(&of(origin, 0, 0), deregister("s", 80));

@@ -243,12 +243,12 @@ fn a_config_that_clients_encrypt_takes_no_plain_content() {
         assert_eq!(
             scene.publish(config),
             Outcome::Done,
-            "older members would accept it"
+            "the rule begins with the first raise"
         );
     }
     scene
         .machine
-        .propose(Proposal::RaiseVersion(ClusterVersion::ENCRYPTION));
+        .propose(Proposal::RaiseVersion(ClusterVersion::OLDEST));
     assert_eq!(
         scene.publish(encrypted("cipher-aes-db", "c1")),
         Outcome::Done

@@ -21,9 +21,11 @@ pub(super) const WINDOW: u64 = 32_768;
 /// forgotten. While a proposal is repeated, each member of the largest cluster would have to start
 /// three times to push its origin out.
 pub(super) const ORIGINS: usize = 4 * limits::CLUSTER_SIZE;
-/// The same before [`ClusterVersion::NON_VOTERS`]. All members must forget the same origins, or
-/// their states would differ.
-pub(super) const FORMER_ORIGINS: usize = 32;
+/// The same before the first raise of the cluster version. The start of existing logs was applied
+/// with this limit, and a replay must forget the same origins to give the same state.
+pub(super) const INITIAL_ORIGINS: usize = 32;
+/// The cluster version from which existing logs were applied with [`ORIGINS`].
+const ORIGINS_SINCE: ClusterVersion = ClusterVersion(3);
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
@@ -65,10 +67,10 @@ impl State {
 
     /// How many origins the cluster version lets this state remember.
     fn max_origins(&self) -> usize {
-        if self.version() >= ClusterVersion::NON_VOTERS {
+        if self.version() >= ORIGINS_SINCE {
             ORIGINS
         } else {
-            FORMER_ORIGINS
+            INITIAL_ORIGINS
         }
     }
 

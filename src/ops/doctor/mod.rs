@@ -69,7 +69,6 @@ impl Ops {
         modes.extend(
             responses
                 .iter()
-                .filter(|(_, one)| !one.auth.is_empty())
                 .map(|(node, one)| (node.clone(), one.auth.clone())),
         );
         let responses = responses

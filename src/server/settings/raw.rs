@@ -493,6 +493,11 @@ impl CompleteSettings {
              `roster cluster demote`",
         )?;
         refuse(
+            (1..ClusterVersion::OLDEST.0).contains(&self.max_cluster_version),
+            "max_cluster_version",
+            &format!("must be 0, or at least {}", ClusterVersion::OLDEST),
+        )?;
+        refuse(
             self.port == 0 && !self.join.0.is_empty(),
             "port",
             "must not be 0 with join, because the other nodes need to know the port",
@@ -631,14 +636,6 @@ impl CompleteSettings {
         let Some(file) = &self.encryption_key_file.0 else {
             return Ok(KeyRing::default());
         };
-        refuse(
-            (1..ClusterVersion::ENCRYPTION.0).contains(&self.max_cluster_version),
-            "encryption_key_file",
-            &format!(
-                "needs cluster version {}, which max_cluster_version forbids",
-                ClusterVersion::ENCRYPTION
-            ),
-        )?;
         KeyRing::load(file).map_err(|error| ("encryption_key_file", error.to_string()))
     }
 

@@ -15,12 +15,9 @@ use crate::raft::MemberChange;
 const BOUND: Duration = Duration::from_secs(30);
 const VOTERS: [usize; 3] = [0, 1, 2];
 
-fn started(max_version: Option<ClusterVersion>) -> Cluster {
+fn started() -> Cluster {
     let mut cluster = Cluster::new(1, VOTERS.len());
-    for machine in &cluster.machines {
-        machine.lock().versions.1 = max_version;
-    }
-    let version = max_version.unwrap_or(ClusterVersion::NEWEST);
+    let version = ClusterVersion::NEWEST;
     cluster.until("all follow one leader", BOUND, |cluster| {
         is_whole(cluster, &VOTERS) && cluster.seen.iter().all(|seen| seen.version == version)
     });
@@ -75,7 +72,7 @@ fn assert_refused(answer: &Answer, words: &str) {
 
 #[test]
 fn a_non_voter_gets_no_vote_after_a_restart_or_from_another_leader() {
-    let mut cluster = started(None);
+    let mut cluster = started();
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
     assert_eq!(cluster.ask(node, Request::Make(1)), Some(Answer::Done));
@@ -101,7 +98,7 @@ fn a_non_voter_gets_no_vote_after_a_restart_or_from_another_leader() {
 
 #[test]
 fn a_demoted_leader_stays_a_non_voter_with_an_emptied_disk_until_it_is_promoted() {
-    let mut cluster = started(None);
+    let mut cluster = started();
     let node = cluster.leader().expect("was elected");
     assert_eq!(
         set_suffrage(&mut cluster, node, Suffrage::NonVoter),
@@ -126,7 +123,7 @@ fn a_demoted_leader_stays_a_non_voter_with_an_emptied_disk_until_it_is_promoted(
 
 #[test]
 fn a_dead_non_voter_costs_no_quorum_and_is_not_promoted() {
-    let mut cluster = started(None);
+    let mut cluster = started();
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
     cluster.crash(node, false, false);
@@ -140,25 +137,8 @@ fn a_dead_non_voter_costs_no_quorum_and_is_not_promoted() {
 }
 
 #[test]
-fn there_are_no_non_voters_before_the_cluster_version_allows_them() {
-    let mut cluster = started(Some(ClusterVersion(ClusterVersion::NON_VOTERS.0 - 1)));
-    let node = add_non_voter(&mut cluster);
-    cluster.pass(Duration::from_secs(3));
-    assert_eq!(
-        (cluster.seen[node].part, cluster.seen[0].members.len()),
-        ("waiting", 3)
-    );
-    let join = MemberChange::Join(address(&cluster.name(node)).to_string());
-    assert_refused(&change(&mut cluster, 0, join), "need cluster version 3");
-    assert_refused(
-        &set_suffrage(&mut cluster, 1, Suffrage::NonVoter),
-        "need cluster version 3",
-    );
-}
-
-#[test]
 fn a_promoted_node_keeps_its_vote_with_an_emptied_disk_although_its_setting_is_unchanged() {
-    let mut cluster = started(None);
+    let mut cluster = started();
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
     assert_eq!(

@@ -78,6 +78,30 @@ fn a_new_cluster_has_its_version_before_a_node_is_ready() {
 }
 
 #[test]
+fn members_with_only_the_start_of_the_log_restart_and_get_their_first_raise() {
+    // One member allows no supported version, so the first raise has to wait.
+    let mut cluster = Cluster::new(1, 3);
+    cluster.machines[2].lock().versions.1 = Some(ClusterVersion(ClusterVersion::OLDEST.0 - 1));
+    cluster.until("all follow one leader", BOUND, |cluster| {
+        is_whole(cluster, &[0, 1, 2])
+    });
+    let transfer = MemberChange::Transfer(Some(address("n1").into()));
+    assert_eq!(
+        cluster.ask(0, Request::Members(transfer)),
+        Some(Answer::Done)
+    );
+    cluster.pass(Duration::from_secs(6));
+    assert_eq!(cluster.ask(0, Request::Make(1)), Some(Answer::Done));
+    assert!(all_have(&cluster, ClusterVersion::FIRST));
+
+    for node in [1, 2] {
+        check_version(&cluster.machines[node].lock().dir(), OLD).expect("is not too old");
+        restart(&mut cluster, node, OLD, None);
+    }
+    cluster.until("it is raised", BOUND, |cluster| all_have(cluster, OLD));
+}
+
+#[test]
 fn the_version_is_raised_only_when_all_members_understand_and_allow_it() {
     let mut cluster = started();
     restart(&mut cluster, 0, NEW, None);

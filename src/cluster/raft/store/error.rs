@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use roster_model::DataTooOld;
 use thiserror::Error;
 
 use crate::{encryption::MissingKey, raft::store::record::FORMAT};
@@ -63,6 +64,9 @@ pub enum StoreError {
         /// The format that it has.
         format: u8,
     },
+    /// A development build wrote this snapshot, backup or store.
+    #[error("cannot use {0}: {1}")]
+    TooOld(PathBuf, DataTooOld),
     /// The data is encrypted with a key that is not at hand.
     #[error(transparent)]
     MissingKey(#[from] MissingKey),

@@ -25,7 +25,6 @@ use crate::raft::{
         database::{self, SNAPSHOTS_NAME},
         encrypted_disk::log_value,
         log_meta::Witness,
-        read_snapshot,
         record::{FORMAT, checksum, part_key},
         rewrite::stored_key,
         snapshot_key, snapshots,
@@ -135,7 +134,7 @@ pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
         .rev()
         .filter(|file| snapshot_key(file).is_ok_and(|id| id.is_some() == is_encrypted));
     let (state, meta) = usable
-        .find_map(|file| read_snapshot(file, keys).ok())
+        .find_map(|file| snapshots::read_file(file, keys).ok())
         .unwrap_or_default();
     let mut saved = SalvagedState {
         applied: AppliedState { state, meta },

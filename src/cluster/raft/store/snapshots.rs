@@ -21,6 +21,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roster_engine::state_machine::State;
+use roster_model::DataTooOld;
 use roster_platform::files::FileCursor;
 use roster_runtime::durable;
 
@@ -359,6 +360,14 @@ pub fn snapshot_key(path: &Path) -> Result<Option<KeyId>, StoreError> {
 /// its last log entry with the members. Fails if the file is damaged, if `keys` lacks its key, or
 /// if this release cannot read it.
 pub fn read_snapshot(path: &Path, keys: &KeyRing) -> Result<(State, SnapshotMeta), StoreError> {
+    let (state, meta) = read_file(path, keys)?;
+    DataTooOld::check(state.version())
+        .map_err(|error| StoreError::TooOld(path.to_owned(), error))?;
+    Ok((state, meta))
+}
+
+/// Like [`read_snapshot`], but accepts an old cluster version, which later log entries may raise.
+pub(super) fn read_file(path: &Path, keys: &KeyRing) -> Result<(State, SnapshotMeta), StoreError> {
     let key = snapshot_key(path)?
         .map(|id| keys.find(id, path))
         .transpose()?;
