@@ -4,6 +4,8 @@
 //! instances, because nodes may know different ones for a while. The node that proposes checks
 //! those first.
 
+use std::fmt;
+
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +16,8 @@ use crate::{
 };
 
 /// A change that is proposed to the Raft log.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Proposal {
     /// Changes a persistent instance.
     Instance(PersistentOperation),
@@ -48,6 +51,12 @@ impl Proposal {
         } else {
             self
         }
+    }
+
+    /// The kind of the change, such as `config`. Logs have only this, because the proposal itself
+    /// may contain secrets.
+    pub fn kind(&self) -> &'static str {
+        self.change().into()
     }
 
     /// The first cluster version that has this kind of proposal, and all the fields that it uses. A
@@ -164,6 +173,12 @@ pub struct ProposalId {
     /// The lowest number of the origin that somebody waited for when this was made. Lower ones are
     /// never repeated.
     pub oldest: u64,
+}
+
+impl fmt::Display for ProposalId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:x}-{}", self.origin, self.number)
+    }
 }
 
 /// The outcome of a proposal. It is the same on all nodes.

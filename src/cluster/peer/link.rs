@@ -217,49 +217,67 @@ impl PeerLink {
         let mut pause = FIRST_PAUSE;
         loop {
             let began = Instant::now();
-            let mut dialing = pin!(timeout(HANDSHAKE_TIMEOUT, dial()));
-            let dialed = match timeout(CONNECT_TIMEOUT, &mut dialing).await {
-                Ok(dialed) => dialed,
-                Err(_) => {
-                    // The member may be paused, or the link slow. A new attempt would be just as
-                    // slow, so this one goes on.
-                    feed_node(
-                        core,
-                        Input::Unlinked {
-                            address: self.address.clone(),
-                            vacant: false,
-                        },
-                    );
-                    dialing.await
+            tracing::debug!("dialling a member");
+            let (error, has_lasted) = match self.wait_for_dial(core, dial()).await {
+                Ok((peer, client)) => {
+                    let error = self.run_stream(core, peer, client).await;
+                    (error, began.elapsed() > CONNECT_TIMEOUT + LONGEST_PAUSE)
                 }
+                Err(error) => (error, false),
             };
-            let was_open = matches!(dialed, Ok(Ok(_)));
-            let error = match dialed {
-                Ok(Ok((peer, client))) => self.run_stream(core, peer, client).await,
-                Ok(Err(error)) => error,
-                Err(_) => LinkError::Silent,
-            };
-            *self.refusal.lock() = matches!(error, LinkError::Refused(_) | LinkError::Refuses(_))
-                .then(|| error.to_string());
-            let vacant = self.is_foreign.load(Relaxed)
-                || matches!(error, LinkError::Unreachable { vacant: true, .. });
-            feed_node(
-                core,
-                Input::Unlinked {
-                    address: self.address.clone(),
-                    vacant,
-                },
-            );
-            if self.logged.is_new(&error.to_string()) {
-                tracing::warn!(peer = %self.address, "member {error}");
-            }
-            if began.elapsed() > CONNECT_TIMEOUT + LONGEST_PAUSE && was_open {
+            self.report_failure(core, &error);
+
+            // After a stream that has lasted, this is a new outage.
+            if has_lasted {
                 self.logged.forget();
                 pause = FIRST_PAUSE;
             }
+            tracing::debug!(%error, ?pause, "the link is down");
+
             // Retry at once if the member connects to this node.
             let _ = timeout(pause, self.called.notified()).await;
             pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// Waits until `dialing` has opened a connection. If that takes long, tells the engine
+    /// meanwhile not to wait for the member.
+    async fn wait_for_dial<T>(
+        &self,
+        core: &dyn Core,
+        dialing: impl Future<Output = Result<T, LinkError>>,
+    ) -> Result<T, LinkError> {
+        let mut dialing = pin!(timeout(HANDSHAKE_TIMEOUT, dialing));
+        let dialed = match timeout(CONNECT_TIMEOUT, &mut dialing).await {
+            Ok(dialed) => dialed,
+            Err(_) => {
+                // The member may be paused, or the link slow. A new attempt would be just as slow,
+                // so this one goes on.
+                let unlinked = Input::Unlinked {
+                    address: self.address.clone(),
+                    vacant: false,
+                };
+                feed_node(core, unlinked);
+                dialing.await
+            }
+        };
+        dialed.unwrap_or(Err(LinkError::Silent))
+    }
+
+    /// Reports why there is no stream to `roster doctor`, to the engine, and to the log.
+    fn report_failure(&self, core: &dyn Core, error: &LinkError) {
+        *self.refusal.lock() = match error {
+            LinkError::Refused(_) | LinkError::Refuses(_) => Some(error.to_string()),
+            _ => None,
+        };
+
+        let address = self.address.clone();
+        let vacant = self.is_foreign.load(Relaxed)
+            || matches!(error, LinkError::Unreachable { vacant: true, .. });
+        feed_node(core, Input::Unlinked { address, vacant });
+
+        if self.logged.is_new(&error.to_string()) {
+            tracing::warn!(peer = %self.address, "member {error}");
         }
     }
 
@@ -275,22 +293,20 @@ impl PeerLink {
         let (queue, outgoing) = queue(cancel.clone());
         *self.known.lock() = Some(peer);
         *self.refusal.lock() = None;
-        // Before `Input::Linked`, because the node may answer it with messages.
+
+        // Store the queue before `Input::Linked`, because the engine may answer it with messages.
         *self.up.lock() = Some(OpenStream {
             peer,
             queue,
             client: client.clone(),
         });
         let _down = DownOnDrop(self);
+
         self.gauge(1.0);
-        feed_node(
-            core,
-            Input::Linked {
-                address: self.address.clone(),
-                peer,
-            },
-        );
+        let address = self.address.clone();
+        feed_node(core, Input::Linked { address, peer });
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");
+
         tokio::select! {
             () = cancel.cancelled() => LinkError::TooSlow,
             ended = client.link(outgoing) => match ended {

@@ -83,22 +83,27 @@ impl Queue {
         if self.cut.is_cancelled() {
             return Err(DropReason::Ended);
         }
-        let weight = weight(&message);
-        let waiting = self.bytes.fetch_add(weight, Relaxed);
-        let offered = if waiting > 0 && waiting + weight > MAX_BYTES {
-            Err(DropReason::Full)
-        } else {
-            self.messages
-                .try_send(QueuedMessages { message, weight })
-                .map_err(|error| match error {
-                    mpsc::error::TrySendError::Full(_) => DropReason::Full,
-                    mpsc::error::TrySendError::Closed(_) => DropReason::Ended,
-                })
-        };
+
+        let offered = self.try_push(message);
         if offered.is_err() {
             self.cut.cancel();
         }
         offered
+    }
+
+    /// Adds a message, unless that would exceed a limit of the queue.
+    fn try_push(&self, message: Message) -> Result<(), DropReason> {
+        let weight = weight(&message);
+        let waiting = self.bytes.fetch_add(weight, Relaxed);
+        if waiting > 0 && waiting + weight > MAX_BYTES {
+            return Err(DropReason::Full);
+        }
+
+        match self.messages.try_send(QueuedMessages { message, weight }) {
+            Ok(()) => Ok(()),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(DropReason::Full),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(DropReason::Ended),
+        }
     }
 }
 
@@ -115,15 +120,15 @@ impl Stream for OutgoingStream {
         loop {
             // Cancelling wakes nobody. That is not needed: a full queue always has a next message
             // to wake the reader.
-            let next = if self.cut.is_cancelled() {
-                None
-            } else {
-                ready!(self.messages.poll_recv(context))
-            };
+            if self.cut.is_cancelled() {
+                return Poll::Ready(None);
+            }
+            let next = ready!(self.messages.poll_recv(context));
             let Some(QueuedMessages { message, weight }) = next else {
                 return Poll::Ready(None);
             };
             self.bytes.fetch_sub(weight, Relaxed);
+
             let frame = encode(&message);
             let bytes = frame.encoded_len();
             if bytes <= MESSAGE_BYTES {
@@ -132,12 +137,30 @@ impl Stream for OutgoingStream {
                     .increment(bytes as u64);
                 return Poll::Ready(Some(frame));
             }
+
             dropped("oversized");
             tracing::error!(
                 bytes,
                 "dropped a message to a member: it is longer than the limit"
             );
         }
+    }
+}
+
+/// Logs that a message was "sent" to or "received" from the member at `peer`, without its content.
+/// Idle nodes exchange heartbeats and digests all the time, so only states have the level `debug`.
+pub(super) fn trace_message(action: &str, peer: &str, message: &Message) {
+    let kind = message.kind();
+    match message {
+        Message::Sync { number, states } => {
+            let states = states.len();
+            tracing::debug!(peer, kind, number, states, "{action} a sync message");
+        }
+        Message::SyncTaken { number } => {
+            tracing::trace!(peer, kind, number, "{action} a sync message")
+        }
+        Message::Heartbeat(_) => tracing::trace!(peer, "{action} a heartbeat"),
+        _ => tracing::trace!(peer, kind, "{action} a sync message"),
     }
 }
 

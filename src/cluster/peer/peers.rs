@@ -24,6 +24,7 @@ use tokio::{
 };
 use tonic::{Code, Request, transport::Endpoint};
 use tower::{BoxError, service_fn};
+use tracing::Instrument;
 
 use crate::peer::{
     Core, ForwardError, ForwardedReply, HandshakeError, MESSAGE_BYTES, PeerSettings,
@@ -31,7 +32,7 @@ use crate::peer::{
     forward::{decode_answer, encode_write},
     handshake::{NodeCredentials, RemoteNode},
     link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
-    outgoing::{DropReason, dropped},
+    outgoing::{DropReason, dropped, trace_message},
 };
 
 /// The address of a member has the wrong form.
@@ -65,27 +66,29 @@ type PeerLinks = Arc<[Arc<PeerLink>]>;
 impl Peers {
     /// Creates links to the members in the settings. Does not connect yet.
     pub fn new(core: Arc<dyn Core>, settings: &PeerSettings) -> Result<Arc<Self>, AddressError> {
-        let routes = settings
-            .routes
-            .iter()
-            .map(|(node, target)| Ok((node.clone(), parse_endpoint(target)?)));
-        let by_address = routes.collect::<Result<BTreeMap<_, _>, _>>()?;
-        let by_id = by_address
-            .iter()
-            .filter_map(|(node, target)| Some((node.parse().ok()?, target.clone())));
+        // A route names its node either by id or by main address.
+        let mut by_id = BTreeMap::new();
+        let mut by_address = BTreeMap::new();
+        for (node, target) in &settings.routes {
+            let endpoint = parse_endpoint(target)?;
+            if let Ok(id) = node.parse() {
+                by_id.insert(id, endpoint.clone());
+            }
+            by_address.insert(node.clone(), endpoint);
+        }
+
         let peers = Self {
             credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
             offset: settings.offset,
             links: watch::Sender::new(PeerLinks::default()),
             changing: Mutex::default(),
             refusals: LogLimit::default(),
-            by_id: by_id.collect(),
+            by_id,
             by_address,
             core,
         };
-        peers
-            .links
-            .send_replace(peers.links_to(settings.members.iter())?);
+        let links = peers.links_to(settings.members.iter())?;
+        peers.links.send_replace(links);
         Ok(Arc::new(peers))
     }
 
@@ -197,33 +200,21 @@ impl Peers {
         Box::pin(async move {
             let mut changes = self.links.subscribe();
             let mut tasks = JoinSet::new();
-            let mut kept: Vec<(Arc<PeerLink>, AbortHandle)> = Vec::new();
+            let mut running = Vec::new();
             loop {
                 let links = changes.borrow_and_update().clone();
-                let among = |one: &Arc<PeerLink>| links.iter().any(|link| Arc::ptr_eq(link, one));
-                let gone: Vec<_> = kept.extract_if(.., |(link, _)| !among(link)).collect();
-                for (_, task) in &gone {
-                    task.abort();
-                }
-                // A new link to the same address may start only after the old one has ended.
-                // Otherwise the node would see their events mixed.
-                while gone.iter().any(|(_, task)| !task.is_finished()) {
-                    if let Some(ended) = tasks.join_next().await {
-                        propagate_panic(ended);
-                    }
-                }
-                for (link, _) in &gone {
-                    link.forget();
-                }
+                stop_removed_links(&links, &mut running, &mut tasks).await;
+
                 for link in links.iter() {
-                    if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
-                        let peers = self.clone();
-                        let dialled = link.clone();
-                        let task =
-                            async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
-                        kept.push((link.clone(), tasks.spawn(task)));
+                    if !running.iter().any(|task| Arc::ptr_eq(&task.link, link)) {
+                        let handle = tasks.spawn(self.clone().run_link(link.clone()));
+                        running.push(LinkTask {
+                            link: link.clone(),
+                            handle,
+                        });
                     }
                 }
+
                 tokio::select! {
                     changed = changes.changed() => {
                         // This fails only without a sender, and `self` holds it.
@@ -235,20 +226,36 @@ impl Peers {
         })
     }
 
+    /// Keeps the stream of one link open. Never returns.
+    async fn run_link(self: Arc<Self>, link: Arc<PeerLink>) {
+        let span = tracing::debug_span!("link", peer = %link.address);
+        link.run(&*self.core, || self.open(&link))
+            .instrument(span)
+            .await;
+    }
+
     /// Queues a message for a node, or drops it if that is not possible. The node repeats important
     /// messages. Never blocks.
     pub fn deliver(&self, to: NodeId, message: Message) {
+        let kind = message.kind();
+
+        // The first link with an open stream to the node takes the message.
         let mut message = Some(message);
-        let offer = |link: &Arc<PeerLink>| {
+        let offered = self.links().iter().find_map(|link| {
             link.with_queue(to, |queue| {
-                message.take().map(|message| queue.offer(message))
+                let message = message.take().expect("the search ends at this link");
+                trace_message("sent", &link.address, &message);
+                queue.offer(message)
             })
+        });
+
+        let reason = match offered {
+            Some(Ok(())) => return,
+            Some(Err(DropReason::Full)) => "full",
+            Some(Err(DropReason::Ended)) | None => "unlinked",
         };
-        match self.links().iter().find_map(offer).flatten() {
-            Some(Ok(())) => {}
-            Some(Err(DropReason::Full)) => dropped("full"),
-            Some(Err(DropReason::Ended)) | None => dropped("unlinked"),
-        }
+        tracing::trace!(%to, kind, reason, "dropped a message to a member");
+        dropped(reason);
     }
 
     /// Forwards a write to `to`, the node that is responsible for the client, and waits up to
@@ -267,6 +274,7 @@ impl Peers {
             Err(error) => error.name(),
         };
         ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
+        tracing::debug!(%to, result, "forwarded a write");
         answered
     }
 
@@ -278,17 +286,17 @@ impl Peers {
         write: &Write,
         deadline: Duration,
     ) -> Result<ForwardedReply, ForwardError> {
-        let found = self.links().iter().find_map(|link| link.client(to));
-        let mut client = found.ok_or(ForwardError::NotLinked(to))?;
+        let client = self.links().iter().find_map(|link| link.client(to));
+        let mut client = client.ok_or(ForwardError::NotLinked(to))?;
+
         // After the deadline this node does the write itself, and the client goes on. The last
         // third is for the skew of clocks.
         let now = self.core.steady_time();
-        let mut request = Request::new(encode_write(
-            write,
-            now..now + deadline.as_millis() as u64 * 2 / 3,
-        ));
+        let expires = now + deadline.as_millis() as u64 * 2 / 3;
+        let mut request = Request::new(encode_write(write, now..expires));
         // The other node then does not work on writes whose caller has given up.
         request.set_timeout(deadline);
+
         let answer = timeout(deadline, client.forward(request))
             .await
             .map_err(|_| ForwardError::Late(deadline))?;
@@ -333,27 +341,17 @@ impl Peers {
     /// Returns who answered, and a client that never reconnects. Fails if another link already has
     /// a stream to that node.
     async fn open(&self, link: &PeerLink) -> Result<(Incarnation, PeerChannelClient), LinkError> {
-        let cluster = self.core.cluster();
-        let known = link.known().map(|known| known.node);
-        let by_id = known.and_then(|node| self.by_id.get(&node).cloned());
-        // The node may have named another address than the one in the list of members.
-        let own_address = known
-            .and_then(|node| cluster.peer(node))
-            .map(|peer| &peer.address);
-        let moved = own_address.filter(|address| **address != link.address);
-        let moved =
-            moved.and_then(|address| endpoint(&cluster_port(address, self.offset).ok()?).ok());
-        let endpoint = by_id.or(moved).unwrap_or_else(|| link.endpoint.clone());
+        let endpoint = self
+            .rerouted_endpoint(link)
+            .unwrap_or_else(|| link.endpoint.clone());
         let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
         let peer = answering.incarnation;
+
         // The channel never reconnects, because another node may answer then.
         let mut socket = Some(socket);
         let once = service_fn(move |_| {
-            ready(
-                socket
-                    .take()
-                    .ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)),
-            )
+            let not_connected = io::Error::from(io::ErrorKind::NotConnected);
+            ready(socket.take().ok_or(not_connected))
         });
         let channel = endpoint
             .connect_with_connector(once)
@@ -361,15 +359,65 @@ impl Peers {
             .map_err(BoxError::from)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
         client.authorize(AuthorizeRequest {}).await?;
+
         // With two streams each would replace the other, again and again.
-        let links = self.links();
-        if let Some(other) = links
-            .iter()
-            .find(|other| other.peer().is_some_and(|other| other.node == peer.node))
-        {
-            return Err(LinkError::SameNode(other.address.clone()));
+        for other in self.links().iter() {
+            if other.peer().is_some_and(|other| other.node == peer.node) {
+                return Err(LinkError::SameNode(other.address.clone()));
+            }
         }
         Ok((peer, client))
+    }
+
+    /// Where to dial the node that last answered on `link`, if it has a route for its id, or has
+    /// named another address than the one in the list of members.
+    fn rerouted_endpoint(&self, link: &PeerLink) -> Option<Endpoint> {
+        let node = link.known()?.node;
+        if let Some(route) = self.by_id.get(&node) {
+            return Some(route.clone());
+        }
+
+        let cluster = self.core.cluster();
+        let address = &cluster.peer(node)?.address;
+        if *address == link.address {
+            return None;
+        }
+        endpoint(&cluster_port(address, self.offset).ok()?).ok()
+    }
+}
+
+/// A link, and the task that keeps its stream open.
+struct LinkTask {
+    link: Arc<PeerLink>,
+    handle: AbortHandle,
+}
+
+/// Ends the `running` tasks whose links are not among `links` any more, and waits for their end.
+async fn stop_removed_links(
+    links: &PeerLinks,
+    running: &mut Vec<LinkTask>,
+    tasks: &mut JoinSet<()>,
+) {
+    let removed: Vec<LinkTask> = running
+        .extract_if(.., |task| {
+            !links.iter().any(|link| Arc::ptr_eq(link, &task.link))
+        })
+        .collect();
+    for task in &removed {
+        tracing::debug!(peer = %task.link.address, "closing the link to a removed member");
+        task.handle.abort();
+    }
+
+    // A new link to the same address may start only after the old one has ended. Otherwise the
+    // engine would see their events mixed.
+    while removed.iter().any(|task| !task.handle.is_finished()) {
+        if let Some(ended) = tasks.join_next().await {
+            propagate_panic(ended);
+        }
+    }
+
+    for task in &removed {
+        task.link.forget();
     }
 }
 

@@ -38,7 +38,7 @@ use crate::peer::{
     handshake::RemoteNode,
     link::feed_node,
     logged_once::LoggedOnce,
-    outgoing::dropped,
+    outgoing::{dropped, trace_message},
 };
 
 /// The maximum number of calls at the same time on one connection: the stream and forwarded writes.
@@ -94,6 +94,7 @@ where
         illegible: LoggedOnce::default(),
     };
     let service = PeerServer::new(calls).max_decoding_message_size(MESSAGE_BYTES);
+
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
@@ -103,6 +104,7 @@ where
         .add_routes(others.add_service(InterceptedService::new(service, gate)))
         .serve_with_incoming_shutdown(authenticated, stopped.clone().cancelled_owned());
     tokio::pin!(serving);
+
     tokio::select! {
         ended = &mut serving => ended,
         () = stop => {
@@ -165,16 +167,21 @@ impl Peer for PeerService {
             .begin(caller.incarnation)
             .map_err(|refusal| refusal.status())?;
         self.peers.called(&caller.address, caller.incarnation);
+        tracing::debug!(peer = %caller.address, "a member opened its link to this node");
+
         let mut changes = self.peers.changes();
         // The caller may have been removed since the gate accepted it.
         changes.mark_changed();
         let mut frames = request.into_inner();
         let mut checks = interval(PROGRESS_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             let frame = tokio::select! {
                 biased;
-                () = self.stopped.cancelled() => return Err(Status::unavailable("this node is stopping")),
+                () = self.stopped.cancelled() => {
+                    return Err(Status::unavailable("this node is stopping"));
+                }
                 () = stream.cut.cancelled() => {
                     return Err(Status::aborted("the same node has opened a newer stream"));
                 }
@@ -184,18 +191,17 @@ impl Peer for PeerService {
                 }
                 frame = frames.message() => frame?,
                 _ = checks.tick() => {
-                    if caller.received.swap(0, Relaxed) >= PROGRESS_BYTES {
-                        let input = Input::Receiving { address: caller.address.clone(), from: caller.incarnation };
-                        feed_node(&*self.peers.core, input);
-                    }
+                    self.report_progress(&caller);
                     continue;
                 }
             };
+
             let Some(frame) = frame else {
+                tracing::debug!(peer = %caller.address, "a member closed its link to this node");
                 return Ok(Response::new(proto::LinkEnd {}));
             };
             caller.received.store(0, Relaxed);
-            self.take(&caller, frame);
+            self.receive(&caller, frame);
         }
     }
 
@@ -213,12 +219,14 @@ impl Peer for PeerService {
             client: write.client.clone(),
             service: Arc::new(write.service.clone()),
         };
+
         let result = core.handle(Input::Forwarded { valid, write });
         if matches!(result, Err(NodeError::Late)) {
             return Err(Status::deadline_exceeded(
                 "this write arrived too late: its caller has given up",
             ));
         }
+
         let state = match core.handle(Input::State(id)) {
             Ok(Reply::State(state)) => state,
             _ => None,
@@ -231,32 +239,46 @@ impl Peer for PeerService {
 }
 
 impl PeerService {
+    /// Tells the engine that a member is alive, if enough of a long message has arrived from it
+    /// since the last check. Its heartbeats wait behind that message.
+    fn report_progress(&self, caller: &RemoteNode) {
+        if caller.received.swap(0, Relaxed) >= PROGRESS_BYTES {
+            let input = Input::Receiving {
+                address: caller.address.clone(),
+                from: caller.incarnation,
+            };
+            feed_node(&*self.peers.core, input);
+        }
+    }
+
     /// Decodes a member's message and passes it to the engine. A message that cannot be decoded is
     /// logged and dropped.
-    fn take(&self, caller: &RemoteNode, frame: proto::Frame) {
+    fn receive(&self, caller: &RemoteNode, frame: proto::Frame) {
+        let peer = caller.address.as_str();
         ::metrics::counter!(names::PEER_MESSAGES, "direction" => "received").increment(1);
         ::metrics::counter!(names::PEER_BYTES, "direction" => "received")
             .increment(frame.encoded_len() as u64);
+
         let message = match decode(frame) {
             Ok(message) => message,
             Err(illegal) => {
                 dropped("illegible");
-                if self
-                    .illegible
-                    .is_new(&format!("{} {illegal}", caller.incarnation.node))
-                {
-                    tracing::warn!(peer = %caller.address, %illegal, "cannot decode a message of a member");
+                let problem = format!("{} {illegal}", caller.incarnation.node);
+                if self.illegible.is_new(&problem) {
+                    tracing::warn!(%peer, %illegal, "cannot decode a message of a member");
                 }
                 return;
             }
         };
+        trace_message("received", peer, &message);
+
         let input = Input::Peer {
             address: caller.address.clone(),
             from: caller.incarnation,
             message,
         };
         if let Err(rejection) = self.peers.core.handle(input) {
-            tracing::error!(peer = %caller.address, %rejection, "the node refused a message of a member");
+            tracing::error!(%peer, %rejection, "the node refused a message of a member");
         }
     }
 }
@@ -294,22 +316,23 @@ impl IncomingStreams {
     /// incarnation of that node is connected.
     fn begin(&self, incarnation: Incarnation) -> Result<IncomingGuard<'_>, HandshakeError> {
         let mut streams = self.0.lock();
-        let before = streams.get(&incarnation.node);
-        if before.is_some_and(|before| before.incarnation.since > incarnation.since) {
-            return Err(HandshakeError::Outlived(incarnation.node));
+        let mut number = 0;
+        if let Some(previous) = streams.get(&incarnation.node) {
+            if previous.incarnation.since > incarnation.since {
+                return Err(HandshakeError::Outlived(incarnation.node));
+            }
+            previous.cut.cancel();
+            number = previous.number + 1;
         }
-        let number = before.map_or(0, |before| before.number + 1);
+
         let cut = CancellationToken::new();
-        if let Some(before) = streams.insert(
-            incarnation.node,
-            NewestStream {
-                incarnation,
-                cut: cut.clone(),
-                number,
-            },
-        ) {
-            before.cut.cancel();
-        }
+        let newest = NewestStream {
+            incarnation,
+            cut: cut.clone(),
+            number,
+        };
+        streams.insert(incarnation.node, newest);
+
         Ok(IncomingGuard {
             streams: self,
             node: incarnation.node,

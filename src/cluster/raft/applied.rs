@@ -82,12 +82,18 @@ impl AppliedState {
                 None
             }
             DecodedPayload::Proposal(id, proposal) => {
+                let kind = proposal.kind();
                 let mut applied = self.state.apply(&id, *proposal);
+                let index = entry.log_id.index;
+                let refused = matches!(applied.outcome, Outcome::Refused(_) | Outcome::Late);
+                tracing::debug!(%id, kind, index, refused, "applied a proposal");
+
                 effects.changes.append(&mut applied.changes);
                 effects.pairs.append(&mut applied.pairs);
                 Some(applied.outcome)
             }
         };
+
         self.meta.last_log_id = Some(entry.log_id);
         effects.answers.push(answer);
     }
@@ -203,11 +209,14 @@ impl SharedAppliedState {
             self.announce_version(&current.state);
             current.meta.clone()
         };
+
+        // Waiting readers are woken only when the registry has the changes.
         if !effects.changes.is_empty() {
             show(effects.changes).await;
         }
-        self.shown
-            .send_replace(meta.last_log_id.map_or(0, |last| last.index));
+        let index = meta.last_log_id.map_or(0, |last| last.index);
+        self.shown.send_replace(index);
+
         (effects.pairs, meta, effects.answers)
     }
 

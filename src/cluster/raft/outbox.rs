@@ -11,7 +11,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use openraft::errors::ClientWriteError;
+use openraft::errors::{ClientWriteError, Fatal};
 use parking_lot::Mutex;
 use roster_net::is_refused;
 use roster_wire::{
@@ -23,12 +23,12 @@ use tokio::{
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 use tokio_stream::StreamExt;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 use crate::raft::{
     group::{Group, RunningRaft},
     propose::Attempt,
-    types::{RaftCommand, RaftMember},
+    types::{RaftCommand, RaftMember, TypeConfig},
 };
 
 /// Requests to the leader under way at the same time.
@@ -78,26 +78,62 @@ struct QueuedProposal {
 }
 
 impl OutboxState {
+    /// Queues a proposal, and returns its number. `None` if the queue is full.
+    fn push(
+        &mut self,
+        command: Bytes,
+        deadline: Instant,
+        result: oneshot::Sender<Attempt>,
+    ) -> Option<u64> {
+        if self.waiting.len() >= WAITING {
+            return None;
+        }
+
+        self.last_number += 1;
+        let number = self.last_number;
+        self.waiting.push_back(QueuedProposal {
+            number,
+            command,
+            deadline,
+            result,
+        });
+        Some(number)
+    }
+
     /// Called when a request with `count` proposals was answered. Under load, delays the next
     /// request briefly, so that the callers just answered can join it. Returns the end of that
     /// delay, if there is one.
     fn start_linger(&mut self, now: Instant, count: usize, took: Duration) -> Option<Instant> {
         let proposals = GROUP.min(count + self.waiting.len());
+        if proposals < LINGER_FROM {
+            return None;
+        }
+
         let until = now + took.min(LONGEST_LINGER);
-        (proposals >= LINGER_FROM).then(|| self.linger.insert(Linger { proposals, until }).until)
+        self.linger = Some(Linger { proposals, until });
+        Some(until)
     }
 
     /// Takes the proposals for the next request to the leader, and counts that request as under
     /// way. Discards proposals whose caller is gone. None if nothing waits, or the request should
     /// wait for more proposals or for earlier requests.
     fn take_batch(&mut self, now: Instant) -> Option<Vec<QueuedProposal>> {
-        self.linger
-            .take_if(|linger| now >= linger.until || self.waiting.len() >= linger.proposals);
+        if let Some(linger) = &self.linger
+            && (now >= linger.until || self.waiting.len() >= linger.proposals)
+        {
+            self.linger = None;
+        }
+
+        // An idle outbox sends at once. A busy one waits until another request is worth its sync.
         let is_idle = self.under_way == 0 && self.linger.is_none();
+        let is_worth_another = self.under_way < REQUESTS && self.waiting.len() >= GROUP;
+        if !is_idle && !is_worth_another {
+            return None;
+        }
+
         let mut batch = Vec::new();
         let mut bytes = 0;
-        let may_send = is_idle || self.under_way < REQUESTS && self.waiting.len() >= GROUP;
-        while may_send && batch.len() < BATCH && bytes < BATCH_BYTES {
+        while batch.len() < BATCH && bytes < BATCH_BYTES {
             let Some(proposal) = self.waiting.pop_front() else {
                 break;
             };
@@ -107,8 +143,12 @@ impl OutboxState {
                 batch.push(proposal);
             }
         }
-        self.under_way += usize::from(!batch.is_empty());
-        Some(batch).filter(|batch| !batch.is_empty())
+        if batch.is_empty() {
+            return None;
+        }
+
+        self.under_way += 1;
+        Some(batch)
     }
 }
 
@@ -127,31 +167,25 @@ impl Group {
     /// command was never sent, and otherwise `Unknown`.
     pub(super) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
         let (result, answer) = oneshot::channel();
-        let number = {
-            let mut outbox = self.outbox.0.lock();
-            if outbox.waiting.len() >= WAITING {
-                return Attempt::Busy;
-            }
-            outbox.last_number += 1;
-            let number = outbox.last_number;
-            outbox.waiting.push_back(QueuedProposal {
-                number,
-                command: command.clone(),
-                deadline,
-                result,
-            });
-            number
+        let Some(number) = self.outbox.0.lock().push(command.clone(), deadline, result) else {
+            return Attempt::Busy;
         };
         self.send_batch();
+
         match timeout_at(deadline, answer).await {
             Ok(Ok(attempt)) => attempt,
             Ok(Err(_)) => {
                 Attempt::Unknown("raft stopped on this node while the change was being sent".into())
             }
-            Err(_) if self.withdraw(number) => Attempt::Refused(
-                "earlier changes took so long that this one was not sent in time".into(),
-            ),
-            Err(_) => Attempt::Unknown("the leader did not answer in time".into()),
+            Err(_) => {
+                // Only a proposal that never left the queue is certain not to be applied.
+                if self.withdraw(number) {
+                    let why = "earlier changes took so long that this one was not sent in time";
+                    Attempt::Refused(why.into())
+                } else {
+                    Attempt::Unknown("the leader did not answer in time".into())
+                }
+            }
         }
     }
 
@@ -185,22 +219,15 @@ impl Group {
             .iter()
             .map(|proposal| proposal.command.clone())
             .collect();
+
         let sent = Instant::now();
         let result = self.propose_to_leader(commands, deadline).await;
-        let linger = self
-            .outbox
-            .0
-            .lock()
-            .start_linger(Instant::now(), batch.len(), sent.elapsed());
-        if let Some(until) = linger {
-            let group = self.clone();
-            tokio::spawn(async move {
-                sleep_until(until).await;
-                group.send_batch();
-            });
-        }
+
+        // The next batch need not wait until this one is applied here.
+        self.linger(batch.len(), sent.elapsed());
         drop(under_way);
         self.send_batch();
+
         let attempts = match result {
             Ok(attempts) => {
                 // Wait here once for the whole batch. Otherwise each applied entry would wake every
@@ -208,7 +235,7 @@ impl Group {
                 self.wait_applied(&attempts, deadline).await;
                 attempts
             }
-            Err(all) => vec![all; batch.len()],
+            Err(failure) => vec![failure; batch.len()],
         };
         for (proposal, attempt) in batch.into_iter().zip(attempts) {
             // The caller may be gone.
@@ -216,17 +243,31 @@ impl Group {
         }
     }
 
+    /// Under load, delays the request that follows one with `count` proposals, and spawns a task
+    /// that sends it when the delay ends.
+    fn linger(&self, count: usize, took: Duration) {
+        let until = self
+            .outbox
+            .0
+            .lock()
+            .start_linger(Instant::now(), count, took);
+        if let Some(until) = until {
+            let group = self.arc();
+            tokio::spawn(async move {
+                sleep_until(until).await;
+                group.send_batch();
+            });
+        }
+    }
+
     /// Waits until this node has applied all committed proposals of a batch, but not past
     /// `deadline`. Returns at once if Raft does not run.
     async fn wait_applied(&self, attempts: &[Attempt], deadline: Instant) {
-        let index = |attempt: &Attempt| {
-            if let Attempt::Committed(_, index) = attempt {
-                Some(*index)
-            } else {
-                None
-            }
-        };
-        let Some(last) = attempts.iter().filter_map(index).max() else {
+        let indexes = attempts.iter().filter_map(|attempt| match attempt {
+            Attempt::Committed(_, index) => Some(*index),
+            _ => None,
+        });
+        let Some(last) = indexes.max() else {
             return;
         };
         if let Ok(running) = self.running() {
@@ -246,6 +287,8 @@ impl Group {
         let Some((id, leader)) = running.leader() else {
             return Err(Attempt::NotLeader(None));
         };
+        tracing::trace!(%leader, count = commands.len(), "sending a batch of proposals");
+
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let proposed = async {
             if id == running.identity.id {
@@ -255,12 +298,15 @@ impl Group {
                     .await
             }
         };
+
         tokio::select! {
             biased;
             attempts = proposed => attempts,
             // The old leader may be dead. The caller asks the new one, which knows whether the
             // proposals were applied.
-            () = running.another_leads(id) => Err(Attempt::Unknown("another member became the leader".into())),
+            () = running.another_leads(id) => {
+                Err(Attempt::Unknown("another member became the leader".into()))
+            }
         }
     }
 
@@ -278,6 +324,7 @@ impl Group {
             .clients
             .get(&leader.address)
             .map_err(|status| Attempt::Refused(status.message().to_owned()))?;
+
         let count = commands.len();
         let target = Some(running.identity.of_member(id));
         let mut request = Request::new(proto::ProposeRequest {
@@ -286,29 +333,36 @@ impl Group {
             timeout: time_limit.as_millis() as u64,
         });
         request.set_timeout(time_limit);
-        let status = match timeout(time_limit, client.propose(request)).await {
-            Err(_) => return Err(Attempt::Unknown("the leader did not answer in time".into())),
-            Ok(Err(status)) => status,
-            Ok(Ok(answer)) => return decode_answer(answer.into_inner(), count),
-        };
-        match status.code() {
-            // The request was never sent.
-            _ if is_refused(&status) => {
-                self.clients.retain(|address| address != leader.address);
-                Err(Attempt::NotLeader(None))
-            }
-            // The node refused the request before it read the proposals.
-            Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
-                Err(Attempt::NotLeader(None))
-            }
-            _ => {
-                self.clients.retain(|address| address != leader.address);
-                Err(Attempt::Unknown(format!(
-                    "the request to the leader failed: {}",
-                    status.message()
-                )))
-            }
+
+        match timeout(time_limit, client.propose(request)).await {
+            Ok(Ok(answer)) => decode_answer(answer.into_inner(), count),
+            Ok(Err(status)) => Err(self.handle_failed_request(leader, &status)),
+            Err(_) => Err(Attempt::Unknown("the leader did not answer in time".into())),
         }
+    }
+
+    /// Decides whether a request that failed with `status` may have proposed anything. Drops the
+    /// connection to the leader if it may be broken.
+    fn handle_failed_request(&self, leader: &RaftMember, status: &Status) -> Attempt {
+        // The request was never sent.
+        if is_refused(status) {
+            self.clients.retain(|address| address != leader.address);
+            return Attempt::NotLeader(None);
+        }
+
+        // The node refused the request before it read the proposals.
+        if matches!(
+            status.code(),
+            Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated
+        ) {
+            return Attempt::NotLeader(None);
+        }
+
+        self.clients.retain(|address| address != leader.address);
+        Attempt::Unknown(format!(
+            "the request to the leader failed: {}",
+            status.message()
+        ))
     }
 
     /// As the leader: proposes the commands that another node has forwarded, and returns one result
@@ -321,25 +375,25 @@ impl Group {
         time_limit: Duration,
     ) -> Vec<Attempt> {
         let mut accepted = Vec::new();
-        let refused: Vec<Option<Attempt>> = commands
-            .into_iter()
-            .map(|command| match decode_command(&command) {
-                Ok(_) => {
-                    accepted.push(command);
-                    None
-                }
-                Err(illegal) => Some(Attempt::Refused(illegal.to_string())),
-            })
-            .collect();
+        let mut refusals = Vec::new();
+        for (position, command) in commands.into_iter().enumerate() {
+            match decode_command(&command) {
+                Ok(_) => accepted.push(command),
+                Err(error) => refusals.push((position, Attempt::Refused(error.to_string()))),
+            }
+        }
+
         let count = accepted.len();
-        let attempts = self.propose_as_leader(running, accepted, time_limit).await;
-        let mut attempts = attempts.unwrap_or_else(|all| vec![all; count]).into_iter();
-        let of_accepted = |refused: Option<Attempt>| {
-            refused
-                .or_else(|| attempts.next())
-                .expect("one for each command")
+        let mut attempts = match self.propose_as_leader(running, accepted, time_limit).await {
+            Ok(attempts) => attempts,
+            Err(failure) => vec![failure; count],
         };
-        refused.into_iter().map(of_accepted).collect()
+
+        // The sender matches the results to its commands by position.
+        for (position, refusal) in refusals {
+            attempts.insert(position, refusal);
+        }
+        attempts
     }
 
     /// Appends commands to the log, and waits up to `time_limit` until they are committed. Returns
@@ -355,12 +409,14 @@ impl Group {
         if count == 0 {
             return Ok(Vec::new());
         }
+
         if running.log.bytes_after(running.log.meta().committed) > UNCOMMITTED_BYTES {
             return Err(Attempt::Busy);
         }
         let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else {
             return Err(Attempt::Busy);
         };
+
         #[cfg(feature = "failpoints")]
         if roster_engine::failpoints::Bug::AcknowledgeBeforeCommit.is_planted() {
             let commands = commands.into_iter().map(RaftCommand);
@@ -373,39 +429,54 @@ impl Group {
                 count
             ]);
         }
+
         // The results so far also count after a timeout.
         let mut attempts = Vec::with_capacity(count);
-        let writing = async {
-            let mut written = running
-                .raft
-                .client_write_many(commands.into_iter().map(RaftCommand), Default::default())
-                .await?;
-            while let Some(one) = written.try_next().await? {
-                attempts.push(match one {
-                    Ok(written) => match written.response {
-                        Some(outcome) => Attempt::Committed(outcome, written.log_id.index),
-                        None => Attempt::Unknown("the state machine did not answer".into()),
-                    },
-                    Err(ClientWriteError::ForwardToLeader(to)) => Attempt::NotLeader(to.leader_id),
-                    Err(error) => Attempt::Unknown(error.to_string()),
-                });
-            }
-            Ok::<_, openraft::errors::Fatal<_>>(())
-        };
-        let rest = match timeout(time_limit, writing).await {
+        let writing = write_commands(running, commands, &mut attempts);
+        let why_unanswered = match timeout(time_limit, writing).await {
             Ok(Ok(())) => "raft did not answer".into(),
             Ok(Err(fatal)) => fatal.to_string(),
             Err(_) => "no majority of the members confirmed the change in time".into(),
         };
-
-        attempts.resize(count, Attempt::Unknown(rest));
+        attempts.resize(count, Attempt::Unknown(why_unanswered));
         Ok(attempts)
     }
 }
 
+/// Gives commands to openraft, and appends the result of each to `attempts` as it arrives.
+async fn write_commands(
+    running: &RunningRaft,
+    commands: Vec<Bytes>,
+    attempts: &mut Vec<Attempt>,
+) -> Result<(), Fatal<TypeConfig>> {
+    let commands = commands.into_iter().map(RaftCommand);
+    let mut results = running
+        .raft
+        .client_write_many(commands, Default::default())
+        .await?;
+
+    while let Some(result) = results.try_next().await? {
+        attempts.push(match result {
+            Ok(written) => match written.response {
+                Some(outcome) => Attempt::Committed(outcome, written.log_id.index),
+                None => Attempt::Unknown("the state machine did not answer".into()),
+            },
+            Err(ClientWriteError::ForwardToLeader(to)) => Attempt::NotLeader(to.leader_id),
+            Err(error) => Attempt::Unknown(error.to_string()),
+        });
+    }
+    Ok(())
+}
+
 /// Encodes the leader's results for a batch of forwarded proposals, in the same order.
 pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
-    let encode = |attempt| match attempt {
+    proto::ProposeAnswer {
+        results: attempts.into_iter().map(encode_result).collect(),
+    }
+}
+
+fn encode_result(attempt: Attempt) -> proto::ProposeResult {
+    let result = match attempt {
         Attempt::Committed(outcome, index) => {
             ProposeResult::Committed(proto::propose_result::Committed {
                 outcome: encode(&outcome),
@@ -417,11 +488,8 @@ pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
         Attempt::Refused(why) => ProposeResult::Refused(why),
         Attempt::Busy => ProposeResult::Busy(proto::Busy {}),
     };
-    let results = attempts.into_iter().map(|attempt| proto::ProposeResult {
-        result: Some(encode(attempt)),
-    });
-    proto::ProposeAnswer {
-        results: results.collect(),
+    proto::ProposeResult {
+        result: Some(result),
     }
 }
 

@@ -10,6 +10,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use openraft::{
     ReadPolicy,
     errors::{LinearizableReadError, RaftError},
@@ -27,6 +28,7 @@ use roster_wire::{
     raft::encode_command,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::Instrument;
 
 use crate::raft::{
     Consensus, GroupError, KeyUsage, MemberChange, Status,
@@ -106,7 +108,12 @@ impl fmt::Display for Attempt {
 impl Consensus for Group {
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let began = Instant::now();
+        let kind = proposal.kind();
         let result = self.check_and_propose(proposal).await;
+        if let Err(error) = &result {
+            // The text of a rejection may quote the proposal.
+            tracing::debug!(kind, status = %error.status(), "answering a proposal with an error");
+        }
         metrics::proposed(&result, began.elapsed());
         result
     }
@@ -166,21 +173,21 @@ impl Consensus for Group {
             .clone()
             .try_lock_owned()
             .map_err(|_| GroupError::Busy)?;
+
+        // Without a leader the backup is made all the same, because it may be the last copy.
         let confirmed = self.confirm_current().await;
-        let applied = self
-            .applied()
-            .map(|shared| shared.current())
-            .filter(|applied| applied.meta.last_log_id.is_some());
-        let applied = applied.ok_or_else(|| {
-            GroupError::Unavailable(self.running().err().unwrap_or_else(|| BEHIND.into()))
-        })?;
-        let doubt = self
-            .problems
-            .lock()
-            .iter()
-            .find(|problem| problem.stops_serving())
-            .map(ToString::to_string);
-        let warning = doubt.or(confirmed.err().map(|why| why.to_string()));
+        let applied = match self.applied().map(|shared| shared.current()) {
+            Some(applied) if applied.meta.last_log_id.is_some() => applied,
+            _ => return Err(self.not_ready()),
+        };
+
+        let problems = self.problems.lock();
+        let warning = match problems.iter().find(|problem| problem.stops_serving()) {
+            Some(problem) => Some(problem.to_string()),
+            None => confirmed.err().map(|why| why.to_string()),
+        };
+        drop(problems);
+
         Ok(Backup {
             chunks: stream_state(applied, self.bootstrap.keys.clone(), lock),
             warning,
@@ -213,18 +220,23 @@ impl Group {
         let deadline = Instant::now() + self.settings.write_deadline;
         let mut pause = FIRST_PAUSE;
         loop {
+            // Concurrent readers share one request to the leader.
             let group = self.arc();
             let request = async move { Box::pin(group.read_index()).await };
-            let failed = match timeout_at(deadline, self.reads.share(request)).await {
+            let answer = timeout_at(deadline, self.reads.share(request)).await;
+
+            let failed = match answer {
                 Ok(Some(Ok(read))) => {
-                    match timeout_at(deadline, read.shared.wait_applied(read.index)).await {
-                        Ok(()) => return read.check(),
-                        Err(_) => Attempt::Refused(BEHIND.into()),
+                    let applied = read.shared.wait_applied(read.index);
+                    if timeout_at(deadline, applied).await.is_ok() {
+                        return read.check();
                     }
+                    Attempt::Refused(BEHIND.into())
                 }
                 Ok(Some(Err(failed))) => failed,
                 Ok(None) | Err(_) => Attempt::NotLeader(None),
             };
+
             if Instant::now() + pause >= deadline {
                 return Err(failed);
             }
@@ -237,35 +249,44 @@ impl Group {
     /// node's address differs from the one that the group has stored, says that too, because nobody
     /// would guess that cause.
     fn unavailable(&self, why: &str) -> GroupError {
-        let cause = self
-            .running()
-            .ok()
-            .filter(|running| !running.is_led())
-            .and_then(|running| self.changed_address(&running));
-        GroupError::Unavailable(
-            cause.map_or_else(|| why.to_owned(), |cause| format!("{why}: {cause}")),
-        )
+        if let Ok(running) = self.running()
+            && !running.is_led()
+            && let Some(cause) = self.changed_address(&running)
+        {
+            return GroupError::Unavailable(format!("{why}: {cause}"));
+        }
+        GroupError::Unavailable(why.to_owned())
+    }
+
+    /// The error of a node that lacks committed changes. If Raft does not run here, it says why.
+    fn not_ready(&self) -> GroupError {
+        match self.running() {
+            Ok(_) => GroupError::Unavailable(BEHIND.into()),
+            Err(why) => GroupError::Unavailable(why),
+        }
     }
 
     /// Waits until this node has caught up after its start, has the engine validate the proposal,
     /// and commits it. A proposal that would change nothing gets no log entry.
     async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let deadline = Instant::now() + self.settings.write_deadline;
+
+        // The validation needs current data.
         if timeout_at(deadline, self.recovery.decided()).await.is_err() {
-            let why = self.running().err();
-            return Err(GroupError::Unavailable(
-                why.unwrap_or_else(|| BEHIND.into()),
-            ));
+            return Err(self.not_ready());
         }
-        let Reply::Validated(Some(proposal)) =
-            self.runtime.handle(Input::Validate(Box::new(proposal)))?
-        else {
-            // There is nothing to change.
+
+        let kind = proposal.kind();
+        let validated = self.runtime.handle(Input::Validate(Box::new(proposal)))?;
+        let Reply::Validated(Some(proposal)) = validated else {
+            tracing::debug!(kind, "skipped a proposal that would change nothing");
             return Ok(Reply::Done);
         };
+
         let _permit = self.proposals.try_acquire().map_err(|_| GroupError::Busy)?;
         self.forget_old_service(&proposal, deadline).await?;
-        Ok(Reply::of(self.commit(&proposal, deadline).await?)?)
+        let outcome = self.commit(&proposal, deadline).await?;
+        Ok(Reply::of(outcome)?)
     }
 
     /// Before a service is created: removes the settings of an earlier service of the same name.
@@ -299,25 +320,44 @@ impl Group {
         proposal: &Proposal,
         deadline: Instant,
     ) -> Result<Outcome, GroupError> {
+        // As long as `pending` lives, the state machine remembers the outcome for retries.
         let pending = self.ids.next();
-        let command = encode_command(&pending.id, proposal);
+        let id = pending.id;
+        let kind = proposal.kind();
+        let command = encode_command(&id, proposal);
+        tracing::debug!(%id, kind, bytes = command.len(), "submitted a proposal");
+
+        let span = tracing::debug_span!("proposal", %id, kind);
+        let result = self
+            .send_until_committed(&command, deadline)
+            .instrument(span)
+            .await;
+        if let Err(error) = &result {
+            tracing::debug!(%id, kind, %error, "a proposal failed");
+        }
+        result
+    }
+
+    /// The retry loop of [`Self::commit`], for an encoded proposal.
+    async fn send_until_committed(
+        &self,
+        command: &Bytes,
+        deadline: Instant,
+    ) -> Result<Outcome, GroupError> {
         // A retry would send the same bytes again, and add them to the log again. So a large
         // proposal gets the time for them.
         let transfer = Duration::from_millis(command.len() as u64 / BYTES_PER_MILLISECOND);
         let mut pause = FIRST_PAUSE;
         let mut maybe_proposed = None;
+
         loop {
-            let last = match self
-                .attempt(
-                    &command,
-                    deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer,
-                )
-                .await
-            {
+            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer;
+            let reason = match self.attempt(command, attempt_deadline).await {
                 Attempt::Committed(Outcome::Late, _) => {
                     return Err(GroupError::Unknown(LATE.into()));
                 }
                 Attempt::Committed(outcome, index) => {
+                    tracing::trace!(index, "the proposal is committed");
                     self.wait_until_applied(index, deadline + transfer).await?;
                     return Ok(outcome);
                 }
@@ -327,12 +367,17 @@ impl Group {
                 }
                 other => other.to_string(),
             };
+
+            // After one attempt with an unknown outcome, no later refusal proves that nothing
+            // has changed.
             if self.is_out() || Instant::now() + pause >= deadline {
                 return Err(match maybe_proposed {
                     Some(why) => GroupError::Unknown(why),
-                    None => self.unavailable(&last),
+                    None => self.unavailable(&reason),
                 });
             }
+
+            tracing::debug!(reason, "retrying a proposal");
             sleep(pause.mul_f64(self.jitter())).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
@@ -357,21 +402,12 @@ impl Group {
     pub(super) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
         let running = match self.running() {
             Ok(running) => running,
-            Err(why) => {
-                let (source, shared) = self
-                    .replica_source
-                    .lock()
-                    .clone()
-                    .zip(self.applied())
-                    .ok_or(Attempt::Refused(why))?;
-                return self
-                    .request_read_index(shared, source.identity, &source.address)
-                    .await;
-            }
+            Err(why) => return self.read_index_as_replica(why).await,
         };
         let Some((id, leader)) = running.leader() else {
             return Err(Attempt::NotLeader(None));
         };
+
         let shared = running.shared.clone();
         let asked = async {
             if id == running.identity.id {
@@ -381,22 +417,35 @@ impl Group {
                     shared,
                 })
             } else {
-                self.request_read_index(
-                    shared,
-                    MemberIdentity {
-                        id,
-                        ..running.identity
-                    },
-                    &leader.address,
-                )
-                .await
+                let identity = MemberIdentity {
+                    id,
+                    ..running.identity
+                };
+                self.request_read_index(shared, identity, &leader.address)
+                    .await
             }
         };
+
+        // A leader that was replaced may never answer.
         tokio::select! {
             biased;
             read = asked => read,
             () = running.another_leads(id) => Err(Attempt::NotLeader(None)),
         }
+    }
+
+    /// Like [`Self::read_index`], for a node on which Raft does not run for the reason `why`. Fails
+    /// with that reason unless the node follows a leader as a read replica.
+    async fn read_index_as_replica(&self, why: String) -> Result<ReadIndex, Attempt> {
+        let source = self.replica_source.lock().clone();
+        if let Some(source) = source
+            && let Some(shared) = self.applied()
+        {
+            return self
+                .request_read_index(shared, source.identity, &source.address)
+                .await;
+        }
+        Err(Attempt::Refused(why))
     }
 
     /// Asks the leader on another node for its commit index, and for a checkpoint with which to
@@ -408,17 +457,19 @@ impl Group {
         address: &str,
     ) -> Result<ReadIndex, Attempt> {
         use read_index_answer::Result as Answer;
-        let refused = |why: &str| Attempt::Refused(why.to_owned());
+
         let request = proto::ReadIndexRequest {
             target: Some(leader.encode()),
         };
         let answer = self.clients.hedged(address, |mut client| async move {
             client.read_index(request).await
         });
-        let answer = timeout(self.settings.write_deadline, answer)
-            .await
-            .map_err(|_| refused("the leader did not answer in time"))?;
-        let answer = answer.map_err(|status| refused(status.message()))?;
+        let answer = match timeout(self.settings.write_deadline, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(status)) => return Err(Attempt::Refused(status.message().into())),
+            Err(_) => return Err(Attempt::Refused("the leader did not answer in time".into())),
+        };
+
         match answer.result {
             Some(Answer::Index(index)) => Ok(ReadIndex {
                 shared,
@@ -427,7 +478,9 @@ impl Group {
             }),
             Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
             Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),
-            None => Err(refused("the leader's answer cannot be decoded")),
+            None => Err(Attempt::Refused(
+                "the leader's answer cannot be decoded".into(),
+            )),
         }
     }
 }

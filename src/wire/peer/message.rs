@@ -56,6 +56,24 @@ pub enum Message {
     ConnectionBroke(ClientId),
 }
 
+impl Message {
+    /// The kind of this message, for logs.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Heartbeat(_) => "heartbeat",
+            Self::Sync { .. } => "states",
+            Self::SyncTaken { .. } => "ack",
+            Self::Digest(_) => "digest",
+            Self::Compared { .. } => "compared",
+            Self::Contents { .. } => "contents",
+            Self::Want { .. } => "want",
+            Self::LeaveTaken => "leave_ack",
+            Self::HealthStatuses(_) => "health_statuses",
+            Self::ConnectionBroke(_) => "connection_broke",
+        }
+    }
+}
+
 /// The periodic message by which a node shows that it is alive, and shares its clocks and its view
 /// of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
