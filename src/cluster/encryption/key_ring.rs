@@ -74,24 +74,24 @@ impl KeyRing {
     fn parse(path: &Path, text: &str) -> Result<Self, KeyFileError> {
         let mut keys = Vec::new();
         for (line, number) in text.lines().zip(1..) {
-            let words: Vec<&str> = line
-                .split('#')
-                .next()
-                .unwrap_or_default()
-                .split_whitespace()
-                .collect();
+            // A line is `[id] secret [# comment]`.
+            let without_comment = line.split('#').next().unwrap_or_default();
+            let words: Vec<&str> = without_comment.split_whitespace().collect();
             let Some((secret, id)) = words.split_last() else {
                 continue;
             };
-            let bytes = BASE64_STANDARD
-                .decode(secret)
-                .ok()
-                .and_then(|bytes| bytes.try_into().ok());
-            let key = bytes
-                .as_ref()
-                .map(EncryptionKey::new)
-                .filter(|key| id.is_empty() || *id == [key.id.to_string()]);
-            keys.push(key.ok_or_else(|| KeyFileError::Damaged(path.to_owned(), number))?);
+
+            let bytes = BASE64_STANDARD.decode(secret).unwrap_or_default();
+            let Ok(bytes) = bytes.try_into() else {
+                return Err(KeyFileError::Damaged(path.to_owned(), number));
+            };
+
+            // The id is derived from the secret, so it reveals a mistyped secret.
+            let key = EncryptionKey::new(&bytes);
+            if !id.is_empty() && *id != [key.id.to_string()] {
+                return Err(KeyFileError::Damaged(path.to_owned(), number));
+            }
+            keys.push(key);
         }
         Ok(Self(keys.into()))
     }
@@ -103,23 +103,32 @@ impl KeyRing {
         // A symbolic link stays, and its target is replaced.
         let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let failed = |cause| KeyFileError::Io(path.to_owned(), cause);
+
+        // A damaged file is left as it is.
         let old = durable::read(path).map_err(failed)?;
         let text = String::from_utf8_lossy(old.as_deref().unwrap_or_default());
         Self::parse(path, &text)?;
+
         let secret: [u8; KEY_BYTES] = random().map_err(failed)?;
         let id = EncryptionKey::new(&secret).id;
-        let replace = || {
-            create_only_private_files();
-            let mut file = fs::File::create(durable::beside(path))?;
-            if old.is_some() {
-                copy_owner(path, &file)?;
-                file.set_permissions(path.metadata()?.permissions())?;
-            }
-            write!(file, "{id} {}\n{text}", BASE64_STANDARD.encode(secret))?;
-            file.sync_all()?;
-            durable::move_to(&durable::beside(path), path)
-        };
-        replace().map(|()| id).map_err(failed)
+        let text = format!("{id} {}\n{text}", BASE64_STANDARD.encode(secret));
+        Self::replace_file(path, &text).map_err(failed)?;
+        Ok(id)
+    }
+
+    /// Writes a key file atomically. A new file is private, and an existing one keeps its owner and
+    /// its permissions.
+    fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+        create_only_private_files();
+        let mut file = fs::File::create(durable::beside(path))?;
+        if path.try_exists()? {
+            copy_owner(path, &file)?;
+            file.set_permissions(path.metadata()?.permissions())?;
+        }
+
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        durable::move_to(&durable::beside(path), path)
     }
 
     /// The key that encrypts. `None` if encryption is off.

@@ -42,22 +42,24 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let limit = Arc::new(FairLimit::new(HANDSHAKES));
-    let authenticate = move |accepted: io::Result<_>| {
+    let handshakes = accepted.map(move |accepted| {
         let peers = peers.clone();
         let limit = limit.clone();
         async move {
-            match accepted {
-                Ok((socket, from)) => limit
-                    .run(source(from), peers.authenticate(socket, from))
-                    .await?
-                    .map(Ok),
-                Err(error) => Some(Err(error)),
-            }
+            let (socket, from) = match accepted {
+                Ok(connection) => connection,
+                Err(error) => return Some(Err(error)),
+            };
+
+            // A handshake that fails, or is ended to make room, yields no connection.
+            let handshake = peers.authenticate(socket, from);
+            let authenticated = limit.run(source(from), handshake).await.flatten()?;
+            Some(Ok(authenticated))
         }
-    };
-    // There is always room for one more, which ends another handshake.
-    accepted
-        .map(authenticate)
+    });
+
+    // There is always room for one more handshake, which ends another one.
+    handshakes
         .buffer_unordered(HANDSHAKES + 1)
         .filter_map(ready)
 }

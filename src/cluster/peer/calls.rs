@@ -56,6 +56,7 @@ impl Peers {
                     .map(|(socket, _)| socket)
             }
         });
+
         Ok(self.endpoint(address)?.connect_with_connector_lazy(connect))
     }
 }
@@ -87,6 +88,7 @@ where
             .oneshot(target.clone())
             .await
             .map_err(Into::into)?;
+
         match credentials.as_caller(method, socket.into_inner()).await {
             Ok((socket, node)) => return Ok((TokioIo::new(socket), node)),
             Err(error) => refusal = refusal.or(Some(error)),

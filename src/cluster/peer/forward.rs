@@ -70,19 +70,18 @@ pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::Fo
         }),
         WriteOperation::Deregister => Kind::Deregister(proto::Deregister {}),
     };
+    let by = write.by.as_deref().map(|requester| proto::Requester {
+        address: requester.address.to_string(),
+        user: requester.user.as_deref().map(Into::into),
+    });
+
     proto::ForwardRequest {
         client: write.client.as_str().into(),
         service: Some(encode_service(&write.service)),
         write: Some(kind),
         received: valid.start.0,
         expires: valid.end.0,
-        by: write
-            .by
-            .as_deref()
-            .map(|Requester { address, user }| proto::Requester {
-                address: address.to_string(),
-                user: user.as_deref().map(Into::into),
-            }),
+        by,
     }
 }
 
@@ -95,19 +94,19 @@ pub(super) fn decode_write(request: proto::ForwardRequest) -> Result<Write, Mess
             "the kind of a forwarded write's client",
         ));
     }
+
     let what = match request.write.ok_or(MessageError::Missing("a write"))? {
         Kind::Register(content) => WriteOperation::Register(decode_content(Some(content))?),
         Kind::RegisterBeating(instance) => {
             WriteOperation::RegisterBeating(Box::new(decode_instance(instance)?))
         }
-        Kind::Beat(beat) => WriteOperation::Beat(
-            beat.instance
-                .map(decode_instance)
-                .transpose()?
-                .map(Box::new),
-        ),
+        Kind::Beat(beat) => {
+            let instance = beat.instance.map(decode_instance).transpose()?;
+            WriteOperation::Beat(instance.map(Box::new))
+        }
         Kind::Deregister(_) => WriteOperation::Deregister,
     };
+
     let by = request.by.map(decode_requester).transpose()?.map(Box::new);
     Ok(Write {
         client,
@@ -148,6 +147,7 @@ pub(super) fn encode_answer(
         )) => Outcome::IsPersistent(encode_service(&service)),
         _ => return None,
     };
+
     Some(proto::ForwardAnswer {
         result: Some(outcome),
         state: state.map(encode_state),

@@ -189,21 +189,29 @@ impl NodeCredentials {
     /// Derives the accepted authentication methods from the settings: the current secret, the
     /// previous secret, and, while TLS is optional, both without TLS.
     pub(super) fn new(settings: &PeerSettings, cluster: &Cluster) -> Self {
-        let secrets = || std::iter::once(&settings.secret).chain(&settings.previous_secret);
-        let method = |secret: &PeerSecret, tls| AuthenticationMethod {
-            key: hmac::Key::new(hmac::HMAC_SHA256, secret.0.as_bytes()),
-            tls,
-        };
-        // Without a certificate, only a secret keeps strangers out.
-        let plain = secrets().filter(|secret| {
-            settings.is_tls_optional && settings.tls.is_some() && !secret.0.is_empty()
-        });
-        let methods = secrets().map(|secret| method(secret, settings.tls.clone()));
+        let mut secrets = vec![&settings.secret];
+        secrets.extend(&settings.previous_secret);
+        let allows_plain = settings.tls.is_some() && settings.is_tls_optional;
+
+        // The methods are tried in this order, so those that give up TLS come last.
+        let mut methods = Vec::new();
+        let mut fallbacks = Vec::new();
+        for secret in secrets {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, secret.0.as_bytes());
+            methods.push(AuthenticationMethod {
+                key: key.clone(),
+                tls: settings.tls.clone(),
+            });
+            // Without a certificate, only a secret keeps strangers out.
+            if allows_plain && !secret.0.is_empty() {
+                fallbacks.push(AuthenticationMethod { key, tls: None });
+            }
+        }
+        methods.append(&mut fallbacks);
+
         Self {
             cluster: settings.cluster.clone(),
-            methods: methods
-                .chain(plain.map(|secret| method(secret, None)))
-                .collect(),
+            methods,
             unprotected: settings.unprotected,
             this: cluster.this,
             address: cluster.address.clone(),
@@ -232,21 +240,19 @@ impl NodeCredentials {
             None => Either::Left(socket),
             Some(tls) => Either::Right(Box::new(tls.call(socket).await?)),
         };
+
         let caller = self.hello()?;
         send(&mut socket, Step::Hello(caller.clone())).await?;
         let listener = receive_hello(&mut socket).await?;
         let node = self.check(&listener)?;
+
+        // Both sides prove that they have the secret, the caller first.
         let hellos = Hellos { caller, listener };
-        send(
-            &mut socket,
-            Step::Proof(method.prove(HandshakeSide::Caller, &hellos)),
-        )
-        .await?;
-        method.verify(
-            HandshakeSide::Listener,
-            &hellos,
-            &receive_proof(&mut socket).await?,
-        )?;
+        let own_proof = method.prove(HandshakeSide::Caller, &hellos);
+        send(&mut socket, Step::Proof(own_proof)).await?;
+        let proof = receive_proof(&mut socket).await?;
+        method.verify(HandshakeSide::Listener, &hellos, &proof)?;
+
         Ok((socket, node))
     }
 
@@ -260,12 +266,14 @@ impl NodeCredentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
+        // The first byte tells whether the caller speaks TLS.
         let mut socket = peer_socket(socket);
         let is_tls = socket
             .fill_buf()
             .await?
             .first()
             .is_some_and(|byte| TLS_RECORDS.contains(&u16::from(*byte)));
+
         // Without a matching method the handshake fails, and says why.
         let method = self
             .methods
@@ -276,6 +284,7 @@ impl NodeCredentials {
             None => Either::Left(socket),
             Some(tls) => Either::Right(Box::new(tls.answer(socket).await?)),
         };
+
         match self.check_caller(&mut socket).await {
             Ok(caller) => Ok((socket, caller)),
             Err(refusal) => {
@@ -300,6 +309,8 @@ impl NodeCredentials {
         let node = self.check(&caller)?;
         let listener = self.hello()?;
         send(socket, Step::Hello(listener.clone())).await?;
+
+        // The caller may have the current secret or the previous one.
         let hellos = Hellos { caller, listener };
         let proof = receive_proof(socket).await?;
         let is_tls = matches!(socket, Either::Right(_));
@@ -312,15 +323,10 @@ impl NodeCredentials {
                 .verify(HandshakeSide::Caller, &hellos, &proof)
                 .is_ok()
         });
-        send(
-            socket,
-            Step::Proof(
-                method
-                    .ok_or(HandshakeError::Secret)?
-                    .prove(HandshakeSide::Listener, &hellos),
-            ),
-        )
-        .await?;
+        let method = method.ok_or(HandshakeError::Secret)?;
+
+        let own_proof = method.prove(HandshakeSide::Listener, &hellos);
+        send(socket, Step::Proof(own_proof)).await?;
         Ok(node)
     }
 
@@ -348,6 +354,7 @@ impl NodeCredentials {
         if self.unprotected {
             return Err(HandshakeError::Unprotected);
         }
+
         let hello =
             proto::Hello::decode(hello.clone()).map_err(|_| MessageError::Missing("a hello"))?;
         if hello.version != PROTOCOL_VERSION {
@@ -359,6 +366,7 @@ impl NodeCredentials {
                 theirs: hello.cluster,
             });
         }
+
         let incarnation = decode_incarnation(hello.incarnation)?;
         if incarnation.node == self.this.node {
             return Err(HandshakeError::OwnId(incarnation.node));
@@ -417,19 +425,22 @@ async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), 
 /// unexpected TLS.
 async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, HandshakeError> {
     let length = socket.read_u16().await?;
+    // If the other side speaks TLS, the first byte is the type of a record.
     if TLS_RECORDS.contains(&(length >> 8)) {
         return Err(PeerTlsError::OneSided.into());
     }
     if length > STEP_BYTES {
         return Err(MessageError::Range("the length of a handshake").into());
     }
+
     let mut step = vec![0; length.into()];
     socket.read_exact(&mut step).await?;
     let step = proto::Handshake::decode(&*step)
         .ok()
         .and_then(|handshake| handshake.step);
+
     match step.ok_or(MessageError::Missing("a step of the handshake"))? {
-        // It goes into the log, and the other side may be anybody.
+        // The reason goes into the log, and the other side may be anybody.
         Step::Refusal(why) => Err(HandshakeError::RefusedByPeer(
             why.replace(char::is_control, " "),
         )),

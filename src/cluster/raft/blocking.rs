@@ -81,15 +81,18 @@ pub(crate) mod simulated {
             PAUSE.set(None);
             done
         });
+
         let mut worker = BlockingThread {
             go_on: Some(go_on),
             thread: Some(thread),
         };
+        // Each time that the work pauses for the disk, simulated time passes before it goes on.
         while pauses.recv().is_ok() {
             tokio::time::sleep(WRITING).await;
             let sent = worker.go_on.as_ref().map(|go_on| go_on.send(()));
             assert_eq!(sent, Some(Ok(())), "the thread waits for it");
         }
+
         let done = worker.end().expect("ended once");
         done.map_err(|_| io::Error::other("the work panicked"))
     }

@@ -99,19 +99,24 @@ impl Group {
         let mut logged = String::new();
         loop {
             let running = self.running().ok();
-            let member = running.as_ref().filter(|running| running.has_data());
-            if member.is_some_and(|running| running.has_joined()) {
-                return;
-            }
-            // The leader that added this node may have died before it made the node a voter. So ask
-            // the current leader again.
-            if let Some((_, leader)) = member.and_then(|running| running.leader()) {
-                sleep(LONGEST_PAUSE.mul_f64(self.jitter())).await;
-                if member.is_some_and(|running| !running.has_joined()) {
-                    self.ask_to_join(&leader.address).await;
+            if let Some(running) = &running
+                && running.has_data()
+            {
+                if running.has_joined() {
+                    return;
                 }
-                continue;
+
+                // The leader that added this node may have died before it made the node a voter.
+                // So ask the current leader again.
+                if let Some((_, leader)) = running.leader() {
+                    sleep(LONGEST_PAUSE.mul_f64(self.jitter())).await;
+                    if !running.has_joined() {
+                        self.ask_to_join(&leader.address).await;
+                    }
+                    continue;
+                }
             }
+
             match self.next_step(running.as_deref()).await {
                 BootstrapStep::Wait(why) => {
                     if why != logged {
@@ -127,6 +132,7 @@ impl Group {
                     self.bootstrap_group(running.as_deref(), members).await
                 }
             }
+
             sleep(pause.mul_f64(self.jitter())).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
@@ -312,6 +318,8 @@ impl Group {
             .clients
             .connect(at)
             .map_err(|status| status.message().to_owned())?;
+
+        // The leader must give up first, so that its answer still arrives.
         let time_limit = deadline
             .saturating_duration_since(Instant::now())
             .saturating_sub(ANSWER_MARGIN);
@@ -319,16 +327,23 @@ impl Group {
             change: Some(change),
             timeout: time_limit.as_millis() as u64,
         };
-        let answered = timeout_at(deadline, client.change(request)).await;
-        let answer = answered
-            .map_err(|_| MemberChangeError::Unknown(format!("{at} did not answer in time")))?;
-        let answer = answer.map_err(|status| {
-            if is_refused(&status) {
-                MemberChangeError::Refused(format!("nothing listens at {at}"))
-            } else {
-                MemberChangeError::Unknown(format!("{at}: {}", status.message()))
+
+        let answer = match timeout_at(deadline, client.change(request)).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(status)) if is_refused(&status) => {
+                let why = format!("nothing listens at {at}");
+                return Err(MemberChangeError::Refused(why));
             }
-        })?;
+            Ok(Err(status)) => {
+                let why = format!("{at}: {}", status.message());
+                return Err(MemberChangeError::Unknown(why));
+            }
+            Err(_) => {
+                let why = format!("{at} did not answer in time");
+                return Err(MemberChangeError::Unknown(why));
+            }
+        };
+
         match answer.into_inner().result {
             Some(change_answer::Result::Done(id)) => Ok(id),
             Some(change_answer::Result::NotLeader(_)) => Err(MemberChangeError::NotLeader),
@@ -352,6 +367,8 @@ impl Group {
             .iter()
             .find(|(_, member)| member.node == self.disk_id);
         let (id, _) = own.expect("this node is one of the members");
+
+        // The first call: Raft does not run as this member yet.
         let Some(running) = running.filter(|running| running.identity.id == *id) else {
             match random_bits() {
                 Ok(group) => self.store_identity(MemberIdentity { group, id: *id }).await,
@@ -361,6 +378,7 @@ impl Group {
             }
             return;
         };
+
         match running.raft.initialize(members).await {
             Ok(()) => tracing::info!("bootstrapped the raft group for persistent instances"),
             // Raft has data already. The next step sees that.
@@ -381,6 +399,7 @@ impl Group {
         if disk_id != self.disk_id {
             return Err("another node is at this address now".into());
         }
+
         match self.participation() {
             Participation::Running(running) if running.identity == identity => return Ok(()),
             Participation::Running(running) if running.has_data() => {
@@ -395,6 +414,7 @@ impl Group {
                 );
             }
         }
+
         // The caller may give up while the disk works. Then the identity would be stored, and raft
         // would never hear of it.
         let group = self.arc();
@@ -407,20 +427,24 @@ impl Group {
     /// Refuses if the node has data as another member. Refusals and errors are only logged.
     async fn store_identity(&self, identity: MemberIdentity) {
         let _storing = self.storing_identity.lock().await;
-        if self
-            .running()
-            .is_ok_and(|running| running.identity != identity && running.has_data())
+        if let Ok(running) = self.running()
+            && running.identity != identity
+            && running.has_data()
         {
             tracing::error!("this node has data of a group, so it does not become another member");
             return;
         }
+
         let file = self.identity_file();
-        let store = move || match file.load()? {
+        let has_changed = off_thread(move || {
             // The leader repeats the identity until raft runs.
-            Some(known) if known == identity => Ok(false),
-            _ => file.store(identity).map(|()| true),
-        };
-        match off_thread(store).await {
+            if file.load()? == Some(identity) {
+                return Ok(false);
+            }
+            file.store(identity).map(|()| true)
+        });
+
+        match has_changed.await {
             Ok(Ok(true)) => self.identity_changed.notify_one(),
             Ok(Ok(false)) => {}
             Ok(Err(error)) => {
@@ -485,17 +509,17 @@ fn decode_status(
     let identity = answer
         .identity
         .map(|identity| MemberIdentity::decode(Some(identity)))
-        .transpose();
+        .transpose()
+        .map_err(|illegal| illegal.to_string())?;
+    let node = answer.node.ok_or("the answer lacks the id of the node")?;
+
     Ok(NodeStatus {
         address,
-        identity: identity.map_err(|illegal| illegal.to_string())?,
+        identity,
         has_data: answer.has_data,
         initial_members: answer.initial_members,
         leader: answer.leader,
-        disk_id: answer
-            .node
-            .map(decode_node)
-            .ok_or("the answer lacks the id of the node")?,
+        disk_id: decode_node(node),
         suffrage: Suffrage::from_non_voter(answer.non_voter),
         members: answer.members,
         members_at: answer.members_at,

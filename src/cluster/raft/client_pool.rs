@@ -74,6 +74,7 @@ impl ClientPool {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        // The pooled connection may be dead. If a new one answers first, it takes its place.
         let hedge = async {
             sleep(HEDGE_DELAY).await;
             let client = self.connect(address)?;
@@ -81,6 +82,7 @@ impl ClientPool {
             self.clients.lock().insert(address.into(), client);
             Ok::<_, Status>(answer)
         };
+
         let first = request(self.get(address)?);
         tokio::select! {
             biased;

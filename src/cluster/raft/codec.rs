@@ -95,23 +95,18 @@ fn encode_membership(membership: &RaftMembership) -> proto::Membership {
 }
 
 fn decode_membership(membership: proto::Membership) -> Result<RaftMembership, MessageError> {
-    let member = |member: proto::Member| -> Result<(u64, RaftMember), MessageError> {
+    let mut members = BTreeMap::new();
+    for member in membership.members {
         let node = decode_node(member.node.ok_or(MessageError::Missing("a node"))?);
         let suffrage = Suffrage::from_non_voter(member.non_voter);
-        Ok((
-            member.id,
-            RaftMember {
-                address: member.address.into(),
-                node,
-                suffrage,
-            },
-        ))
-    };
-    let members = membership
-        .members
-        .into_iter()
-        .map(member)
-        .collect::<Result<BTreeMap<_, _>, _>>()?;
+        let decoded = RaftMember {
+            address: member.address.into(),
+            node,
+            suffrage,
+        };
+        members.insert(member.id, decoded);
+    }
+
     let configs = membership
         .configs
         .into_iter()

@@ -24,25 +24,33 @@ impl RunningRaft {
     /// megabytes. Returns only if Raft has failed.
     pub(super) async fn compact_log(&self) -> Result<Infallible, Fatal<TypeConfig>> {
         loop {
-            let known = self.metrics().snapshot;
-            let size = self.snapshots.newest().map_or(0, |(_, file)| file.size());
-            let is_due = self.log.bytes_after(known) >= SNAPSHOT_BYTES.max(size)
-                && self.shared.checkpoint().last > known;
+            // A snapshot pays off once the log after the previous one is larger than that one.
+            let previous = self.metrics().snapshot;
+            let previous_size = self.snapshots.newest().map_or(0, |(_, file)| file.size());
+            let is_due = self.log.bytes_after(previous) >= SNAPSHOT_BYTES.max(previous_size)
+                && self.shared.checkpoint().last > previous;
             if is_due {
                 self.raft.trigger().snapshot().await?;
-                let is_written = |metrics: &RaftMetrics| metrics.snapshot > known;
+                // After a timeout the next round tries again.
                 let _ = self
                     .raft
                     .wait(Some(SNAPSHOT_RETRY))
-                    .metrics(is_written, "the snapshot is written")
+                    .metrics(
+                        |metrics: &RaftMetrics| metrics.snapshot > previous,
+                        "the snapshot is written",
+                    )
                     .await;
             }
+
+            // Purge what the snapshot covers, except for the newest entries.
             if let Some(snapshot) = self.metrics().snapshot {
                 let first_kept = self.log.first_within(KEPT_BYTES).min(snapshot.index + 1);
-                if self.signals.first_kept.fetch_max(first_kept, Relaxed) < first_kept {
+                let kept_so_far = self.signals.first_kept.fetch_max(first_kept, Relaxed);
+                if first_kept > kept_so_far {
                     self.raft.trigger().purge_log(first_kept - 1).await?;
                 }
             }
+
             if !is_due {
                 self.log.grown().await;
             }

@@ -42,23 +42,22 @@ impl RunningRaft {
             // A former leader knows nothing of today's log. Raft refuses its request.
             return true;
         }
-        let reason = if applied
-            .is_some_and(|applied| entries.any(|entry| exclude_each_other(applied, entry)))
+
+        if let Some(applied) = applied
+            && entries.any(|entry| exclude_each_other(applied, entry))
         {
-            StopReason::Diverged
-        } else if applied
-            .into_iter()
-            .chain(log.last())
-            .map(|last| last.index)
-            .max()
-            < acknowledged
-        {
-            StopReason::RolledBack
-        } else {
-            return true;
-        };
-        self.signals.stop(reason);
-        false
+            self.signals.stop(StopReason::Diverged);
+            return false;
+        }
+
+        // After a snapshot, the applied state may reach further than the log.
+        let applied_index = applied.map(|last| last.index);
+        let log_index = log.last().map(|last| last.index);
+        if applied_index.max(log_index) < acknowledged {
+            self.signals.stop(StopReason::RolledBack);
+            return false;
+        }
+        true
     }
 }
 
@@ -97,40 +96,35 @@ impl Group {
         let members = running.members();
         let committed = running.metrics().committed_membership_config;
         let known_at = committed.log_id().map_or(0, |at| at.index);
-        let addresses = running
-            .other_addresses()
-            .into_iter()
-            .chain(self.other_seeds(&members))
-            .collect();
+
+        let mut addresses = running.other_addresses();
+        addresses.extend(self.other_seeds(&members));
         let (answers, _) = self
             .ask_all(addresses, Some(running.shared.checkpoint()))
             .await;
 
         // The other members stop sending anything to a removed node, so it learns of its removal
         // only here.
-        let has_removed_us = |other: &&NodeStatus| {
-            other.group() == Some(own.group)
-                && other.members_at > known_at
-                && !other.members.contains(&own.id)
-        };
-        if committed.get_node(&own.id).is_some()
-            && let Some(other) = answers.iter().find(has_removed_us)
-        {
-            // If a later member has this address, this directory is from before that member.
-            let is_replaced = other
-                .addresses
-                .iter()
-                .any(|address| *address == self.address());
-            return running.signals.stop(if is_replaced {
-                StopReason::RolledBack
-            } else {
-                StopReason::Removed
-            });
+        let was_member = committed.get_node(&own.id).is_some();
+        for other in &answers {
+            let has_newer_members = other.group() == Some(own.group) && other.members_at > known_at;
+            if was_member && has_newer_members && !other.members.contains(&own.id) {
+                // If a later member has this address, this directory is from before that member.
+                let reason = if other.addresses.contains(&self.address().into()) {
+                    StopReason::RolledBack
+                } else {
+                    StopReason::Removed
+                };
+                running.signals.stop(reason);
+                return;
+            }
         }
+
         if members.get_node(&own.id).is_none() {
             // This node is joining, and has not received today's members yet.
             return;
         }
+
         let problems = [
             compare_states(running, &members, &answers, &self.problems.lock()),
             self.find_separate_cluster(running, &members, &answers),
@@ -156,37 +150,47 @@ impl Group {
                 Some(group) if group != running.identity.group && other.has_data => {
                     foreign.insert(other.address.clone());
                 }
+                // Raft does not run there, so the node cannot say whose data it has.
                 None if other.has_data => {}
                 _ => {
                     foreign.remove(&other.address);
                 }
             }
         }
+
         // A node that was removed from the members is not asked again, unless it is a seed.
         foreign.retain(|address| {
             self.bootstrap.seeds.contains(address)
-                || members
-                    .nodes()
-                    .any(|(_, member)| member.address == *address)
+                || has_address(members, address)
                 || answers.iter().any(|other| other.address == *address)
         });
-        let own = without_non_voters(members)
+        self.peers.set_foreign(&foreign);
+        if foreign.is_empty() {
+            return None;
+        }
+
+        let in_own_group = without_non_voters(members)
             .filter(|member| !foreign.contains(&member.address))
             .count();
         // `peers` names all nodes of a cluster. `join` only names some that were members once, so
         // these count only if they object.
-        let counts =
-            |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);
-        let configured =
-            without_non_voters(members).count() + self.other_seeds(members).filter(counts).count();
-        self.peers.set_foreign(&foreign);
-        let problem = if own * 2 <= configured {
-            GroupProblem::SeparateCluster
+        let other_seeds = self
+            .other_seeds(members)
+            .filter(|seed| self.bootstrap.is_initial_member || foreign.contains(seed));
+        let configured = without_non_voters(members).count() + other_seeds.count();
+
+        let addresses = foreign.iter().cloned().collect();
+        if in_own_group * 2 > configured {
+            Some(GroupProblem::ForeignNodes(addresses))
         } else {
-            GroupProblem::ForeignNodes
-        };
-        (!foreign.is_empty()).then(|| problem(foreign.iter().cloned().collect()))
+            Some(GroupProblem::SeparateCluster(addresses))
+        }
     }
+}
+
+/// Whether one of the members has this main address.
+fn has_address(members: &RaftMembership, address: &str) -> bool {
+    members.nodes().any(|(_, member)| member.address == address)
 }
 
 /// The members that vote, or will once they have caught up.
@@ -199,42 +203,49 @@ fn without_non_voters(members: &RaftMembership) -> impl Iterator<Item = &RaftMem
 
 /// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if
 /// a majority of the voters differs. Returns `StatesDiffer` if more of the others differ than
-/// agree. For that, a silent member still counts as differing if it does in `known`, the problems
-/// of the previous check.
+/// agree. For that, a silent member still counts as differing if it does in `previous`, the
+/// problems of the previous check.
 fn compare_states(
     running: &RunningRaft,
     members: &RaftMembership,
     answers: &[NodeStatus],
-    known: &[GroupProblem],
+    previous: &[GroupProblem],
 ) -> Option<GroupProblem> {
-    let other_voters = members.voter_ids().filter(|id| *id != running.identity.id);
-    let answering = other_voters.filter_map(|id| {
-        answers
-            .iter()
-            .find(|other| other.is_member(running.identity.group, id))
-    });
-    let (differing, agreeing): (Vec<_>, Vec<_>) =
-        answering.partition(|other| other.contradicts || running.shared.contradicts(other.applied));
+    let own = running.identity;
+    let mut differing = Vec::new();
+    let mut agreeing = 0;
+    for id in members.voter_ids().filter(|id| *id != own.id) {
+        let Some(other) = answers.iter().find(|other| other.is_member(own.group, id)) else {
+            continue;
+        };
+        if other.contradicts || running.shared.contradicts(other.applied) {
+            differing.push(other.address.clone());
+        } else {
+            agreeing += 1;
+        }
+    }
+
     if differing.len() * 2 > members.voter_ids().count() {
         running.signals.stop(StopReason::Diverged);
     }
-    let mut differing: Vec<_> = differing
-        .iter()
-        .map(|other| other.address.clone())
-        .collect();
-    for problem in known {
-        if let GroupProblem::StatesDiffer(before) = problem {
-            // Silence does not settle a dispute.
-            let is_silent = |address: &&CompactString| {
-                answers.iter().all(|other| other.address != **address)
-                    && members
-                        .nodes()
-                        .any(|(_, member)| member.address == **address)
-            };
-            differing.extend(before.iter().filter(is_silent).cloned());
+
+    // Silence does not settle a dispute.
+    for problem in previous {
+        let GroupProblem::StatesDiffer(addresses) = problem else {
+            continue;
+        };
+        for address in addresses {
+            let is_silent = answers.iter().all(|other| other.address != *address);
+            if is_silent && has_address(members, address) {
+                differing.push(address.clone());
+            }
         }
     }
-    (differing.len() > agreeing.len()).then_some(GroupProblem::StatesDiffer(differing))
+
+    if differing.len() <= agreeing {
+        return None;
+    }
+    Some(GroupProblem::StatesDiffer(differing))
 }
 
 /// Returns a problem if too few voters answer to form a quorum. It names the voters that came back
@@ -245,30 +256,30 @@ fn find_missing_quorum(
     answers: &[NodeStatus],
 ) -> Option<GroupProblem> {
     let own = running.identity;
-    let is_missing =
-        |id: &u64| *id != own.id && !answers.iter().any(|other| other.is_member(own.group, *id));
-    let missing: Vec<_> = members
-        .voter_ids()
-        .filter(is_missing)
-        .filter_map(|id| members.get_node(&id))
-        .collect();
+    let mut missing = Vec::new();
+    for id in members.voter_ids() {
+        let is_present = id == own.id || answers.iter().any(|other| other.is_member(own.group, id));
+        if !is_present && let Some(member) = members.get_node(&id) {
+            missing.push(member);
+        }
+    }
     if missing.len() * 2 < members.voter_ids().count() {
         return None;
     }
-    let emptied = answers.iter().filter(|other| {
-        missing
+
+    let mut emptied = Vec::new();
+    for other in answers {
+        let has_new_disk = missing
             .iter()
-            .any(|member| member.address == other.address && member.node != other.disk_id)
-    });
-    let emptied: Vec<_> = emptied.map(|other| other.address.clone()).collect();
-    Some(if emptied.is_empty() {
-        GroupProblem::NoQuorum(
-            missing
-                .iter()
-                .map(|member| member.address.clone())
-                .collect(),
-        )
-    } else {
-        GroupProblem::LostDisks(emptied)
-    })
+            .any(|member| member.address == other.address && member.node != other.disk_id);
+        if has_new_disk {
+            emptied.push(other.address.clone());
+        }
+    }
+    if !emptied.is_empty() {
+        return Some(GroupProblem::LostDisks(emptied));
+    }
+
+    let addresses = missing.iter().map(|member| member.address.clone());
+    Some(GroupProblem::NoQuorum(addresses.collect()))
 }

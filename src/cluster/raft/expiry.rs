@@ -45,24 +45,30 @@ impl Group {
     pub(super) async fn forget_ended(&self, running: &RunningRaft) {
         loop {
             let ended = self.runtime.ended_overrides(BATCH).await;
+
+            // An override that an operator has set again since then stays.
             let state = running.shared.current().state;
-            let unchanged = move |(key, at)| match state.get(&key)? {
-                CommittedValue::Override { value, .. } if value.at == at => Some(ExpiredValue {
-                    was: state.fingerprint(&key)?,
-                    key,
-                }),
-                _ => None,
-            };
-            let expired: Vec<ExpiredValue> = ended.into_iter().filter_map(unchanged).collect();
-            if !expired.is_empty()
-                && let Err(error) = self
-                    .commit(
-                        &Proposal::Forget(expired),
-                        Instant::now() + self.settings.write_deadline,
-                    )
-                    .await
-            {
-                tracing::debug!(%error, "overrides that have ended are not removed yet; trying again");
+            let mut expired = Vec::new();
+            for (key, set_at) in ended {
+                if let Some(CommittedValue::Override { value, .. }) = state.get(&key)
+                    && value.at == set_at
+                    && let Some(was) = state.fingerprint(&key)
+                {
+                    expired.push(ExpiredValue { key, was });
+                }
+            }
+            // While this clone lives, each change copies a part of the state.
+            drop(state);
+            if expired.is_empty() {
+                continue;
+            }
+
+            let deadline = Instant::now() + self.settings.write_deadline;
+            if let Err(error) = self.commit(&Proposal::Forget(expired), deadline).await {
+                tracing::debug!(
+                    %error,
+                    "overrides that have ended are not removed yet; trying again"
+                );
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -74,22 +80,25 @@ impl Group {
         let mut after = None;
         loop {
             let (keys, next) = self.unneeded(after).await;
+
+            // With its fingerprint, a value that changes before the removal is committed stays.
             let state = running.shared.current().state;
-            let was =
-                |key: CommittedKey| state.fingerprint(&key).map(|was| ExpiredValue { key, was });
-            let expired: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
+            let mut expired = Vec::new();
+            for key in keys {
+                if let Some(was) = state.fingerprint(&key) {
+                    expired.push(ExpiredValue { key, was });
+                }
+            }
+
             for batch in expired.chunks(BATCH) {
-                if let Err(error) = self
-                    .commit(
-                        &Proposal::Forget(batch.to_vec()),
-                        Instant::now() + self.settings.write_deadline,
-                    )
-                    .await
-                {
+                let forget = Proposal::Forget(batch.to_vec());
+                let deadline = Instant::now() + self.settings.write_deadline;
+                if let Err(error) = self.commit(&forget, deadline).await {
                     tracing::debug!(%error, "unneeded settings are not removed yet; trying again");
                     return;
                 }
             }
+
             if next.is_none() {
                 return;
             }

@@ -250,17 +250,19 @@ impl Group {
         settings: RaftSettings,
     ) -> Result<Arc<Self>, MemberIdentityError> {
         let disk_id = IdentityFile::new(&bootstrap.dir).disk_id()?;
-        let run_id = settings
-            .seed
-            .map_or_else(random_bits, |seed| Ok(seed.into()));
-        let run_id = run_id.map_err(|error| MemberIdentityError::Io {
-            path: bootstrap.dir.clone(),
-            cause: io::Error::other(error),
-        })?;
+        let run_id = match settings.seed {
+            Some(seed) => seed.into(),
+            None => random_bits().map_err(|error| MemberIdentityError::Io {
+                path: bootstrap.dir.clone(),
+                cause: io::Error::other(error),
+            })?,
+        };
+
         // Without random numbers nodes only retry at the same moments.
         let random = settings
             .seed
             .unwrap_or_else(|| getrandom::u64().unwrap_or_default());
+
         Ok(Arc::new_cyclic(|this| Self {
             this: this.clone(),
             disk_id,

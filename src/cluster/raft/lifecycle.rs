@@ -4,7 +4,7 @@
 //! If the store fails, only raft stops: the node goes on as a read replica, and ephemeral instances
 //! are not affected.
 
-use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Duration};
+use std::{collections::BTreeMap, error::Error, io, path::Path, sync::Arc, thread, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
@@ -28,7 +28,7 @@ use crate::raft::{
     network::Network,
     quarantine,
     store::{DAMAGE_ADVICE, Store, StoreError},
-    types::{RaftMember, RaftMetrics, TypeConfig},
+    types::{RaftMembership, RaftMetrics, TypeConfig},
 };
 
 /// How long the start of the server waits until the stored data is read.
@@ -128,21 +128,13 @@ impl Group {
 
     /// Whether this node is the only voter, or is about to bootstrap a group alone.
     fn is_alone(&self) -> bool {
-        match self.running() {
-            Ok(running)
-                if running
-                    .shared
-                    .current()
-                    .meta
-                    .last_membership
-                    .voter_ids()
-                    .next()
-                    .is_some() =>
-            {
-                is_only_voter(&running.shared, running.identity.id)
+        if let Ok(running) = self.running() {
+            let members = running.shared.current().meta.last_membership;
+            if members.voter_ids().next().is_some() {
+                return is_only_voter(&running.shared, running.identity.id);
             }
-            _ => *self.initial_members() == [self.address()],
         }
+        *self.initial_members() == [self.address()]
     }
 
     /// Opens the store and runs Raft, after waiting for an identity if this node has none. Starts
@@ -160,6 +152,7 @@ impl Group {
                     self.set_participation(Participation::Removed);
                     return Ok(());
                 }
+
                 // From now on this node tells others that it has no data.
                 self.set_participation(Participation::Waiting(
                     "this node does not belong to a group yet".into(),
@@ -171,44 +164,22 @@ impl Group {
                     () = self.recover() => continue,
                 }
             };
+
             let store = self.open_store(identity).await?;
             if quarantine::is_diverged(&self.bootstrap.dir) {
                 self.set_diverged();
                 return Ok(());
             }
+
             let running = self.start(identity, &store).await?;
             drop(store);
             let end = self.run_member(&running, stop).await;
-            // Change the part first, so that nobody uses raft while it stops.
-            match &end {
-                StopReason::Stopped => {
-                    self.set_participation(Participation::Waiting("this node is stopping".into()))
-                }
-                StopReason::IdentityChanged => {
-                    self.set_participation(Participation::Waiting(
-                        "this node is becoming another member".into(),
-                    ));
-                }
-                StopReason::Broken(why) => {
-                    self.set_participation(Participation::Broken(why.clone()))
-                }
-                StopReason::Removed => self.set_removed(),
-                StopReason::RolledBack => self.set_rolled_back(&running),
-                StopReason::Diverged => self.set_diverged(),
-            }
+
+            // Record the end first, so that nobody uses raft while it stops.
+            self.record_stop(&running, &end);
             let had_data = running.has_data();
-            if tokio::time::timeout(STOP_TIMEOUT, running.shut_down())
-                .await
-                .is_err()
-            {
-                tracing::warn!("raft did not stop in time");
-                if let StopReason::Broken(why) = &end {
-                    // A read replica must wait, because the state machine may still apply entries.
-                    self.set_refusal(Some(why));
-                    stop.run_until_cancelled(running.state_machine_dropped.cancelled())
-                        .await;
-                }
-            }
+            self.stop_raft(&running, &end, stop).await;
+
             match end {
                 StopReason::Stopped
                 | StopReason::Removed
@@ -226,6 +197,44 @@ impl Group {
                         .map_err(|error| format!("cannot empty the store: {error}"))?;
                 }
             }
+        }
+    }
+
+    /// Records why Raft no longer runs on this node, so that requests are refused with that reason.
+    fn record_stop(&self, running: &RunningRaft, reason: &StopReason) {
+        match reason {
+            StopReason::Stopped => {
+                self.set_participation(Participation::Waiting("this node is stopping".into()));
+            }
+            StopReason::IdentityChanged => {
+                let why = "this node is becoming another member";
+                self.set_participation(Participation::Waiting(why.into()));
+            }
+            StopReason::Broken(why) => self.set_participation(Participation::Broken(why.clone())),
+            StopReason::Removed => self.set_removed(),
+            StopReason::RolledBack => self.set_rolled_back(running),
+            StopReason::Diverged => self.set_diverged(),
+        }
+    }
+
+    /// Shuts Raft down. Gives up waiting after a timeout, unless a read replica is to follow.
+    async fn stop_raft(
+        &self,
+        running: &RunningRaft,
+        reason: &StopReason,
+        stop: &CancellationToken,
+    ) {
+        let stopped = tokio::time::timeout(STOP_TIMEOUT, running.shut_down()).await;
+        if stopped.is_ok() {
+            return;
+        }
+
+        tracing::warn!("raft did not stop in time");
+        if let StopReason::Broken(why) = reason {
+            // A read replica must wait, because the state machine may still apply entries.
+            self.set_refusal(Some(why));
+            stop.run_until_cancelled(running.state_machine_dropped.cancelled())
+                .await;
         }
     }
 
@@ -251,7 +260,11 @@ impl Group {
     fn set_diverged(&self) {
         self.set_problems(vec![GroupProblem::Diverged]);
         if let Err(error) = quarantine::mark_diverged(&self.bootstrap.dir) {
-            tracing::error!(%error, "cannot store that the data has diverged; after a restart this node must find out again");
+            tracing::error!(
+                %error,
+                "cannot store that the data has diverged; after a restart this node must find out \
+                 again"
+            );
         }
         self.set_participation(Participation::Broken(GroupProblem::Diverged.to_string()));
     }
@@ -271,7 +284,10 @@ impl Group {
     pub(super) fn set_removed(&self) {
         tracing::warn!("the group removed this node; it needs a new data directory to join again");
         if let Err(error) = self.identity_file().retire() {
-            tracing::error!(%error, "cannot store that this node was removed; after a restart it would not know");
+            tracing::error!(
+                %error,
+                "cannot store that this node was removed; after a restart it would not know"
+            );
         }
         self.set_participation(Participation::Removed);
     }
@@ -287,7 +303,10 @@ impl Group {
         let store = opened
             .map_err(|panic| panic.to_string())?
             .map_err(|error| error.to_string())?;
-        self.check_store(identity, &store).await?;
+        self.check_store(identity, &store)
+            .await
+            .map_err(|error| error.to_string())?;
+
         self.show(&store.shared());
         *self.applied.lock() = Some(store.shared());
         Ok(store)
@@ -308,18 +327,16 @@ impl Group {
             identity,
             acknowledged: BTreeMap::new(),
         };
-        let config = Arc::new(
-            config(&self.settings, identity)
-                .validate()
-                .map_err(|error| error.to_string())?,
-        );
-        let runtime = self.runtime.clone();
+        let config = config(&self.settings, identity).validate();
+        let config = Arc::new(config.map_err(|error| error.to_string())?);
+
         let state_machine_dropped = CancellationToken::new();
         let listener = RegistryListener {
-            runtime,
+            runtime: self.runtime.clone(),
             _dropped: state_machine_dropped.clone().drop_guard(),
         };
         let machine = store.state_machine(Arc::new(listener));
+
         let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
         if is_only_voter(&shared, identity.id) {
@@ -329,28 +346,23 @@ impl Group {
                 .await
                 .map_err(|error| error.to_string())?;
         }
-        // Before the node counts as loaded: the settings do not name the members that have joined,
-        // such as non-voters.
+
+        // Connect to the stored members before the node counts as loaded, because the settings do
+        // not name those that have joined later, such as non-voters.
         let stored = raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
             .await;
         let stored = stored.map_err(|error| error.to_string())?;
         if stored.nodes().next().is_some() {
-            self.set_cluster_members(
-                &stored
-                    .nodes()
-                    .map(|(id, member)| (*id, member.clone()))
-                    .collect(),
-            );
+            self.set_cluster_members(&stored);
         }
-        let snapshots = store.snapshots();
-        let log = store.log();
+
         let running = Arc::new(RunningRaft {
             raft,
             identity,
             shared,
-            snapshots,
-            log,
+            snapshots: store.snapshots(),
+            log: store.log(),
             followed: Mutex::default(),
             signals,
             foreign_nodes: Mutex::default(),
@@ -363,24 +375,27 @@ impl Group {
     /// Fails if the store was in use but has been emptied, because the node may have forgotten its
     /// votes. On first use, writes the marks in the store and in the identity file by which that is
     /// detected.
-    async fn check_store(&self, identity: MemberIdentity, store: &Store) -> Result<(), String> {
+    async fn check_store(
+        &self,
+        identity: MemberIdentity,
+        store: &Store,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let file = self.identity_file();
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let is_owned = store.value(OWNED).map_err(|error| text(&error))?.is_some();
-        if file.is_used().map_err(|error| text(&error))? {
-            return if is_owned {
-                Ok(())
-            } else {
-                Err(emptied(&self.bootstrap.dir))
-            };
+        let is_owned = store.value(OWNED)?.is_some();
+        if file.is_used()? {
+            if !is_owned {
+                return Err(emptied(&self.bootstrap.dir).into());
+            }
+            return Ok(());
         }
+
+        // The store comes first. Otherwise a crash in between would make it look emptied.
         if !is_owned {
             store
                 .put_value(OWNED, bytes::Bytes::from_static(b"1"))
-                .await
-                .map_err(|error| text(&error))?;
+                .await?;
         }
-        file.mark_used(identity).map_err(|error| text(&error))
+        Ok(file.mark_used(identity)?)
     }
 
     /// Passes the whole state that was loaded from disk to the registry, so that queries see it.
@@ -413,6 +428,7 @@ impl Group {
             }
             std::future::pending::<()>().await;
         };
+
         tokio::select! {
             biased;
             () = stop.cancelled() => StopReason::Stopped,
@@ -438,56 +454,45 @@ impl Group {
     /// is removed or Raft fails.
     async fn watch_members(&self, running: &RunningRaft) -> StopReason {
         let mut changes = running.raft.metrics();
-        let mut known: Option<BTreeMap<u64, RaftMember>> = None;
+        let mut connected = RaftMembership::default();
         // A node that joins first receives older memberships, which do not contain it.
         let mut was_member = false;
         let mut ticks = true;
+
         loop {
             let metrics = changes.borrow_watched().clone();
             if let Err(fatal) = &metrics.running_state {
                 return failure(fatal);
             }
-            let members: BTreeMap<u64, RaftMember> = metrics
-                .membership_config
-                .nodes()
-                .map(|(id, member)| (*id, member.clone()))
-                .collect();
+
+            let members = metrics.membership_config.membership();
             let committed = metrics.committed_membership_config.membership();
-            let is_member = members.contains_key(&running.identity.id);
+            let is_member = members.get_node(&running.identity.id).is_some();
             if was_member && !is_member && committed.get_node(&running.identity.id).is_none() {
                 return StopReason::Removed;
             }
             was_member |= is_member;
+
             // A leader without followers needs no heartbeats and no elections. They would be half
             // of what an idle node does.
-            let needs_ticks = members.len() != 1 || metrics.state != ServerState::Leader;
+            let member_count = members.nodes().count();
+            let needs_ticks = member_count != 1 || metrics.state != ServerState::Leader;
             if ticks != needs_ticks {
                 ticks = needs_ticks;
                 running.raft.runtime_config().tick(ticks);
             }
-            if !members.is_empty() && known.as_ref() != Some(&members) {
-                self.set_cluster_members(&members);
-                known = Some(members);
+
+            if member_count > 0 && !members.nodes().eq(connected.nodes()) {
+                self.set_cluster_members(members);
+                connected = members.clone();
             }
+
             // The metrics change with each log entry, so they are compared in place.
-            let has_changed = |now: &RaftMetrics| {
-                now.running_state.is_err()
-                    || now.state != metrics.state
-                    || now.membership_config.log_id() != metrics.membership_config.log_id()
-                    || now.committed_membership_config.log_id()
-                        != metrics.committed_membership_config.log_id()
-            };
-            while !has_changed(&changes.borrow_watched()) {
+            while !role_or_members_changed(&metrics, &changes.borrow_watched()) {
                 if changes.changed().await.is_err() {
-                    // Each call now returns why openraft has stopped.
-                    return failure(
-                        &running
-                            .raft
-                            .is_initialized()
-                            .await
-                            .err()
-                            .unwrap_or(Fatal::Stopped),
-                    );
+                    // Any call now returns why openraft has stopped.
+                    let fatal = running.raft.is_initialized().await.err();
+                    return failure(&fatal.unwrap_or(Fatal::Stopped));
                 }
             }
         }
@@ -496,18 +501,17 @@ impl Group {
     /// Makes the Raft members the members for Distro too: connects to new ones, and drops the
     /// connections to removed ones. Uses this node's current address instead of its stored one, so
     /// that it does not dial itself.
-    pub(super) fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
-        let address = |member: &RaftMember| {
-            if member.node == self.disk_id {
+    pub(super) fn set_cluster_members(&self, membership: &RaftMembership) {
+        let mut members = BTreeMap::<CompactString, _>::new();
+        for (_, member) in membership.nodes() {
+            let address = if member.node == self.disk_id {
                 self.address()
             } else {
                 member.address.clone()
-            }
-        };
-        let members: BTreeMap<CompactString, _> = members
-            .values()
-            .map(|member| (address(member), member.suffrage))
-            .collect();
+            };
+            members.insert(address, member.suffrage);
+        }
+
         for pool in [&self.clients, &*self.control] {
             pool.retain(|address| members.contains_key(address));
         }
@@ -532,6 +536,14 @@ impl ChangeListener for RegistryListener {
     async fn show_without_blocking(&self, changes: Vec<CommittedChange>) {
         self.runtime.committed_without_blocking(changes).await;
     }
+}
+
+/// Whether Raft has failed, or this node's role or the members differ from `before`.
+fn role_or_members_changed(before: &RaftMetrics, now: &RaftMetrics) -> bool {
+    now.running_state.is_err()
+        || now.state != before.state
+        || now.membership_config.log_id() != before.membership_config.log_id()
+        || now.committed_membership_config.log_id() != before.committed_membership_config.log_id()
 }
 
 /// Whether the member `id` is the only voter in the last applied membership.
@@ -583,6 +595,7 @@ fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
     // entry.
     let snapshot_entries =
         settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);
+
     Config {
         cluster_name: "roster".into(),
         heartbeat_interval: settings.heartbeat.as_millis() as u64,

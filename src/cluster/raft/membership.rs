@@ -63,29 +63,30 @@ impl Group {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
             let running = self.running().map_err(GroupError::Unavailable)?;
-            let (result, last) = match running.leader() {
-                Some((id, _)) if id == running.identity.id => (
-                    self.change_here(change.clone(), deadline).await,
-                    "another member became the leader".to_owned(),
-                ),
-                Some((_, RaftMember { address, .. })) => (
-                    self.request_change(&address, change.clone(), deadline)
-                        .await,
-                    format!("{address} does not lead"),
-                ),
-                None => (
-                    Err(MemberChangeError::NotLeader),
-                    "there is no leader that a majority follows".to_owned(),
-                ),
+            let own_id = running.identity.id;
+            let leader = running.leader();
+            let result = match &leader {
+                Some((id, _)) if *id == own_id => self.change_here(change.clone(), deadline).await,
+                Some((_, leader)) => {
+                    self.request_change(&leader.address, change.clone(), deadline)
+                        .await
+                }
+                None => Err(MemberChangeError::NotLeader),
             };
+
             match result {
                 Ok(id) => return Ok(id),
                 Err(MemberChangeError::NotLeader) => {}
                 Err(MemberChangeError::Refused(why)) => return Err(GroupError::Unavailable(why)),
                 Err(MemberChangeError::Unknown(why)) => return Err(GroupError::Unknown(why)),
             }
+
             if Instant::now() + PAUSE >= deadline {
-                return Err(GroupError::Unavailable(last));
+                return Err(GroupError::Unavailable(match leader {
+                    Some((id, _)) if id == own_id => "another member became the leader".into(),
+                    Some((_, leader)) => format!("{} does not lead", leader.address),
+                    None => "there is no leader that a majority follows".into(),
+                }));
             }
             sleep(PAUSE).await;
         }
@@ -98,15 +99,12 @@ impl Group {
         if self.members_up().is_empty() {
             return;
         }
+
         let to_any = Change::Transfer(proto::TransferTo {
             address: String::new(),
         });
-        match timeout(
-            HAND_OVER_TIMEOUT,
-            self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT),
-        )
-        .await
-        {
+        let transfer = self.change_here(to_any, Instant::now() + HAND_OVER_TIMEOUT);
+        match timeout(HAND_OVER_TIMEOUT, transfer).await {
             Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
             Ok(Err(MemberChangeError::NotLeader)) => {}
             Ok(Err(why)) => {
@@ -134,9 +132,11 @@ impl Group {
         {
             return Err(MemberChangeError::NotLeader);
         }
+
         let lock = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await;
         let lock =
             lock.map_err(|_| MemberChangeError::refused("the members are being changed already"))?;
+
         // A task of its own finishes the change even if the caller stops waiting. A joining node
         // stops waiting as soon as it gets its identity.
         let group = self.arc();
@@ -163,31 +163,28 @@ impl Group {
     /// leader. Until then the configuration is joint: it also needs a quorum of the former voters,
     /// and so may not survive the loss of one node.
     pub(super) async fn leave_joint_configurations(&self, running: &RunningRaft) {
-        let is_due = |metrics: &RaftMetrics| {
-            metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1
-        };
         loop {
-            let _ = running
-                .raft
-                .wait(None)
-                .metrics(is_due, "the configuration is joint")
+            let wait = running.raft.wait(None);
+            let _ = wait
+                .metrics(leads_joint_configuration, "the configuration is joint")
                 .await;
+
+            // A change that is under way ends by itself, and holds the lock until then.
             sleep(JOINT_PAUSE).await;
-            // Whoever has the lock finishes their own change.
-            if is_due(&running.metrics())
-                && let Ok(_lock) = self.changing_members.try_lock()
-            {
-                match running
-                    .commit_members(end_of_joint(&running.members()))
-                    .await
-                {
-                    Ok(()) => {
-                        tracing::info!("finished a change of the members that was interrupted")
-                    }
-                    Err(error) => {
-                        tracing::debug!(%error, "an interrupted change of the members is not finished yet")
-                    }
-                }
+            if !leads_joint_configuration(&running.metrics()) {
+                continue;
+            }
+            let Ok(_lock) = self.changing_members.try_lock() else {
+                continue;
+            };
+
+            let change = end_of_joint(&running.members());
+            match running.commit_members(change).await {
+                Ok(()) => tracing::info!("finished a change of the members that was interrupted"),
+                Err(error) => tracing::debug!(
+                    %error,
+                    "an interrupted change of the members is not finished yet"
+                ),
             }
         }
     }
@@ -313,12 +310,12 @@ impl Group {
                 "{address} is still receiving the data, and gets its vote when it has all"
             ));
         }
+
         let why = "the new node did not receive the whole log in time; it is not a member";
-        running
-            .remove(id)
-            .await
-            .err()
-            .unwrap_or_else(|| MemberChangeError::refused(why))
+        match running.remove(id).await {
+            Ok(()) => MemberChangeError::refused(why),
+            Err(error) => error,
+        }
     }
 
     /// Whether the node at `address` answers as the member `id`.
@@ -341,6 +338,7 @@ impl Group {
         if running.members().voter_ids().any(|voter| voter == id) {
             return Ok(id);
         }
+
         // A dead member has the whole log too, if nothing was written since.
         if !self.takes_part(running, id, address).await {
             return Err(format!(
@@ -354,15 +352,12 @@ impl Group {
             )
             .into());
         }
-        running
-            .set_suffrage(
-                id,
-                RaftMember {
-                    suffrage: Suffrage::Voter,
-                    ..member
-                },
-            )
-            .await?;
+
+        let voter = RaftMember {
+            suffrage: Suffrage::Voter,
+            ..member
+        };
+        running.set_suffrage(id, voter).await?;
         tracing::info!(address, id, "a member was promoted to a voter");
         Ok(id)
     }
@@ -383,15 +378,11 @@ impl Group {
         }
 
         self.prepare_to_end_vote(running, id).await?;
-        running
-            .set_suffrage(
-                id,
-                RaftMember {
-                    suffrage: Suffrage::NonVoter,
-                    ..member
-                },
-            )
-            .await?;
+        let non_voter = RaftMember {
+            suffrage: Suffrage::NonVoter,
+            ..member
+        };
+        running.set_suffrage(id, non_voter).await?;
         tracing::info!(address, id, "a member was demoted to a non-voter");
         Ok(id)
     }
@@ -427,16 +418,13 @@ impl Group {
                 "the last voter cannot be removed or demoted",
             ));
         }
-        let is_enough = |alive: &BTreeSet<u64>| {
-            [&voters, &remaining]
-                .iter()
-                .all(|set| set.intersection(alive).count() * 2 > set.len())
-        };
+
+        // Ask all members at once, and stop as soon as enough have answered.
         let others = running.other_addresses();
         let mut answers: FuturesUnordered<_> =
             others.iter().map(|address| self.node_at(address)).collect();
         let mut alive = BTreeSet::from([own.id]);
-        while !is_enough(&alive) {
+        while !is_quorum(&alive, &voters) || !is_quorum(&alive, &remaining) {
             let Some(answer) = answers.next().await else {
                 let dead: Vec<String> = voters
                     .difference(&alive)
@@ -449,6 +437,7 @@ impl Group {
                     dead.join(", ")
                 )));
             };
+
             if let Ok(node) = answer
                 && let Some(theirs) = node.identity
                 && theirs.group == own.group
@@ -484,33 +473,21 @@ impl Group {
         running: &Arc<RunningRaft>,
         address: &str,
     ) -> Result<u64, MemberChangeError> {
-        let to = if address.is_empty() {
-            running.most_up_to_date(&self.members_up()).ok_or_else(|| {
-                MemberChangeError::Refused("there is no other member that could lead".into())
-            })?
-        } else {
-            let (id, member) = running
-                .member_at(address)
-                .ok_or_else(|| MemberChangeError::no_member(address))?;
-            if member.suffrage.is_non_voter() {
-                return Err(
-                    format!("{address} is a non-voter and cannot lead; promote it first").into(),
-                );
-            }
-            id
-        };
+        let to_any = address.is_empty();
+        let to = self.choose_successor(running, address)?;
         let own = running.identity.id;
         if to == own {
             // Openraft would step down, and any member could be elected.
             return Ok(own);
         }
-        if !address.is_empty() {
+        if !to_any {
             // Openraft steps down even if that member is dead.
             let answered = self.node_at(address).await;
             answered.map_err(|why| {
                 MemberChangeError::Refused(format!("{address} cannot lead: {why}"))
             })?;
         }
+
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so
         // this may take several attempts.
@@ -521,33 +498,55 @@ impl Group {
                 .transfer_leader(to)
                 .await
                 .map_err(MemberChangeError::refused)?;
-            let moved =
-                |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != own);
+
             // The condition of the loop looks at the result.
             let _ = running
                 .raft
                 .wait(Some(TRANSFER_ATTEMPT))
-                .metrics(moved, "another member leads")
+                .metrics(
+                    |metrics| metrics.current_leader.is_some_and(|id| id != own),
+                    "another member leads",
+                )
                 .await;
         }
+
         match running.leader() {
-            Some((id, _)) if id == to || (address.is_empty() && id != own) => Ok(id),
+            Some((id, _)) if id == to || (to_any && id != own) => Ok(id),
             Some((id, _)) if id == own => Err(MemberChangeError::Refused(
                 "no other member took over the leadership".into(),
             )),
             // Another member was elected, or is about to be.
             leader => {
                 let leads = leader.map_or("nobody".into(), |(_, leader)| leader.address);
-                let asked = if address.is_empty() {
-                    "another member"
-                } else {
-                    address
-                };
+                let asked = if to_any { "another member" } else { address };
                 Err(MemberChangeError::Unknown(format!(
                     "{asked} was asked to lead and did not take over in time; {leads} leads now"
                 )))
             }
         }
+    }
+
+    /// The id of the voter at `address`, or of the most up-to-date other voter if that is empty.
+    fn choose_successor(
+        &self,
+        running: &RunningRaft,
+        address: &str,
+    ) -> Result<u64, MemberChangeError> {
+        if address.is_empty() {
+            let successor = running.most_up_to_date(&self.members_up());
+            return successor.ok_or_else(|| {
+                MemberChangeError::refused("there is no other member that could lead")
+            });
+        }
+
+        let Some((id, member)) = running.member_at(address) else {
+            return Err(MemberChangeError::no_member(address));
+        };
+        if member.suffrage.is_non_voter() {
+            let why = format!("{address} is a non-voter and cannot lead; promote it first");
+            return Err(MemberChangeError::Refused(why));
+        }
+        Ok(id)
     }
 }
 
@@ -663,23 +662,12 @@ impl RunningRaft {
 
     /// Removes a voter or a learner from the group, and waits until that is committed.
     async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
-        let node = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
-        self.commit_members(
-            if self
-                .metrics()
-                .membership_config
-                .voter_ids()
-                .any(|voter| voter == id)
-            {
-                ChangeMembers::Batch(vec![
-                    ChangeMembers::RemoveVoters(BTreeSet::from([id])),
-                    node,
-                ])
-            } else {
-                node
-            },
-        )
-        .await
+        let mut change = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
+        if self.members().voter_ids().any(|voter| voter == id) {
+            let remove_vote = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
+            change = ChangeMembers::Batch(vec![remove_vote, change]);
+        }
+        self.commit_members(change).await
     }
 
     /// Proposes a change of the members and waits until it is committed. A member that only loses
@@ -703,6 +691,16 @@ impl RunningRaft {
             error
         })
     }
+}
+
+/// Whether more than half of the `voters` are `alive`.
+fn is_quorum(alive: &BTreeSet<u64>, voters: &BTreeSet<u64>) -> bool {
+    voters.intersection(alive).count() * 2 > voters.len()
+}
+
+/// Whether this node leads, and a change of the voters is half done.
+fn leads_joint_configuration(metrics: &RaftMetrics) -> bool {
+    metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1
 }
 
 /// The change that ends a joint configuration. Of the voters that are only in its former half,

@@ -12,22 +12,23 @@ use crate::raft::{GroupError, GroupProblem, KnownMember, Status};
 /// Sets the gauges that describe the state of the group.
 pub fn publish_metrics(status: &Status) {
     for part in ["waiting", "member", "broken", "removed"] {
-        gauge!(names::RAFT_PART, "part" => part).set(f64::from(u8::from(status.part == part)));
+        gauge!(names::RAFT_PART, "part" => part).set(flag(status.part == part));
     }
-    let member = status.member.clone().unwrap_or_default();
-    let flag = |on: bool| f64::from(u8::from(on));
     for kind in GroupProblem::KINDS {
-        gauge!(names::RAFT_PROBLEM, "kind" => *kind).set(flag(
-            status
-                .problems
-                .iter()
-                .any(|problem| problem.kind() == *kind),
-        ));
+        let has_problem = status
+            .problems
+            .iter()
+            .any(|problem| problem.kind() == *kind);
+        gauge!(names::RAFT_PROBLEM, "kind" => *kind).set(flag(has_problem));
     }
+
+    // A node on which Raft does not run reports zeros.
+    let member = status.member.clone().unwrap_or_default();
     let is_led = member.is_led();
     gauge!(names::RAFT_LEADER).set(flag(member.role == RaftRole::Leader && is_led));
     gauge!(names::RAFT_HAS_LEADER).set(flag(is_led));
     gauge!(names::RAFT_TERM).set(member.term as f64);
+
     let indexes = [
         ("last", member.last),
         ("committed", member.committed),
@@ -38,19 +39,16 @@ pub fn publish_metrics(status: &Status) {
     for (up_to, index) in indexes {
         gauge!(names::RAFT_INDEX, "up_to" => up_to).set(index.unwrap_or_default() as f64);
     }
-    let label = |one: &KnownMember| match one.suffrage {
-        Suffrage::NonVoter => "non-voter",
-        Suffrage::Voter if one.votes => "yes",
-        Suffrage::Voter => "no",
-    };
+
     for votes in ["yes", "no", "non-voter"] {
         let count = member
             .members
             .iter()
-            .filter(|one| label(one) == votes)
+            .filter(|member| votes_label(member) == votes)
             .count();
         gauge!(names::RAFT_MEMBERS, "votes" => votes).set(count as f64);
     }
+
     gauge!(names::RAFT_PAIRS).set(member.pairs as f64);
     gauge!(names::CLUSTER_VERSION).set(f64::from(member.version.0));
     if let Some(age) = status.backup_age {
@@ -58,6 +56,20 @@ pub fn publish_metrics(status: &Status) {
     }
     // A gauge is a double: it holds 32 bits of the hash exactly, but not 64.
     gauge!(names::RAFT_HASH).set((member.hash >> 32) as f64);
+}
+
+/// The value of a gauge that says yes or no.
+fn flag(on: bool) -> f64 {
+    f64::from(u8::from(on))
+}
+
+/// Whether a member votes. "no" is for one that gets its vote when it has caught up.
+fn votes_label(member: &KnownMember) -> &'static str {
+    match member.suffrage {
+        Suffrage::NonVoter => "non-voter",
+        Suffrage::Voter if member.votes => "yes",
+        Suffrage::Voter => "no",
+    }
 }
 
 /// Counts one proposal that a caller made through this node, and how long it took.

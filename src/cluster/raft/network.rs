@@ -123,16 +123,15 @@ impl MemberConnection {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let client = self
-            .bulk
-            .take()
-            .map_or_else(|| self.control.connect(&self.member.address), Ok)?;
-        let answer = timeout(
-            TRANSFER_TIMEOUT + Duration::from_millis(bytes),
-            request(client.clone()),
-        )
-        .await;
+        let client = match self.bulk.take() {
+            Some(client) => client,
+            None => self.control.connect(&self.member.address)?,
+        };
+
+        let time_limit = TRANSFER_TIMEOUT + Duration::from_millis(bytes);
+        let answer = timeout(time_limit, request(client.clone())).await;
         let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+
         self.bulk = Some(client);
         Ok(answer.into_inner())
     }
@@ -161,7 +160,11 @@ impl MemberConnection {
         match self.control.hedged(&self.member.address, assign).await {
             Ok(proto::AssignAnswer { refused }) => {
                 if !refused.is_empty() && refused != self.refused {
-                    tracing::warn!(member = %self.member.address, refused, "a node refuses to become this member");
+                    tracing::warn!(
+                        member = %self.member.address,
+                        refused,
+                        "a node refuses to become this member"
+                    );
                 }
                 self.refused = refused;
             }
@@ -204,18 +207,21 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let acknowledged = match *self.acknowledged.lock() {
+            Some((vote, index)) if vote == rpc.vote => Some(index),
+            _ => None,
+        };
         let message = proto::AppendRequest {
             target: self.target(),
             vote: Some(encode_vote(&rpc.vote)),
             previous: rpc.prev_log_id.as_ref().map(encode_log_id),
             entries: rpc.entries.iter().map(encode_entry).collect(),
             committed: rpc.leader_commit.as_ref().map(encode_log_id),
-            acknowledged: self
-                .acknowledged
-                .lock()
-                .and_then(|(vote, index)| (vote == rpc.vote).then_some(index)),
+            acknowledged,
         };
+
         let answer = match rpc.entries.first() {
+            // A heartbeat does not open a connection for entries.
             None if self.bulk.is_none() => {
                 let message = &message;
                 let append =
@@ -234,13 +240,14 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
                 .await
             }
         };
-        let last = rpc
-            .entries
-            .last()
-            .map(|entry| entry.log_id)
-            .or(rpc.prev_log_id);
-        let result = decode_append(self.finish(answer).await?, rpc.prev_log_id, last)
-            .map_err(|illegal| illegible(&illegal))?;
+        let answer = self.finish(answer).await?;
+
+        let last = match rpc.entries.last() {
+            Some(entry) => Some(entry.log_id),
+            None => rpc.prev_log_id,
+        };
+        let result =
+            decode_append(answer, rpc.prev_log_id, last).map_err(|illegal| illegible(&illegal))?;
         if let Ok(last) = result {
             self.acknowledge(rpc.vote, last);
         }
@@ -311,9 +318,11 @@ impl MemberConnection {
             transfer: rpc.leadership_transfer_from.is_some(),
             pre,
         };
+
         let vote = |mut client: MemberClient| async move { client.vote(message).await };
         let answer = self.control.hedged(&self.member.address, vote).await;
         let answer = self.finish(answer).await?;
+
         let vote = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
         Ok(VoteResponse {
             vote,
@@ -341,17 +350,19 @@ impl MemberConnection {
                 client.snapshot(pieces).await
             })
             .await;
-        if answer
-            .as_ref()
-            .is_err_and(|status| status.code() == Code::DataLoss)
+
+        if let Err(status) = &answer
+            && status.code() == Code::DataLoss
             && matches!(off_thread(move || file.is_intact()).await, Ok(false))
         {
             self.signals.stop(StopReason::Broken(format!(
                 "the newest snapshot of this node is damaged. {DAMAGE_ADVICE}"
             )));
         }
-        let theirs =
-            decode_vote(self.finish(answer).await?.vote).map_err(|illegal| illegible(&illegal))?;
+
+        // A member with another vote has not installed the snapshot.
+        let answer = self.finish(answer).await?;
+        let theirs = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
         if theirs == vote {
             self.acknowledge(vote, snapshot.meta.last_log_id);
         }
@@ -364,26 +375,33 @@ impl MemberConnection {
 /// the snapshot incomplete.
 fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto::SnapshotPiece> {
     let (sender, receiver) = mpsc::channel(PIECES);
-    let send = async move {
-        let piece = |piece| proto::SnapshotPiece { piece: Some(piece) };
-        let mut sent = sender.send(piece(Piece::Head(head))).await;
-        let mut offset = 0;
-        while sent.is_ok() && offset < file.size() {
-            let file = file.clone();
-            let bytes = off_thread(move || file.read_at(offset, PIECE_BYTES))
-                .await
-                .flatten()?;
-            offset += bytes.len() as u64;
-            sent = sender.send(piece(Piece::Bytes(bytes))).await;
-        }
-        Ok::<_, io::Error>(())
-    };
     tokio::spawn(async move {
-        if let Err(error) = send.await {
+        if let Err(error) = send_pieces(head, file, sender).await {
             tracing::warn!(%error, "cannot read a snapshot while sending it");
         }
     });
     ReceiverStream::new(receiver)
+}
+
+/// Sends `head` and then the pieces of `file`, until the file ends or the receiver is gone.
+async fn send_pieces(
+    head: proto::SnapshotHead,
+    file: SnapshotData,
+    sender: mpsc::Sender<proto::SnapshotPiece>,
+) -> io::Result<()> {
+    let mut piece = Piece::Head(head);
+    let mut offset = 0;
+    loop {
+        let message = proto::SnapshotPiece { piece: Some(piece) };
+        if sender.send(message).await.is_err() || offset >= file.size() {
+            return Ok(());
+        }
+
+        let file = file.clone();
+        let bytes = off_thread(move || file.read_at(offset, PIECE_BYTES)).await??;
+        offset += bytes.len() as u64;
+        piece = Piece::Bytes(bytes);
+    }
 }
 
 /// Decodes a member's answer to an append request with the entries after `previous`, up to `last`.

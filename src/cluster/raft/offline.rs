@@ -128,6 +128,8 @@ async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result
         id: 1,
     };
     let store = Store::open(&dir.join("store"), keys)?;
+
+    // The log of the new group begins with a snapshot of one entry, which sets the members.
     let last = LogId::new(
         LeaderId {
             term: 1,
@@ -140,6 +142,7 @@ async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), members),
     };
+
     note_version(dir, state.version())?;
     let (meta, snapshot) = store.snapshots().write(state, meta).await?;
     // A stopped node has no registry that needs the changes.
@@ -147,9 +150,12 @@ async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result
         .state_machine(Arc::new(drop))
         .install_snapshot(&meta, snapshot)
         .await?;
+
     let mut log = store.log();
     log.purge(last).await?;
     log.save_vote(&Vote::new(1, identity.id)).await?;
+
+    // The identity comes last, because it marks the directory as complete.
     IdentityFile::new(dir).store(identity)?;
     Ok(())
 }
@@ -174,6 +180,7 @@ pub fn recover<'a>(
             // An earlier run was interrupted between its last two steps.
             durable::move_to(&beside, &dir)?;
         }
+
         let (identity, store) = match open_member(&dir, keys) {
             Err(
                 OfflineError::Store(StoreError::Damaged { .. } | StoreError::Stuck { .. })
@@ -182,29 +189,11 @@ pub fn recover<'a>(
             ) => return recover_damaged(&dir, address, keys, dry_run).await,
             opened => opened?,
         };
-        let file = IdentityFile::new(&dir);
-        let mut log = store.log();
-        let end = log.get_log_state().await?.last_log_id;
-        let Some(end) = end else {
+
+        let Some(end) = store.log().get_log_state().await?.last_log_id else {
             return Err(OfflineError::Empty(dir));
         };
-        let applied = store.shared().current();
-        let members: Vec<String> = applied
-            .meta
-            .last_membership
-            .nodes()
-            .map(|(_, one)| one.to_string())
-            .collect();
-        let summary = format!(
-            "member {} of the group of {}: its log ends with entry {} of term {}; it has applied \
-             entry {} and has {} things",
-            identity.id,
-            members.join(", "),
-            end.index,
-            end.leader_id.term,
-            applied.meta.last_log_id.map_or(0, |last| last.index),
-            applied.state.count(),
-        );
+        let summary = describe_member(identity, &store, end);
         if dry_run {
             return Ok(format!(
                 "{summary}\nrecover would make this node the only member of a new group. Changes \
@@ -212,58 +201,95 @@ pub fn recover<'a>(
                  emptied before they join. Nothing was changed"
             ));
         }
-        let vote = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-        let leader = LeaderId {
-            term: vote.max(end.leader_id.term) + 1,
-            node_id: identity.id,
-        };
-        let members = alone(identity.id, address, file.disk_id()?)?;
-        // From here on the log has the new members but the old group id. The node must not start
-        // like that: it would go on alone in the old group, beside the other members.
-        file.begin_recovery(identity)?;
-        log.save_vote(&Vote::new(leader.term, identity.id)).await?;
-        let entry = Entry {
-            log_id: LogId::new(leader, end.index + 1),
-            payload: EntryPayload::Membership(members),
-        };
-        let (flushed, durable) = TypeConfig::oneshot();
-        log.append([entry], IOFlushed::signal(flushed)).await?;
-        durable.await.map_err(std::io::Error::other)??;
-        log.update_witness().await?;
-        quarantine::clear_marks(&dir)?;
-        file.store(MemberIdentity {
-            group: random_bits()?,
-            ..identity
-        })?;
+
+        found_new_group(&dir, &store, identity, end, address).await?;
         Ok(format!("{summary}\n{RECOVERED}"))
     })
+}
+
+/// Says how far the log and the state of a member reach, so that an operator can choose the member
+/// to recover from. `end` is its last log entry.
+fn describe_member(identity: MemberIdentity, store: &Store, end: LogId) -> String {
+    let applied = store.shared().current();
+    let members = applied.meta.last_membership.nodes();
+    let addresses: Vec<String> = members.map(|(_, member)| member.to_string()).collect();
+    format!(
+        "member {} of the group of {}: its log ends with entry {} of term {}; it has applied \
+         entry {} and has {} things",
+        identity.id,
+        addresses.join(", "),
+        end.index,
+        end.leader_id.term,
+        applied.index(),
+        applied.state.count(),
+    )
+}
+
+/// Appends after the log entry `end` a membership with only this node, at `address`, and gives the
+/// group a new id.
+async fn found_new_group(
+    dir: &Path,
+    store: &Store,
+    identity: MemberIdentity,
+    end: LogId,
+    address: &str,
+) -> Result<(), OfflineError> {
+    let file = IdentityFile::new(dir);
+    let mut log = store.log();
+
+    // The entry needs a term above all that this node has seen.
+    let voted_term = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
+    let leader = LeaderId {
+        term: voted_term.max(end.leader_id.term) + 1,
+        node_id: identity.id,
+    };
+    let members = alone(identity.id, address, file.disk_id()?)?;
+
+    // From here on the log has the new members but the old group id. The node must not start
+    // like that: it would go on alone in the old group, beside the other members.
+    file.begin_recovery(identity)?;
+    log.save_vote(&Vote::new(leader.term, identity.id)).await?;
+    let entry = Entry {
+        log_id: LogId::new(leader, end.index + 1),
+        payload: EntryPayload::Membership(members),
+    };
+    let (flushed, durable) = TypeConfig::oneshot();
+    log.append([entry], IOFlushed::signal(flushed)).await?;
+    durable.await.map_err(std::io::Error::other)??;
+    log.update_witness().await?;
+
+    // Storing the new identity ends the recovery.
+    quarantine::clear_marks(dir)?;
+    file.store(MemberIdentity {
+        group: random_bits()?,
+        ..identity
+    })?;
+    Ok(())
 }
 
 /// Opens the Raft store of a stopped node, and returns it with the node's identity. Fails if the
 /// data is damaged or from a newer release, and with `Empty` if the node was never a member.
 fn open_member(dir: &Path, keys: &KeyRing) -> Result<(MemberIdentity, Store), OfflineError> {
     check_version(dir, ClusterVersion::NEWEST)?;
+
     let file = IdentityFile::new(dir);
     let store = dir.join("store");
     let Some(identity) = file.load()? else {
-        return Err(if store.exists() {
-            MemberIdentityError::Damaged {
-                path: dir.to_owned(),
-            }
-            .into()
-        } else {
-            OfflineError::Empty(dir.to_owned())
-        });
-    };
-    file.disk_id()?;
-    Ok((
-        identity,
-        OnDisk {
-            dir: store,
-            keys: keys.clone(),
+        // A store is created only after the identity, so the identity was lost.
+        if store.exists() {
+            let path = dir.to_owned();
+            return Err(MemberIdentityError::Damaged { path }.into());
         }
-        .open_as_it_is()?,
-    ))
+        return Err(OfflineError::Empty(dir.to_owned()));
+    };
+    // Fails if the file with this id is damaged.
+    file.disk_id()?;
+
+    let medium = OnDisk {
+        dir: store,
+        keys: keys.clone(),
+    };
+    Ok((identity, medium.open_as_it_is()?))
 }
 
 /// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only
@@ -280,17 +306,16 @@ async fn recover_damaged(
     DataTooOld::check(saved.applied.state.version())
         .map_err(|error| StoreError::TooOld(dir.to_owned(), error))?;
 
-    let gaps: Vec<String> = saved
-        .lost
-        .iter()
-        .map(|gap| {
-            if gap.end - gap.start == 1 {
-                gap.start.to_string()
-            } else {
-                format!("{} to {}", gap.start, gap.end - 1)
-            }
-        })
-        .collect();
+    let mut gaps = Vec::new();
+    for gap in &saved.lost {
+        let last = gap.end - 1;
+        if gap.start == last {
+            gaps.push(last.to_string());
+        } else {
+            gaps.push(format!("{} to {last}", gap.start));
+        }
+    }
+
     let mut lines = vec![
         format!("{} is damaged. This can be read:", dir.display()),
         BackupContents::of(&saved.applied.state).to_string(),
@@ -310,6 +335,7 @@ async fn recover_damaged(
     } else if gaps.is_empty() {
         lines.push("no change is lost".into());
     }
+
     if dry_run {
         lines.push(
             "recover would make this node the only member of a new group. Another member or a \
@@ -317,6 +343,7 @@ async fn recover_damaged(
                 .into(),
         );
     } else {
+        // The damaged files move only when their replacement is complete.
         let beside = fill_beside(dir, saved.applied.state, address, keys).await?;
         let kept = quarantine::set_aside(dir)?;
         quarantine::clear_marks(dir)?;

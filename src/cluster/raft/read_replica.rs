@@ -42,12 +42,12 @@ impl Group {
     /// refuses persistent data with `why`, the error of the store. Returns when the group removes
     /// this node.
     pub(super) async fn run_read_replica(&self, why: &str) {
-        let group = self
-            .identity_file()
-            .load()
-            .ok()
-            .flatten()
-            .map(|identity| identity.group);
+        // The file with the identity may be damaged too.
+        let group = match self.identity_file().load() {
+            Ok(Some(identity)) => Some(identity.group),
+            Ok(None) | Err(_) => None,
+        };
+
         loop {
             if let Some(source) = self.find_source(group).await {
                 *self.replica_source.lock() = Some(source.clone());
@@ -56,6 +56,7 @@ impl Group {
                 };
                 *self.replica_source.lock() = None;
                 tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
+
                 // The leader has another release. It goes on with changes that this node cannot
                 // get.
                 if matches!(status.code(), Code::Unimplemented | Code::DataLoss) {
@@ -72,15 +73,16 @@ impl Group {
     /// nodes belong to another group.
     async fn find_source(&self, group: Option<u128>) -> Option<ReplicaSource> {
         let members = self.runtime.members();
-        let voters = members
-            .iter()
-            .filter(|member| member.peer.suffrage.is_voter());
-        let mut addresses: BTreeSet<_> = voters
-            .map(|member| &member.peer.listed_address)
-            .chain(&self.bootstrap.seeds)
-            .collect();
+        let mut addresses = BTreeSet::new();
+        addresses.extend(&self.bootstrap.seeds);
+        for member in members.iter() {
+            if member.peer.suffrage.is_voter() {
+                addresses.insert(&member.peer.listed_address);
+            }
+        }
         addresses.remove(&self.address());
         let configured = addresses.len() + 1;
+
         let mut foreign = BTreeSet::new();
         let mut answers: FuturesUnordered<_> = addresses
             .into_iter()
@@ -90,22 +92,23 @@ impl Group {
             let Some((asked, other)) = answer else {
                 continue;
             };
-            if other.has_data
-                && group
-                    .zip(other.group())
-                    .is_some_and(|(own, theirs)| own != theirs)
-            {
-                foreign.insert(CompactString::from(asked));
-            }
-            let is_linked = members
-                .iter()
-                .any(|member| member.peer.listed_address == asked && member.linked);
-            let Some(identity) = other
-                .identity
-                .filter(|theirs| group.map_or(is_linked, |own| own == theirs.group))
-            else {
+            let Some(identity) = other.identity else {
                 continue;
             };
+
+            let is_own_group = match group {
+                Some(group) => group == identity.group,
+                None => members
+                    .iter()
+                    .any(|member| member.peer.listed_address == asked && member.linked),
+            };
+            if !is_own_group {
+                if group.is_some() && other.has_data {
+                    foreign.insert(CompactString::from(asked));
+                }
+                continue;
+            }
+
             // The cause of the failure may be an entry of a newer release. Then the server stops
             // this node.
             self.check_binary(other.version).ok()?;
@@ -116,6 +119,7 @@ impl Group {
                 });
             }
         }
+
         if foreign.len() * 2 >= configured {
             self.set_problems(vec![GroupProblem::SeparateCluster(Vec::from_iter(foreign))]);
         }
@@ -143,6 +147,7 @@ impl Group {
             .applied()
             .unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
         let mut known_members = None;
+
         loop {
             let request = proto::FetchRequest {
                 target: Some(source.identity.encode()),
@@ -153,41 +158,48 @@ impl Group {
                 self.download(&mut client, source, shared.clone()).await?;
                 *self.applied.lock() = Some(shared.clone());
             } else {
-                let decode = |entry| {
-                    DecodedEntry::decode(decode_entry(entry).map_err(unreadable)?)
-                        .map_err(unreadable)
-                };
-                let entries = answer
-                    .entries
-                    .into_iter()
-                    .map(decode)
-                    .collect::<Result<_, _>>()?;
-                shared
-                    .apply(entries, |changes| {
-                        self.runtime.committed_without_blocking(changes)
-                    })
-                    .await;
+                self.apply_fetched(&shared, answer.entries).await?;
             }
+
             let applied = shared.current();
             let members = &applied.meta.last_membership;
             if known_members != *members.log_id() {
                 known_members = *members.log_id();
-                self.set_cluster_members(
-                    &members
-                        .nodes()
-                        .map(|(id, member)| (*id, member.clone()))
-                        .collect(),
-                );
+                self.set_cluster_members(members.membership());
             }
+
+            // Only the leader's current membership says whether this node was removed.
             if applied.index() >= answer.applied {
-                if members.nodes().all(|(_, member)| {
-                    member.node != self.disk_id && member.address != self.address()
-                }) {
+                let is_member = members.nodes().any(|(_, member)| {
+                    member.node == self.disk_id || member.address == self.address()
+                });
+                if !is_member {
                     return Ok(());
                 }
                 self.set_problems(Vec::new());
             }
         }
+    }
+
+    /// Applies entries of the leader to the state in memory and to the registry. Applies none if
+    /// one cannot be decoded.
+    async fn apply_fetched(
+        &self,
+        shared: &SharedAppliedState,
+        entries: Vec<proto::Entry>,
+    ) -> Result<(), Status> {
+        let mut decoded = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let entry = decode_entry(entry).map_err(unreadable)?;
+            decoded.push(DecodedEntry::decode(entry).map_err(unreadable)?);
+        }
+
+        shared
+            .apply(decoded, |changes| {
+                self.runtime.committed_without_blocking(changes)
+            })
+            .await;
+        Ok(())
     }
 
     /// Downloads the leader's whole applied state, replaces the state in `shared` by it, and passes
@@ -199,17 +211,17 @@ impl Group {
         source: &ReplicaSource,
         shared: Arc<SharedAppliedState>,
     ) -> Result<(), Status> {
-        let mut pieces = client
-            .download(proto::DownloadRequest {
-                target: Some(source.identity.encode()),
-            })
-            .await?
-            .into_inner();
+        let request = proto::DownloadRequest {
+            target: Some(source.identity.encode()),
+        };
+        let mut pieces = client.download(request).await?.into_inner();
         let mut file = Vec::new();
         while let Some(Piece::Bytes(bytes)) = pieces.message().await?.and_then(|piece| piece.piece)
         {
             file.extend_from_slice(&bytes);
         }
+
+        // Decoding and comparing a whole state may take seconds.
         let runtime = self.runtime.clone();
         off_thread(move || {
             let (state, meta) =
@@ -241,18 +253,19 @@ impl RunningRaft {
         let next = replica.last.map_or(0, |last| last.index + 1);
         // Without a new entry, the answer is empty.
         let _ = timeout(LONG_POLL, self.shared.wait_applied(next)).await;
+
         let applied = self.shared.current().index();
         let entries = self
             .log
             .clone()
             .limited_get_log_entries(next, applied + 1)
             .await?;
-        let is_purged = next <= applied
-            && entries
-                .first()
-                .is_none_or(|first| first.log_id.index != next);
+
+        let first_index = entries.first().map(|first| first.log_id.index);
+        let is_purged = next <= applied && first_index != Some(next);
         let needs_download =
             replica.last.is_none() || is_purged || self.shared.contradicts(replica);
+
         let entries = if needs_download {
             Vec::new()
         } else {

@@ -20,7 +20,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::raft::{GroupProblem, group::Group, lifecycle::feed_node, quarantine};
+use crate::raft::{
+    GroupProblem, group::Group, lifecycle::feed_node, propose::ReadIndex, quarantine,
+};
 
 /// How often the leader is asked until this node has caught up.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -140,19 +142,19 @@ impl Group {
         self.recovery.availability.send_if_modified(|now| {
             let before = now.clone();
             change(now);
-            if *now != before {
-                let stalled = now
-                    .is_stalled
-                    .then(|| "it is not a member yet, and finds no leader".into());
-                feed_node(
-                    &self.runtime,
-                    now.refusal
-                        .clone()
-                        .or(stalled)
-                        .map_or(Input::Recovering(now.is_catching_up), Input::Unavailable),
-                );
+            if *now == before {
+                return false;
             }
-            *now != before
+
+            let input = if let Some(why) = &now.refusal {
+                Input::Unavailable(why.clone())
+            } else if now.is_stalled {
+                Input::Unavailable("it is not a member yet, and finds no leader".into())
+            } else {
+                Input::Recovering(now.is_catching_up)
+            };
+            feed_node(&self.runtime, input);
+            true
         });
     }
 
@@ -160,60 +162,58 @@ impl Group {
     /// commit index. If it finds no leader within the `recovery` timeout, it serves its stored data
     /// until one appears, unless it is still joining. Never returns, even after catching up.
     pub(super) async fn recover(&self) {
-        let mut committed = None;
+        // The first commit index that a leader reports. Later ones would be a moving target.
+        let mut target = None;
         let mut led_at = Instant::now();
         loop {
             if let Ok(read) = self.read_index().await {
-                committed.get_or_insert(read);
+                target.get_or_insert(read);
                 led_at = Instant::now();
                 self.recovery.found_leader();
             } else if self.is_receiving_first_data() {
                 led_at = Instant::now();
                 self.recovery.found_leader();
             } else if self.is_joining() {
+                // A joining node has no data of its own to fall back on, so it keeps waiting.
                 self.recovery.found_leader();
             }
-            let caught_up = async {
-                if let Some(read) = &committed {
-                    read.shared.wait_applied(read.index).await;
-                    if read.check().is_ok() {
-                        return;
-                    }
-                    // `cross_check.rs` decides who is wrong. It may be the leader, so the next one
-                    // is asked again.
-                    committed = None;
-                }
-                std::future::pending::<()>().await;
-            };
-            if timeout(PAUSE, caught_up).await.is_ok() {
-                self.first_version().await;
-                if let Ok(running) = self.running() {
-                    self.cross_check_if_minority(&running).await;
-                }
-                self.set_recovering(false);
-                return std::future::pending().await;
+
+            if timeout(PAUSE, reach_target(&mut target)).await.is_ok() {
+                break;
             }
-            let has_leader = self.recovery.leader_found.lock().elapsed() < self.settings.recovery;
-            if !has_leader && self.recovery.availability.borrow().is_catching_up {
-                tracing::warn!(
-                    "no leader found: persistent instances are shown as they were when this node \
-                     stopped"
-                );
-                if let Some(problem) = self
-                    .running()
-                    .ok()
-                    .and_then(|running| self.changed_address(&running))
-                {
-                    tracing::warn!("{problem}");
-                }
-            }
-            let is_stalled =
-                has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
-            self.change_availability(|now| {
-                now.is_catching_up = has_leader;
-                now.is_stalled = is_stalled;
-            });
+            self.check_recovery_timeout(led_at);
         }
+
+        self.first_version().await;
+        if let Ok(running) = self.running() {
+            self.cross_check_if_minority(&running).await;
+        }
+        self.set_recovering(false);
+        std::future::pending().await
+    }
+
+    /// Decides what a node serves that has not caught up yet, by how long it has been without a
+    /// leader. `led_at` is its last contact with one.
+    fn check_recovery_timeout(&self, led_at: Instant) {
+        let has_leader = self.recovery.leader_found.lock().elapsed() < self.settings.recovery;
+        if !has_leader && self.recovery.availability.borrow().is_catching_up {
+            tracing::warn!(
+                "no leader found: persistent instances are shown as they were when this node \
+                 stopped"
+            );
+            if let Ok(running) = self.running()
+                && let Some(problem) = self.changed_address(&running)
+            {
+                tracing::warn!("{problem}");
+            }
+        }
+
+        let is_stalled =
+            has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
+        self.change_availability(|now| {
+            now.is_catching_up = has_leader;
+            now.is_stalled = is_stalled;
+        });
     }
 
     /// Whether a group exists that this node has not joined yet. With or without a leader, it must
@@ -235,4 +235,18 @@ impl Group {
             is_led && running.metrics().membership_config.nodes().next().is_none()
         })
     }
+}
+
+/// Returns when this node has applied the log up to `target`, with the same state as the leader.
+/// Without a target, or with another state, it never returns.
+async fn reach_target(target: &mut Option<ReadIndex>) {
+    if let Some(read) = target {
+        read.shared.wait_applied(read.index).await;
+        if read.check().is_ok() {
+            return;
+        }
+        // `cross_check.rs` decides who is wrong. It may be the leader, so the next one is asked.
+        *target = None;
+    }
+    std::future::pending().await
 }

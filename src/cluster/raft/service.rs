@@ -80,6 +80,26 @@ fn internal(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
+/// Fills in the part of a status that only a node with a running Raft has.
+fn describe_member(running: &RunningRaft, answer: &mut proto::StatusAnswer) {
+    answer.identity = Some(running.identity.encode());
+    answer.has_data = running.has_data();
+    answer.applied = Some(running.shared.checkpoint().encode());
+    answer.version = running.shared.version().0;
+
+    answer.is_leaderless = !running.is_led();
+    if let Some((_, leader)) = running.leader() {
+        answer.leader = leader.address.into();
+    }
+
+    let committed = running.metrics().committed_membership_config;
+    answer.members_at = committed.log_id().map_or(0, |at| at.index);
+    for (id, member) in committed.nodes() {
+        answer.members.push(*id);
+        answer.addresses.push(member.to_string());
+    }
+}
+
 #[tonic::async_trait]
 impl Raft for RaftService {
     /// Describes this node's identity, members and applied state, for nodes that bootstrap, join or
@@ -101,6 +121,7 @@ impl Raft for RaftService {
             non_voter: group.bootstrap.suffrage.is_non_voter(),
             ..proto::StatusAnswer::default()
         };
+
         match group.participation() {
             Participation::Starting => return Err(Status::unavailable(STARTING)),
             // A node that is stopping, or is about to read its data again.
@@ -110,24 +131,10 @@ impl Raft for RaftService {
             // There are files in the directory, whatever their state.
             Participation::Broken(_) | Participation::Removed => answer.has_data = true,
             Participation::Running(running) => {
-                answer.identity = Some(running.identity.encode());
-                answer.has_data = running.has_data();
-                answer.is_leaderless = !running.is_led();
-                answer.applied = Some(running.shared.checkpoint().encode());
-                answer.contradicts = request
-                    .into_inner()
-                    .applied
-                    .is_some_and(|theirs| running.shared.contradicts(Checkpoint::decode(theirs)));
-                answer.version = running.shared.version().0;
-                answer.leader = running
-                    .leader()
-                    .map_or_else(String::new, |(_, leader)| leader.address.into());
-                let committed = running.metrics().committed_membership_config;
-                answer.members_at = committed.log_id().map_or(0, |at| at.index);
-                (answer.members, answer.addresses) = committed
-                    .nodes()
-                    .map(|(id, member)| (*id, member.to_string()))
-                    .unzip();
+                describe_member(&running, &mut answer);
+                if let Some(theirs) = request.into_inner().applied {
+                    answer.contradicts = running.shared.contradicts(Checkpoint::decode(theirs));
+                }
             }
         }
         Ok(Response::new(answer))
@@ -162,6 +169,7 @@ impl Raft for RaftService {
         request: Request<proto::AppendRequest>,
     ) -> Result<Response<proto::AppendAnswer>, Status> {
         use append_answer::Result as Answer;
+
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let rpc = AppendEntriesRequest::<TypeConfig> {
@@ -175,19 +183,19 @@ impl Raft for RaftService {
                 .map_err(invalid_message)?,
             leader_commit: request.committed.map(decode_log_id),
         };
-        let entries = rpc
-            .entries
-            .iter()
-            .map(|entry| entry.log_id)
-            .chain(rpc.prev_log_id)
-            .chain(rpc.leader_commit);
-        if !running.check_leader(rpc.vote, entries, request.acknowledged) {
+
+        // Each id in the request is from the leader's log, so none may contradict this node's state.
+        let entry_ids = rpc.entries.iter().map(|entry| entry.log_id);
+        let log_ids = entry_ids.chain(rpc.prev_log_id).chain(rpc.leader_commit);
+        if !running.check_leader(rpc.vote, log_ids, request.acknowledged) {
             return Err(stopping());
         }
+
         let result = running.raft.append_entries(rpc).await.map_err(internal)?;
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             *running.followed.lock() = Some(Instant::now());
         }
+
         let result = match result {
             // Openraft appends all entries of a request, or none.
             Ok(_) => Answer::Taken(proto::Taken {}),
@@ -209,15 +217,20 @@ impl Raft for RaftService {
         let running = self.raft_of(request.target)?;
         let vote = decode_vote(request.vote).map_err(invalid_message)?;
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
+
         // A transfer may end the lease of any leader. That is safe, because no read relies on a
         // lease.
-        rpc.leadership_transfer_from = request.transfer.then(|| running.metrics().vote);
+        if request.transfer {
+            rpc.leadership_transfer_from = Some(running.metrics().vote);
+        }
+
         let answer = if request.pre {
             running.raft.pre_vote(rpc).await
         } else {
             running.raft.vote(rpc).await
         };
         let answer = answer.map_err(internal)?;
+
         Ok(Response::new(proto::VoteAnswer {
             vote: Some(encode_vote(&answer.vote)),
             granted: answer.vote_granted,
@@ -242,6 +255,7 @@ impl Raft for RaftService {
         if !running.check_leader(vote, meta.last_log_id.into_iter(), None) {
             return Err(stopping());
         }
+
         let snapshots = running.snapshots.clone();
         let mut receiving = off_thread(move || snapshots.receive())
             .await
@@ -256,6 +270,7 @@ impl Raft for RaftService {
             let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
             receiving = written.map_err(internal)?.map_err(internal)?;
         }
+
         // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to
         // this node.
         let snapshot = off_thread(move || receiving.finish().ok().filter(SnapshotData::is_intact))
@@ -263,6 +278,7 @@ impl Raft for RaftService {
             .map_err(internal)?;
         let snapshot =
             snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))?;
+
         let answer = running
             .raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
@@ -279,16 +295,14 @@ impl Raft for RaftService {
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferAnswer>, Status> {
         use transfer_answer::Refusal;
+
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
         let from = decode_vote(request.from).map_err(invalid_message)?;
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
-        let refusal = match running
-            .raft
-            .handle_transfer_leader(rpc)
-            .await
-            .map_err(internal)?
-        {
+
+        let result = running.raft.handle_transfer_leader(rpc).await;
+        let refusal = match result.map_err(internal)? {
             Ok(()) => None,
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
                 Some(Refusal::Vote(encode_vote(&actual)))

@@ -66,12 +66,15 @@ impl StateMachine {
             return Ok(());
         };
         self.log.durable(last.log_id.index).await?;
+
+        // Decode all entries first, so that an unreadable one leaves the state unchanged.
         let mut decoded = Vec::with_capacity(entries.len());
         let mut responders = Vec::with_capacity(entries.len());
         for (entry, responder) in entries {
             decoded.push(DecodedEntry::decode(entry)?);
             responders.push(responder);
         }
+
         let (pairs, meta, answers) = self
             .shared
             .apply(decoded, |changes| {
@@ -83,6 +86,7 @@ impl StateMachine {
                 responder.send(answer);
             }
         }
+
         // The callers need not wait for this: after a crash the entries are applied again from the
         // log.
         Ok(self.applied.add(pairs, meta)?)
@@ -154,9 +158,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         // Openraft may have truncated log entries that conflict with this snapshot. Make that
         // durable before a restart can find the snapshot.
         self.applied.settle().await?;
+
         let (state, read) =
             off_thread(move || snapshot.load("the snapshot of the leader")).await??;
-        if read != *meta || self.snapshots.write(state.clone(), read.clone()).await?.0 != *meta {
+
+        // Only the announced snapshot is stored. It must then be the newest one in the store.
+        let mut is_as_announced = read == *meta;
+        if is_as_announced {
+            let (newest, _) = self.snapshots.write(state.clone(), read.clone()).await?;
+            is_as_announced = newest == *meta;
+        }
+        if !is_as_announced {
             let what = format!(
                 "its last entry or its members differ from what the leader announced: {read}"
             );
@@ -166,6 +178,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             .into());
         }
+
         let applied = self.applied.clone();
         let new = AppliedState { state, meta: read };
         let shared = self.shared.clone();

@@ -126,8 +126,9 @@ impl Group {
             Participation::Broken(why) => ("broken", why, None),
             Participation::Removed => ("removed", "the group removed this node".into(), None),
         };
+
         if member.as_ref().is_none_or(MemberStatus::is_led) {
-            // The last check of the other nodes is outdated.
+            // With a leader, or without Raft, the last finding about the quorum is outdated.
             problems.retain(|problem| {
                 !matches!(
                     problem,
@@ -135,6 +136,7 @@ impl Group {
                 )
             });
         }
+
         if let Some(disk) = roster_platform::files::disk_space(&self.bootstrap.dir)
             && let Some(problem) = nearly_full(disk.free, disk.total)
         {
@@ -144,22 +146,23 @@ impl Group {
         if quarantined.exists() {
             problems.push(GroupProblem::Quarantine(quarantined));
         }
-        let backup_age = match self
-            .applied()
-            .and_then(|shared| shared.current().state.get(&CommittedKey::LastBackup))
-        {
-            Some(CommittedValue::LastBackup(at)) => {
-                Some(self.runtime.clock().now().wall.saturating_sub(at))
-            }
-            _ => None,
-        };
+
         Status {
             part,
             why,
             member,
             problems,
-            backup_age,
+            backup_age: self.backup_age(),
         }
+    }
+
+    /// The time since the last scheduled backup. `None` if there was none.
+    fn backup_age(&self) -> Option<Millis> {
+        let state = self.applied()?.current().state;
+        let CommittedValue::LastBackup(at) = state.get(&CommittedKey::LastBackup)? else {
+            return None;
+        };
+        Some(self.runtime.clock().now().wall.saturating_sub(at))
     }
 
     /// Returns `AddressChanged` if the group has stored another main address for this node than the
@@ -222,29 +225,24 @@ impl RunningRaft {
         let metrics = self.metrics();
         let applied = self.shared.current();
 
-        let matched = |id: &u64| {
-            metrics
-                .replication
-                .as_ref()?
-                .get(id)?
-                .as_ref()
-                .map(|matched| matched.index)
-        };
-        let members = metrics
-            .membership_config
-            .nodes()
-            .map(|(id, member)| KnownMember {
+        let voter_sets = metrics.membership_config.get_joint_config();
+        let mut members = Vec::new();
+        for (id, member) in metrics.membership_config.nodes() {
+            // Only the leader knows how much of the log each member has.
+            let matched = match &metrics.replication {
+                Some(progress) => progress.get(id).copied().flatten(),
+                None => None,
+            };
+            members.push(KnownMember {
                 id: *id,
                 address: member.address.to_string(),
                 node: member.node,
-                votes: metrics
-                    .membership_config
-                    .get_joint_config()
-                    .iter()
-                    .all(|voters| voters.contains(id)),
+                votes: voter_sets.iter().all(|voters| voters.contains(id)),
                 suffrage: member.suffrage,
-                matched: matched(id),
+                matched: matched.map(|last| last.index),
             });
+        }
+
         let own = metrics.membership_config.get_node(&self.identity.id);
         MemberStatus {
             group: self.identity.group,
@@ -272,7 +270,7 @@ impl RunningRaft {
             pairs: applied.state.len(),
             version: applied.state.version(),
             possible_versions: (settings.newest_version, settings.allowed_version()),
-            members: members.collect(),
+            members,
         }
     }
 }

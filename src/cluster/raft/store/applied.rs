@@ -110,10 +110,12 @@ impl AppliedStore {
             meta,
             ..
         } = std::mem::take(unwritten);
-        let Some((last, meta)) = meta.and_then(|meta| Some((meta.last_log_id?, meta))) else {
+        let Some(meta) = meta else { return Ok(()) };
+        let Some(last) = meta.last_log_id else {
             return Ok(());
         };
         unwritten.after = Some(last);
+
         let after = after.as_ref().map(encode_log_id);
         let step = proto::Step {
             after,
@@ -121,10 +123,8 @@ impl AppliedStore {
             changes,
         }
         .encode_to_vec();
-        self.disk.write(
-            Tree::State,
-            record::new_records([(step_key(last.index), compress(&step).into())]),
-        )
+        let records = record::new_records([(step_key(last.index), compress(&step).into())]);
+        self.disk.write(Tree::State, records)
     }
 
     /// Syncs the database, and returns when all earlier writes to it are durable, including those
@@ -161,23 +161,23 @@ impl AppliedStore {
 /// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is
 /// applied already. Fails if it is damaged, or if there is a gap before it.
 fn apply_step(applied: &mut AppliedState, step: &[u8]) -> Result<(), String> {
-    // Its checksum was right, and one batch of entries may make it of any length.
+    // No limit: the checksum was right, and one batch of entries can make a step of any length.
     let step =
         Bytes::from(decompress(step, usize::MAX).ok_or("stored changes cannot be decompressed")?);
     let step = proto::Step::decode(step).map_err(|error| error.to_string())?;
     let meta = decode_meta(step.meta).map_err(|error| error.to_string())?;
-    let after = step.after.map(decode_log_id);
-    if after > applied.meta.last_log_id {
-        let last = applied
-            .meta
-            .last_log_id
-            .map_or("nothing".to_owned(), |last| last.to_string());
+
+    let last = applied.meta.last_log_id;
+    if let Some(after) = step.after.map(decode_log_id)
+        && Some(after) > last
+    {
+        let last = last.map_or("nothing".to_owned(), |last| last.to_string());
         return Err(format!(
             "the applied state ends with entry {last}, but the next stored changes begin after \
-             entry {}",
-            after.map_or_else(String::new, |after| after.to_string())
+             entry {after}"
         ));
     }
+
     for change in step.changes {
         applied
             .state

@@ -96,6 +96,8 @@ impl Database {
         let file_path = path.join("db");
         let file = roster_platform::files::open_to_sync(&file_path)
             .map_err(|cause| StoreError::io(&file_path, cause))?;
+
+        // sled's flush only writes its buffers, so the file is synced here.
         let dir_path = dir.to_owned();
         let barrier = move || {
             database.flush().map_err(|error| failed(&dir_path, error))?;
@@ -104,6 +106,7 @@ impl Database {
         };
         let flusher = Flusher::start(dir.to_owned(), broken.clone(), barrier);
         let flusher = flusher.map_err(|cause| StoreError::io(dir, cause))?;
+
         Ok(Self {
             dir: dir.to_owned(),
             trees,
@@ -150,6 +153,7 @@ pub(super) fn create_if_missing(
     if !is_empty(dir)? {
         return Ok(());
     }
+
     let path = beside.join(DATABASE_NAME);
     for part in [&path, &beside.join(SNAPSHOTS_NAME)] {
         fs::create_dir_all(part).map_err(|cause| StoreError::io(part, cause))?;
@@ -158,6 +162,7 @@ pub(super) fn create_if_missing(
     sync_all(beside, &path)?;
     witness(beside, &[])?;
     write_format(beside, key)?;
+
     durable::move_to(beside, dir).map_err(|cause| StoreError::io(dir, cause))
 }
 
@@ -261,6 +266,7 @@ fn supervise<T: Send + 'static>(
         .name("raft-open".into())
         .spawn(run)
         .map_err(|cause| StoreError::io(dir, cause))?;
+
     let mut last_reads = 0;
     // A sum of short waits, so that a pause of the whole process does not count.
     let mut stalled = Duration::ZERO;
@@ -270,14 +276,17 @@ fn supervise<T: Send + 'static>(
                 .map_err(|panic| panicked(dir, &*panic))?
                 .map_err(|error| failed(dir, error));
         }
+
         let reads = reads.load(Relaxed);
-        stalled = if reads == last_reads {
-            stalled + PROGRESS_PERIOD
+        if reads == last_reads {
+            stalled += PROGRESS_PERIOD;
         } else {
-            Duration::ZERO
-        };
+            stalled = Duration::ZERO;
+        }
         last_reads = reads;
-        if stalled >= timeout || (reads > 0 && stalled >= READ_TIMEOUT) {
+
+        let is_reading = reads > 0;
+        if stalled >= timeout || (is_reading && stalled >= READ_TIMEOUT) {
             return Err(StoreError::Stuck {
                 dir: dir.to_owned(),
                 stalled,

@@ -28,14 +28,16 @@ impl Flusher {
     ) -> io::Result<Self> {
         let (queue, mut waiting) = mpsc::channel::<BarrierCallback>(WAITING);
         let flush = move || {
-            let mut taken = Vec::new();
-            while waiting.blocking_recv_many(&mut taken, WAITING) > 0 {
+            // One sync serves all callers that wait when it begins.
+            let mut callbacks = Vec::new();
+            while waiting.blocking_recv_many(&mut callbacks, WAITING) > 0 {
                 let result = broken.guard(&dir, &mut barrier);
-                for done in taken.drain(..) {
+                for done in callbacks.drain(..) {
                     done(result.clone());
                 }
             }
         };
+
         let thread = thread::Builder::new()
             .name("raft-flush".into())
             .spawn(flush)?;

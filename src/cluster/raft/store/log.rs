@@ -156,26 +156,21 @@ impl Tail {
     /// The cached entries in `from..to`, up to `max_bytes` but at least one. `None` if `from` is
     /// older than the cache, so that the disk must be read.
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> Option<Vec<Entry>> {
-        let first = self
-            .entries
-            .front()
-            .map(|(_, entry)| entry.log_id.index)
-            .filter(|first| *first <= from)?;
-        let skipped = usize::try_from(from - first).expect("the entries are in memory");
-        let mut taken = 0;
-        let within = |(bytes, entry): &&(usize, Entry)| {
-            let fits = entry.log_id.index < to && (taken == 0 || taken + bytes <= max_bytes);
-            taken += bytes;
-            fits
-        };
-        Some(
-            self.entries
-                .iter()
-                .skip(skipped)
-                .take_while(within)
-                .map(|(_, entry)| entry.clone())
-                .collect(),
-        )
+        let (_, oldest) = self.entries.front()?;
+        let skipped = from.checked_sub(oldest.log_id.index)?;
+        let skipped = usize::try_from(skipped).expect("the entries are in memory");
+
+        let mut entries = Vec::new();
+        let mut total_bytes = 0;
+        for (bytes, entry) in self.entries.iter().skip(skipped) {
+            total_bytes += bytes;
+            let is_full = total_bytes > max_bytes && !entries.is_empty();
+            if entry.log_id.index >= to || is_full {
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        Some(entries)
     }
 }
 
@@ -195,6 +190,7 @@ impl LogStore {
             bytes: 0,
             truncations: 0,
         };
+
         let inner = LogInner {
             disk,
             tail: Mutex::new(tail),
@@ -276,18 +272,18 @@ impl LogStore {
         let (number, witness) = {
             let mut tail = self.inner.tail.lock();
             tail.witnesses += 1;
-            (
-                tail.witnesses,
-                Witness {
-                    vote: tail.meta.vote,
-                    last: tail.meta.last(),
-                },
-            )
+            let witness = Witness {
+                vote: tail.meta.vote,
+                last: tail.meta.last(),
+            };
+            (tail.witnesses, witness)
         };
+
         let inner = self.inner.clone();
         // After a barrier, because the witness must not be newer than what is durable.
         barrier_then(&*self.inner.disk, move || {
             let mut witnessed = inner.witnessed.lock();
+            // A later call may have overtaken this one.
             if *witnessed > number {
                 return Ok(());
             }
@@ -341,12 +337,15 @@ impl LogStore {
                 }
                 (from, to, tail.truncations)
             };
+
+            // Without the lock, so that appending does not wait for the disk.
             let read = self.read_disk(from, to, max_bytes);
+
             let tail = self.inner.tail.lock();
             // If the log was truncated or purged meanwhile, this may be a mix of old and new
             // entries. Then read again.
-            let gone = tail.meta.purged.is_some_and(|purged| purged.index >= from);
-            if tail.truncations == truncations && !gone {
+            let is_purged = tail.meta.purged.is_some_and(|purged| purged.index >= from);
+            if tail.truncations == truncations && !is_purged {
                 return read;
             }
         }
@@ -538,10 +537,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        let bytes = runs::append(&*self.inner.disk, &entries)?;
+        let sizes = runs::append(&*self.inner.disk, &entries)?;
+
         let end = {
             let mut tail = self.inner.tail.lock();
-            for (bytes, entry) in bytes.into_iter().zip(entries) {
+            for (bytes, entry) in sizes.into_iter().zip(entries) {
                 tail.push(bytes, entry);
             }
             if tail.growth >= GROWTH_BYTES {
@@ -550,6 +550,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             tail.meta.end()
         };
+
         self.flush(end, move |result| {
             callback.io_completed(result.map_err(io::Error::from))
         })
@@ -561,16 +562,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// first, so that a later start does not take the deletion for lost data.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let end = last_log_id.map_or(0, |last| last.index + 1);
-        let (known, first) = {
-            let tail = self.inner.tail.lock();
-            (
-                tail.meta.end(),
-                tail.meta.entries.map_or(u64::MAX, |(first, _)| first),
-            )
-        };
-        if end >= known {
+        let before = self.meta();
+        if end >= before.end() {
             return Ok(());
         }
+
         {
             // Tell readers before any entry is deleted.
             let mut tail = self.inner.tail.lock();
@@ -581,9 +577,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 durable.truncations = truncations;
             });
         }
-        // Otherwise the deleted entries would look like a loss after a crash.
+
+        // With the old witness, the deleted entries would look like a loss after a crash.
         self.update_witness().await?;
-        runs::truncate(&*self.inner.disk, end.max(first), known)?;
+        let first = before.entries.map_or(u64::MAX, |(first, _)| first);
+        runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
+
         // Barriers that are under way no longer count, so the rest of the log needs a new one.
         self.flush(end, |_| ()).await;
         Ok(())

@@ -60,40 +60,42 @@ fn read_entry_id(disk: &dyn Disk, key: &[u8]) -> Result<Option<LogId>, StoreErro
     Ok(Some(decode_log_id(id)))
 }
 
+/// Reads the stored vote. `None` if this node has never voted.
+fn read_vote(disk: &dyn Disk) -> Result<Option<Vote>, StoreError> {
+    let Some(bytes) = record::read(disk, Tree::Meta, VOTE)? else {
+        return Ok(None);
+    };
+    let dir = disk.dir();
+    let ballot = proto::Ballot::decode(bytes).map_err(|error| StoreError::damaged(dir, error))?;
+    let vote = decode_vote(Some(ballot)).map_err(|error| StoreError::damaged(dir, error))?;
+    Ok(Some(vote))
+}
+
 /// Reads the vote, the bounds of the log and the size of each entry. Decodes all entries for that,
 /// so that damage is found at the start and not later.
 pub(super) fn load(disk: &dyn Disk) -> Result<(LogMeta, LogSizes), StoreError> {
-    let damaged = |what: String| StoreError::damaged(disk.dir(), what);
-    let vote = match record::read(disk, Tree::Meta, VOTE)? {
-        Some(bytes) => {
-            let ballot =
-                proto::Ballot::decode(bytes).map_err(|error| damaged(error.to_string()))?;
-            Some(decode_vote(Some(ballot)).map_err(|error| damaged(error.to_string()))?)
-        }
-        None => None,
-    };
+    let vote = read_vote(disk)?;
     let committed = read_entry_id(disk, COMMITTED)?;
     let purged = read_entry_id(disk, PURGED)?;
+
     let from = purged.map_or(0, |purged| purged.index + 1);
-    let mut entries: Option<(u64, LogId)> = None;
+    let mut first_index = None;
+    let mut last_id = None;
     let mut sizes = LogSizes::default();
     runs::for_each(disk, from, u64::MAX, &mut |bytes, entry| {
         sizes.push(bytes);
-        entries = Some((
-            entries.map_or(entry.log_id.index, |(first, _)| first),
-            entry.log_id,
-        ));
+        first_index.get_or_insert(entry.log_id.index);
+        last_id = Some(entry.log_id);
         ControlFlow::Continue(())
     })?;
-    Ok((
-        LogMeta {
-            vote,
-            committed,
-            purged,
-            entries,
-        },
-        sizes,
-    ))
+
+    let meta = LogMeta {
+        vote,
+        committed,
+        purged,
+        entries: first_index.zip(last_id),
+    };
+    Ok((meta, sizes))
 }
 
 /// The content of the witness file: what the database had made durable when the file was written.
@@ -128,20 +130,21 @@ impl Witness {
         if *format != record::FORMAT {
             return Err(StoreError::format(dir, *format));
         }
+
         let unreadable =
             |error: prost::DecodeError| StoreError::damaged(dir, format!("the witness: {error}"));
+        let mut witness = Self::default();
+
+        // An empty ballot stands for no vote, and an empty log has no last entry.
         let ballot = proto::Ballot::decode_length_delimited(&mut rest).map_err(unreadable)?;
-        let last = (!rest.is_empty())
-            .then(|| proto::LogId::decode_length_delimited(rest))
-            .transpose()
-            .map_err(unreadable)?;
-        let vote = decode_vote(Some(ballot))
-            .ok()
-            .filter(|_| ballot != proto::Ballot::default());
-        Ok(Self {
-            vote,
-            last: last.map(decode_log_id),
-        })
+        if ballot != proto::Ballot::default() {
+            witness.vote = decode_vote(Some(ballot)).ok();
+        }
+        if !rest.is_empty() {
+            let last = proto::LogId::decode_length_delimited(rest).map_err(unreadable)?;
+            witness.last = Some(decode_log_id(last));
+        }
+        Ok(witness)
     }
 }
 
@@ -154,6 +157,7 @@ pub(super) fn check_witness(
     applied: Option<LogId>,
 ) -> Result<(), StoreError> {
     let witness = Witness::decode(disk.dir(), &disk.witnessed()?)?;
+
     if let Some(voted) = witness.vote
         && !meta.vote.is_some_and(|vote| vote >= voted)
     {
@@ -161,6 +165,7 @@ pub(super) fn check_witness(
         let what = format!("this node voted {voted}, but the database has the vote {now}");
         return Err(StoreError::damaged(disk.dir(), what));
     }
+
     let reached = applied.max(meta.last());
     if let Some(last) = witness.last
         && reached < Some(last)

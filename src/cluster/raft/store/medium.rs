@@ -34,10 +34,12 @@ impl OnDisk {
     /// room, because sled overwrites data behind a damaged place. If opening fails, the copy stays
     /// for `roster cluster recover`; otherwise it is deleted.
     pub(crate) fn open_as_it_is(&self) -> Result<Store, StoreError> {
+        // A missing key must fail before any file is changed.
         if let Ok(Some(id)) = rewrite::stored_key(&self.dir) {
             self.keys.find(id, &self.dir)?;
         }
         rewrite::finish(&self.dir)?;
+
         // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs`
         // needs a copy from before.
         let copy = self.dir.join(UNOPENED_COPY);
@@ -47,6 +49,7 @@ impl OnDisk {
         {
             tracing::warn!(%error, "opening the database without a copy of it");
         }
+
         let opened = Store::open(&self.dir, &self.keys);
         // There may be no copy.
         let _ = if opened.is_ok() {

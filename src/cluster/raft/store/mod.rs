@@ -98,10 +98,11 @@ impl Store {
     /// Like [`Store::open`], but gives up if the database makes no progress for `timeout`.
     fn open_within(dir: &Path, keys: &KeyRing, timeout: Duration) -> Result<Self, StoreError> {
         database::create_if_missing(dir, keys.primary_id(), timeout)?;
-        let key = database::read_format(dir)?
-            .map(|id| keys.find(id, dir))
-            .transpose()?
-            .cloned();
+        let key = match database::read_format(dir)? {
+            Some(id) => Some(keys.find(id, dir)?.clone()),
+            None => None,
+        };
+
         let database = database::Database::open(dir, timeout)?;
         let disk: Arc<dyn Disk> = match key.clone() {
             Some(key) => Arc::new(EncryptedDisk {
@@ -110,6 +111,7 @@ impl Store {
             }),
             None => Arc::new(database),
         };
+
         Self::on(disk, &dir.join(database::SNAPSHOTS_NAME), key).map_err(|error| match error {
             // A damaged snapshot in the node's own store means that the store is damaged.
             StoreError::Snapshot { from, what } => {
@@ -140,9 +142,11 @@ impl Store {
         let applied = AppliedStore::new(disk.clone());
         applied.load(&mut state)?;
         log_meta::check_witness(&*disk, &meta, state.meta.last_log_id)?;
+
         let log = LogStore::new(disk.clone(), meta, sizes);
         while log.delete_some_purged()? {}
         catch_up(&log, &applied, &mut state)?;
+
         let shared = Arc::new(SharedAppliedState::new(state));
         Ok(Self {
             disk,

@@ -59,17 +59,20 @@ fn unseal<'a>(
 ) -> Result<(u32, &'a [u8]), StoreError> {
     let damaged =
         |what: &str| StoreError::damaged(disk.dir(), format!("{what} (key {})", hex(key)));
+
     match sealed.first() {
         None => return Err(damaged("a value is empty")),
         Some(&FORMAT) => {}
         Some(&format) => return Err(StoreError::format(disk.dir(), format)),
     }
+
     let Some((crc, rest)) = sealed[1..].split_first_chunk() else {
         return Err(damaged("a value is cut off"));
     };
     if u32::from_be_bytes(*crc) != checksum(key, rest) {
         return Err(damaged("the checksum of a value is wrong"));
     }
+
     let Some((parts, content)) = rest.split_first_chunk() else {
         return Err(damaged("a value is cut off"));
     };
@@ -182,48 +185,69 @@ pub(super) fn for_each(
     before: Option<&[u8]>,
     visit: &mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let mut value = BytesMut::new();
-    let mut have = 0u32;
-    let mut all = 0u32;
-    let mut failed = None;
+    let from = part_key(from, 0);
     let before = before.map(|key| part_key(key, 0));
+
+    let mut record = PartialRecord::default();
+    let mut result = Ok(());
     disk.scan(
         tree,
-        &part_key(from, 0),
+        &from,
         before.as_deref(),
-        &mut |key, sealed| {
-            let (parts, content) = match unseal(disk, key, sealed) {
-                Ok(read) => read,
-                Err(error) => {
-                    failed = Some(error);
-                    return ControlFlow::Break(());
-                }
-            };
-            let (name, part) = key.split_at(key.len().saturating_sub(4));
-            if (have != 0 && parts != all) || part != have.to_be_bytes() || name.len() < 4 {
-                failed = Some(StoreError::damaged(
-                    disk.dir(),
-                    format!("a part of a value is missing (key {})", hex(key)),
-                ));
-                return ControlFlow::Break(());
+        &mut |key, sealed| match record.add_part(disk, key, sealed) {
+            Ok(Some((key, value))) => visit(key, value),
+            Ok(None) => ControlFlow::Continue(()),
+            Err(error) => {
+                result = Err(error);
+                ControlFlow::Break(())
             }
-            value.extend_from_slice(content);
-            have += 1;
-            all = parts;
-            if have < all {
-                return ControlFlow::Continue(());
-            }
-            have = 0;
-            visit(&name[4..], value.split().freeze())
         },
     )?;
-    match failed {
-        Some(error) => Err(error),
-        None if have != 0 => Err(StoreError::damaged(
-            disk.dir(),
-            "the last part of a value is missing",
-        )),
-        None => Ok(()),
+    result?;
+
+    if record.next_part != 0 {
+        let what = "the last part of a value is missing";
+        return Err(StoreError::damaged(disk.dir(), what));
+    }
+    Ok(())
+}
+
+/// The parts of a record that were read so far.
+#[derive(Default)]
+struct PartialRecord {
+    value: BytesMut,
+    next_part: u32,
+    total_parts: u32,
+}
+
+impl PartialRecord {
+    /// Verifies and appends the part with the database key `key`. After the last part, returns the
+    /// key and the value of the record, and is ready for the next record.
+    fn add_part<'a>(
+        &mut self,
+        disk: &dyn Disk,
+        key: &'a [u8],
+        sealed: &[u8],
+    ) -> Result<Option<(&'a [u8], Bytes)>, StoreError> {
+        let (total_parts, content) = unseal(disk, key, sealed)?;
+
+        // The record's key lies between its length and the number of the part, see `part_key`.
+        let (prefixed_key, part) = key.split_at(key.len().saturating_sub(4));
+        let is_same_record = self.next_part == 0 || total_parts == self.total_parts;
+        if !is_same_record || part != self.next_part.to_be_bytes() || prefixed_key.len() < 4 {
+            let what = format!("a part of a value is missing (key {})", hex(key));
+            return Err(StoreError::damaged(disk.dir(), what));
+        }
+
+        self.value.extend_from_slice(content);
+        self.next_part += 1;
+        self.total_parts = total_parts;
+        if self.next_part < total_parts {
+            return Ok(None);
+        }
+
+        self.next_part = 0;
+        Ok(Some((&prefixed_key[4..], self.value.split().freeze())))
     }
 }
 
@@ -236,24 +260,23 @@ pub(super) fn remove(
     before: Option<&[u8]>,
     max_parts: usize,
 ) -> Result<bool, StoreError> {
-    let mut changes = Vec::new();
+    let from = part_key(from, 0);
     let before = before.map(|key| part_key(key, 0));
-    disk.scan(
-        tree,
-        &part_key(from, 0),
-        before.as_deref(),
-        &mut |key, _| {
-            // Never delete only some parts of a record.
-            if changes.len() >= max_parts && key.ends_with(&[0; 4]) {
-                return ControlFlow::Break(());
-            }
-            changes.push((key.to_vec(), None));
-            ControlFlow::Continue(())
-        },
-    )?;
+
+    let mut changes = Vec::new();
+    disk.scan(tree, &from, before.as_deref(), &mut |key, _| {
+        // Never delete only some parts of a record.
+        let begins_record = key.ends_with(&[0; 4]);
+        if changes.len() >= max_parts && begins_record {
+            return ControlFlow::Break(());
+        }
+        changes.push((key.to_vec(), None));
+        ControlFlow::Continue(())
+    })?;
     if changes.is_empty() {
         return Ok(false);
     }
+
     disk.write(tree, changes)?;
     Ok(true)
 }

@@ -86,21 +86,11 @@ pub(super) fn rewrite(store: Store, dir: &Path, keys: &KeyRing) -> Result<(), St
 pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreError> {
     let new = Store::open(dir, keys)?;
     for tree in [Tree::Log, Tree::Meta, Tree::State] {
-        let mut written = Ok(());
-        old.disk.scan(tree, &[], None, &mut |key, value| {
-            written = new
-                .disk
-                .write(tree, vec![(key.to_vec(), Some(value.to_vec()))]);
-            if written.is_ok() {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        })?;
-        written?;
+        copy_tree(old, &new, tree)?;
     }
     new.disk.witness(&old.disk.witnessed()?)?;
     new.snapshots.copy_newest_of(&old.snapshots)?;
+
     // Nobody else uses this disk, so its queue has room for the barrier.
     let (sender, synced) = mpsc::sync_channel(1);
     new.disk
@@ -111,18 +101,34 @@ pub(super) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
         .unwrap_or_else(|_| Err(StoreError::no_flusher()))?;
     drop(new);
 
-    let summary = |store: &Store| {
-        (
-            store.log.meta().vote,
-            store.log.meta().last(),
-            store.shared.checkpoint(),
-        )
-    };
-    if summary(&Store::open(dir, keys)?) != summary(old) {
+    // The old store is about to be deleted, so read the copy back first.
+    if !has_same_data(&Store::open(dir, keys)?, old) {
         return Err(StoreError::io(
             dir,
             io::Error::other("the encrypted copy differs from the store"),
         ));
     }
     files::sync_tree(dir)
+}
+
+/// Copies all values of one tree of the database, without a sync.
+fn copy_tree(old: &Store, new: &Store, tree: Tree) -> Result<(), StoreError> {
+    let mut written = Ok(());
+    old.disk.scan(tree, &[], None, &mut |key, value| {
+        let change = (key.to_vec(), Some(value.to_vec()));
+        written = new.disk.write(tree, vec![change]);
+        if written.is_ok() {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    })?;
+    written
+}
+
+/// Whether two stores have the same vote, last log entry and applied state.
+fn has_same_data(new: &Store, old: &Store) -> bool {
+    new.log.meta().vote == old.log.meta().vote
+        && new.log.meta().last() == old.log.meta().last()
+        && new.shared.checkpoint() == old.shared.checkpoint()
 }

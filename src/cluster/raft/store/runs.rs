@@ -104,8 +104,24 @@ pub(super) fn for_each(
     before: u64,
     visit: &mut dyn FnMut(usize, Entry) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
+    // The first entry may be in the middle of a run.
+    let first = match run_containing(disk, from)? {
+        Some((name, _)) => name,
+        None => key(from),
+    };
+    let end = key(before);
+
     let mut next = from;
-    let mut visit_run = |run: Vec<(usize, Entry)>| {
+    let mut result = Ok(());
+    record::for_each(disk, Tree::Log, &first, Some(&end), &mut |name, value| {
+        let run = match decode_run(disk, name, value) {
+            Ok(run) => run,
+            Err(error) => {
+                result = Err(error);
+                return ControlFlow::Break(());
+            }
+        };
+
         for (bytes, entry) in run {
             let index = entry.log_id.index;
             if index < from {
@@ -113,31 +129,18 @@ pub(super) fn for_each(
             }
             if index != next {
                 let what = format!("entry {next} of the log is missing, there is entry {index}");
-                return ControlFlow::Break(Err(StoreError::damaged(disk.dir(), what)));
+                result = Err(StoreError::damaged(disk.dir(), what));
+                return ControlFlow::Break(());
             }
+
             next += 1;
             if index >= before || visit(bytes, entry).is_break() {
-                return ControlFlow::Break(Ok(()));
+                return ControlFlow::Break(());
             }
         }
         ControlFlow::Continue(())
-    };
-    let mut ended = Ok(());
-    let first = run_containing(disk, from)?.map_or_else(|| key(from), |(name, _)| name);
-    record::for_each(
-        disk,
-        Tree::Log,
-        &first,
-        Some(&key(before)),
-        &mut |name, value| {
-            let visited = match decode_run(disk, name, value) {
-                Ok(run) => visit_run(run),
-                Err(error) => ControlFlow::Break(Err(error)),
-            };
-            visited.map_break(|result| ended = result)
-        },
-    )?;
-    ended
+    })?;
+    result
 }
 
 /// Deletes the log entries from index `from` on, without a sync, and shortens the run that contains
@@ -198,19 +201,19 @@ fn decode_run(
     let damaged =
         |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));
     let run = proto::Run::decode(value).map_err(|error| damaged(error.to_string()))?;
-    let numbered = |(offset, entry): (usize, proto::Entry)| {
+
+    let mut entries = Vec::with_capacity(run.entries.len());
+    for (offset, entry) in run.entries.into_iter().enumerate() {
         let bytes = entry.encoded_len() + OVERHEAD;
         let entry = decode_entry(entry).map_err(|error| damaged(error.to_string()))?;
-        if entry.log_id.index.checked_sub(first) == Some(offset as u64) {
-            Ok((bytes, entry))
-        } else {
-            Err(damaged(format!(
-                "the entry {offset} after it has the index {}",
-                entry.log_id.index
-            )))
+        let index = entry.log_id.index;
+        if index.checked_sub(first) != Some(offset as u64) {
+            let what = format!("the entry {offset} after it has the index {index}");
+            return Err(damaged(what));
         }
-    };
-    run.entries.into_iter().enumerate().map(numbered).collect()
+        entries.push((bytes, entry));
+    }
+    Ok(entries)
 }
 
 /// Decodes the key of a run into the log index of its first entry.

@@ -9,7 +9,7 @@ use std::{
     fs::{self, File},
     io::{self, Read},
     ops::Range,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use prost::{Message, decode_length_delimiter};
@@ -74,62 +74,16 @@ pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
         .ok();
     let end = witness.and_then(|witness| witness.last);
 
-    let blobs = fs::read_dir(dir.join("db/blobs"))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|blob| blob.path());
-    let mut bytes = Vec::new();
-    for file in [dir.join(UNOPENED_COPY), dir.join(DATABASE_FILE)]
-        .into_iter()
-        .chain(blobs)
-        .filter(|file| file.exists())
-    {
-        append_readable(&file, &mut bytes)?;
-    }
-    let encrypted = || candidates(&bytes, &VALUE_MAGIC);
-    let decrypted: Vec<_> = encrypted()
-        .filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value)))
-        .collect();
     let folder = dir.join(SNAPSHOTS_NAME);
-    let files: Vec<_> = snapshots::names(&folder)
-        .unwrap_or_default()
-        .iter()
-        .map(|name| folder.join(name))
-        .collect();
-    // Each file that names the key may be the damaged one. Without these checks, all data would
-    // seem to be lost.
-    let of_snapshots = files.iter().filter_map(|file| snapshot_key(file).ok()?);
-    let named: Vec<_> = stored_key(dir)
-        .ok()
-        .flatten()
-        .into_iter()
-        .chain(of_snapshots)
-        .collect();
-    if decrypted.is_empty() && named.iter().all(|id| keys.find(*id, dir).is_err()) {
-        named
-            .iter()
-            .try_for_each(|id| keys.find(*id, dir).map(drop))
-            .map_err(io::Error::other)?;
-    }
-    // In an encrypted store, only what a key authenticates counts.
-    let is_encrypted = !named.is_empty() || !decrypted.is_empty();
-    let key_bytes = log_key(0, 0).len();
-    let mut entries = if is_encrypted {
-        find_entries(
-            decrypted
-                .iter()
-                .filter_map(|value| log_value(value, key_bytes)),
-        )
-    } else {
-        find_entries(candidates(&bytes, &[FORMAT]))
-    };
-    if !is_encrypted && entries.is_empty() && encrypted().next().is_some() {
-        return Err(io::Error::other(
-            "it is encrypted. Name the file that has its key with --encryption-key-file",
-        ));
-    }
-    let mut usable = files
+    let names = snapshots::names(&folder).unwrap_or_default();
+    let snapshot_files: Vec<_> = names.iter().map(|name| folder.join(name)).collect();
+    let SalvagedLog {
+        mut entries,
+        is_encrypted,
+    } = salvage_log(dir, &snapshot_files, keys)?;
+
+    // Start from the newest intact snapshot, or else from an empty state.
+    let mut usable = snapshot_files
         .iter()
         .rev()
         .filter(|file| snapshot_key(file).is_ok_and(|id| id.is_some() == is_encrypted));
@@ -141,6 +95,7 @@ pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
         lost: Vec::new(),
         is_end_known: witness.is_some(),
     };
+
     // The file may still have entries that were truncated. At each index, the entry of the latest
     // leader counts.
     entries.retain(|entry| end.is_none_or(|end| !exclude_each_other(end, entry.log_id)));
@@ -155,8 +110,79 @@ pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
             saved.applied.apply(entry, &mut Effects::default());
         }
     }
+
     saved.skip_to(end.map_or(0, |last| last.index + 1));
     Ok(saved)
+}
+
+/// The intact log entries of a damaged store, in any order and with duplicates.
+struct SalvagedLog {
+    entries: Vec<Entry>,
+    is_encrypted: bool,
+}
+
+/// Searches the database files in `dir` for log entries. Fails if the store is encrypted and `keys`
+/// lacks its key, because all data would seem to be lost then.
+fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Result<SalvagedLog> {
+    let bytes = read_database_files(dir)?;
+    let decrypted: Vec<_> = candidates(&bytes, &VALUE_MAGIC)
+        .filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value)))
+        .collect();
+
+    // Each file that names the key may be the damaged one, so all of them are asked.
+    let mut named_keys = Vec::new();
+    if let Ok(Some(id)) = stored_key(dir) {
+        named_keys.push(id);
+    }
+    for file in snapshot_files {
+        if let Ok(Some(id)) = snapshot_key(file) {
+            named_keys.push(id);
+        }
+    }
+    let has_key = !decrypted.is_empty() || named_keys.iter().any(|id| keys.find(*id, dir).is_ok());
+    if !has_key
+        && let Some(id) = named_keys.first()
+        && let Err(missing) = keys.find(*id, dir)
+    {
+        return Err(io::Error::other(missing));
+    }
+
+    // In an encrypted store, only what a key authenticates counts.
+    if has_key {
+        let key_bytes = log_key(0, 0).len();
+        let mut values = decrypted
+            .iter()
+            .filter_map(|value| log_value(value, key_bytes));
+        return Ok(SalvagedLog {
+            entries: find_entries(&mut values),
+            is_encrypted: true,
+        });
+    }
+
+    let entries = find_entries(&mut candidates(&bytes, &[FORMAT]));
+    if entries.is_empty() && candidates(&bytes, &VALUE_MAGIC).next().is_some() {
+        return Err(io::Error::other(
+            "it is encrypted. Name the file that has its key with --encryption-key-file",
+        ));
+    }
+    Ok(SalvagedLog {
+        entries,
+        is_encrypted: false,
+    })
+}
+
+/// The readable content of all files of sled in the store `dir`, one after the other.
+fn read_database_files(dir: &Path) -> io::Result<Vec<u8>> {
+    let mut files = vec![dir.join(UNOPENED_COPY), dir.join(DATABASE_FILE)];
+    if let Ok(blobs) = fs::read_dir(dir.join("db/blobs")) {
+        files.extend(blobs.flatten().map(|blob| blob.path()));
+    }
+
+    let mut bytes = Vec::new();
+    for file in files.iter().filter(|file| file.exists()) {
+        append_readable(file, &mut bytes)?;
+    }
+    Ok(bytes)
 }
 
 /// Reads the file at `path`, and appends its content to `bytes`. Unreadable sectors become zeros,
@@ -258,39 +284,63 @@ fn candidates<'a>(file: &'a [u8], start: &'a [u8]) -> impl Iterator<Item = &'a [
         })
 }
 
+/// The intact first part of a run of log entries.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FirstPart<'a> {
+    /// The log index of the first entry, and the offset in the run at which that entry ends.
+    index: u64,
+    length: usize,
+    parts: u32,
+    content: &'a [u8],
+}
+
+/// The contents of all other parts, by the number of parts of their record, their length, and their
+/// [`PartCandidate::key_residue`].
+type LaterParts<'a> = BTreeMap<(u32, usize, u32), BTreeSet<&'a [u8]>>;
+
 /// All intact log entries in what may be values of sled's files, in any order and with duplicates.
-fn find_entries<'a>(values: impl Iterator<Item = &'a [u8]>) -> Vec<Entry> {
+fn find_entries(values: &mut dyn Iterator<Item = &[u8]>) -> Vec<Entry> {
     // sled moves values within its file, so most are there several times.
-    let mut firsts = BTreeSet::new();
-    let mut later_parts = BTreeMap::<_, BTreeSet<&[u8]>>::new();
+    let mut first_parts = BTreeSet::new();
+    let mut later_parts = LaterParts::new();
     for part in values.filter_map(PartCandidate::parse) {
-        match part.as_first() {
-            Some((index, length)) => firsts.insert((index, length, part.parts, part.content())),
-            None => later_parts
-                .entry((part.parts, part.content().len(), part.key_residue()))
-                .or_default()
-                .insert(part.content()),
-        };
-    }
-    let assemble = |(index, length, parts, first): (u64, usize, u32, &[u8])| {
-        // A run of several parts has a single entry.
-        let mut run = first.to_vec();
-        for number in 1..parts {
-            let bytes = length.checked_sub(run.len())?.min(first.len());
-            let found = later_parts.get(&(
-                parts,
-                bytes,
-                expected_residue(&log_key(index, number), bytes),
-            ))?;
-            // With two, one is of a truncated entry, and nothing says which.
-            run.extend_from_slice(found.first().filter(|_| found.len() == 1)?);
+        let content = part.content();
+        if let Some((index, length)) = part.as_first() {
+            first_parts.insert(FirstPart {
+                index,
+                length,
+                parts: part.parts,
+                content,
+            });
+        } else {
+            let key = (part.parts, content.len(), part.key_residue());
+            later_parts.entry(key).or_default().insert(content);
         }
-        proto::Run::decode(bytes::Bytes::from(run)).ok()
-    };
-    firsts
-        .into_iter()
-        .filter_map(assemble)
+    }
+
+    first_parts
+        .iter()
+        .filter_map(|first| assemble_run(first, &later_parts))
         .flat_map(|run| run.entries)
         .filter_map(|entry| decode_entry(entry).ok())
         .collect()
+}
+
+/// Joins and decodes the run that begins with `first`. `None` if a part is missing or ambiguous.
+fn assemble_run(first: &FirstPart<'_>, later_parts: &LaterParts<'_>) -> Option<proto::Run> {
+    let mut run = first.content.to_vec();
+    for number in 1..first.parts {
+        // A run of several parts has a single entry, so the length of each part is known.
+        let remaining = first.length.checked_sub(run.len())?;
+        let length = remaining.min(first.content.len());
+        let residue = expected_residue(&log_key(first.index, number), length);
+        let contents = later_parts.get(&(first.parts, length, residue))?;
+
+        // With two contents, one is of a truncated entry, and nothing says which.
+        if contents.len() > 1 {
+            return None;
+        }
+        run.extend_from_slice(contents.first()?);
+    }
+    proto::Run::decode(bytes::Bytes::from(run)).ok()
 }

@@ -5,7 +5,10 @@
 //! it announces, and the CRC-32 of all that (big endian). Each message and each block follows its
 //! length.
 
-use std::io::{self, Read, Write};
+use std::{
+    error::Error,
+    io::{self, Read, Write},
+};
 
 use bytes::Bytes;
 use prost::Message;
@@ -30,7 +33,7 @@ const BLOCK_BYTES: usize = 1 << 16;
 
 /// Writes `state` to `out` in the compressed format of snapshots and backups, with a checksum at
 /// the end. `meta` has the last applied log entry and the members at that point. Does not sync.
-pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
+pub fn write(out: &mut dyn Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
     // The checksum is computed behind the buffer, because that is faster for many short writes.
     let mut out = io::BufWriter::with_capacity(
         1 << 16,
@@ -39,6 +42,7 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
             crc: crc32fast::Hasher::new(),
         },
     );
+
     out.write_all(&[FORMAT])?;
     let meta = Some(encode_meta(meta));
     let version = state.version().0;
@@ -49,21 +53,28 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
         version,
     };
     out.write_all(&head.encode_length_delimited_to_vec())?;
+
     let mut pairs = state.pairs().peekable();
     let mut block = Vec::new();
     while let Some((key, value)) = pairs.next() {
         proto::Pair { key, value }.encode_length_delimited(&mut block)?;
         if block.len() >= BLOCK_BYTES || pairs.peek().is_none() {
-            let compressed = compress(&block);
-            block.clear();
-            prost::encode_length_delimiter(compressed.len(), &mut block)?;
-            out.write_all(&block)?;
-            out.write_all(&compressed)?;
+            write_block(&mut out, &block)?;
             block.clear();
         }
     }
+
     let ChecksumWriter { inner, crc } = out.into_inner()?;
     inner.write_all(&crc.finalize().to_be_bytes())
+}
+
+/// Compresses a block of pairs, and writes it after its length.
+fn write_block(out: &mut dyn Write, block: &[u8]) -> io::Result<()> {
+    let compressed = compress(block);
+    let mut length = Vec::new();
+    prost::encode_length_delimiter(compressed.len(), &mut length)?;
+    out.write_all(&length)?;
+    out.write_all(&compressed)
 }
 
 /// Decodes and verifies a snapshot of `size` bytes. Returns its state, and its last log entry with
@@ -71,50 +82,52 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
 /// name in error messages.
 pub(crate) fn read(
     from: &str,
-    input: impl Read,
+    mut input: impl Read,
     size: u64,
 ) -> Result<(State, SnapshotMeta), StoreError> {
-    let refused = |what: String| StoreError::Snapshot {
+    decode(&mut input, size).map_err(|error| StoreError::Snapshot {
         from: from.to_owned(),
-        what,
-    };
-    let Some(left) = size.checked_sub(4) else {
-        return Err(refused("it is cut off".into()));
-    };
+        what: error.to_string(),
+    })
+}
+
+/// Does the work of [`read`]. The error says what is wrong with the snapshot.
+fn decode(input: &mut dyn Read, size: u64) -> Result<(State, SnapshotMeta), Box<dyn Error>> {
+    // The last four bytes are the checksum.
+    let left = size.checked_sub(4).ok_or("it is cut off")?;
     let mut input = FrameReader {
         input,
         crc: crc32fast::Hasher::new(),
         left,
     };
-    let format = input.byte().map_err(refused)?;
+
+    let format = input.byte()?;
     if format != FORMAT {
-        return Err(refused(format!(
+        let what = format!(
             "it has format {format}, and this version of Roster reads only format {FORMAT}"
-        )));
+        );
+        return Err(what.into());
     }
-    let unreadable = |error: prost::DecodeError| refused(error.to_string());
-    let head =
-        proto::SnapshotFile::decode(&*input.frame().map_err(refused)?).map_err(unreadable)?;
-    BinaryTooOld::check(ClusterVersion(head.version), ClusterVersion::NEWEST)
-        .map_err(|old| refused(old.to_string()))?;
-    let meta = decode_meta(head.meta).map_err(|error| refused(error.to_string()))?;
+    let head = proto::SnapshotFile::decode(&*input.frame()?)?;
+    BinaryTooOld::check(ClusterVersion(head.version), ClusterVersion::NEWEST)?;
+    let meta = decode_meta(head.meta)?;
+
     let mut state = State::default();
     let mut block = Bytes::new();
     for _ in 0..head.pairs {
         if block.is_empty() {
-            let pairs = decompress(&input.frame().map_err(refused)?, LONGEST);
+            let pairs = decompress(&input.frame()?, LONGEST);
             block = pairs
-                .ok_or_else(|| refused("one of its blocks cannot be decompressed".into()))?
+                .ok_or("one of its blocks cannot be decompressed")?
                 .into();
         }
-        let pair = proto::Pair::decode_length_delimited(&mut block).map_err(unreadable)?;
-        state
-            .restore(&pair.key, Some(&pair.value))
-            .map_err(|error| refused(error.to_string()))?;
+        let pair = proto::Pair::decode_length_delimited(&mut block)?;
+        state.restore(&pair.key, Some(&pair.value))?;
     }
-    input.finish().map_err(refused)?;
+
+    input.finish()?;
     if state.hash() != head.hash || state.len() as u64 != head.pairs {
-        return Err(refused("the fingerprint of its state is wrong".into()));
+        return Err("the fingerprint of its state is wrong".into());
     }
     Ok((state, meta))
 }

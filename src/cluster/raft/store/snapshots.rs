@@ -194,18 +194,8 @@ impl Snapshots {
     ) -> Result<(Self, AppliedState), StoreError> {
         let failed = |cause| StoreError::io(dir, cause);
         fs::create_dir_all(dir).map_err(failed)?;
-        for entry in fs::read_dir(dir).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            let name = path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned();
-            // An earlier process ended while it wrote this file.
-            if name.ends_with(durable::UNFINISHED) || name.starts_with(RECEIVING) {
-                fs::remove_file(&path).map_err(failed)?;
-            }
-        }
+        remove_unfinished(dir).map_err(failed)?;
+
         let mut newest = None;
         let mut applied = AppliedState::default();
         if let Some(name) = names(dir).map_err(failed)?.last() {
@@ -214,22 +204,15 @@ impl Snapshots {
             newest = Some((meta.clone(), data));
             applied = AppliedState { state, meta };
         }
-        let newest = Mutex::new(newest);
-        let writing = Arc::default();
-        let received = AtomicU64::new(0);
-        let inner = SnapshotsInner {
+
+        let inner = Arc::new(SnapshotsInner {
             dir: dir.to_owned(),
             key,
-            newest,
-            writing,
-            received,
-        };
-        Ok((
-            Self {
-                inner: Arc::new(inner),
-            },
-            applied,
-        ))
+            newest: Mutex::new(newest),
+            writing: Arc::default(),
+            received: AtomicU64::new(0),
+        });
+        Ok((Self { inner }, applied))
     }
 
     /// The newest snapshot.
@@ -262,15 +245,16 @@ impl Snapshots {
         state: &State,
         meta: &SnapshotMeta,
     ) -> Result<(SnapshotMeta, SnapshotData), StoreError> {
-        if let Some(known) = self
-            .newest()
-            .filter(|(known, _)| known.last_log_id >= meta.last_log_id)
+        if let Some((newest, data)) = self.newest()
+            && newest.last_log_id >= meta.last_log_id
         {
-            return Ok(known);
+            return Ok((newest, data));
         }
+
         let dir = &self.inner.dir;
         let data = self.write_file(meta, |file| snapshot_file::write(file, state, meta))?;
         *self.inner.newest.lock() = Some((meta.clone(), data.clone()));
+
         let names = names(dir).map_err(|cause| StoreError::io(dir, cause))?;
         for old in names.iter().rev().skip(KEPT) {
             // Whoever sends it has it open. If deleting fails, the next snapshot tries again.
@@ -328,6 +312,18 @@ impl Snapshots {
     }
 }
 
+/// Deletes the files that an earlier process was still writing when it ended.
+fn remove_unfinished(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.ends_with(durable::UNFINISHED) || name.starts_with(RECEIVING) {
+            fs::remove_file(&path)?;
+        }
+    }
+    Ok(())
+}
+
 /// The file name of the snapshot that ends with the entry `last`. Names sort by log index.
 fn name(last: Option<LogId>) -> String {
     let (index, term, node) = last.map_or((0, 0, 0), |last| {
@@ -345,7 +341,7 @@ pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
             names.push(name);
         }
     }
-    names.sort();
+    names.sort_unstable();
     Ok(names)
 }
 
