@@ -29,24 +29,26 @@ impl ConfigKey {
     pub fn new(namespace: &str, group: &str, id: &str) -> Result<Self, ParamError> {
         let namespace = or_default(namespace, DEFAULT_NAMESPACE);
         let group = or_default(group, DEFAULT_GROUP);
+
         check_param(ParamName::Namespace, namespace)?;
         check_param(ParamName::Config, id)?;
         check_param(ParamName::Group, group)?;
         if id.trim().is_empty() {
             return Err(ParamError::Blank("dataId"));
         }
-        // Both are names of files in exports and in the caches of SDKs.
-        match [("dataId", id), ("group", group)]
-            .into_iter()
-            .find(|(_, name)| matches!(*name, "." | ".."))
-        {
-            Some((param, _)) => Err(ParamError::Characters(param)),
-            None => Ok(Self {
-                namespace: namespace.into(),
-                group: group.into(),
-                id: id.into(),
-            }),
+
+        // The id and the group are names of files in exports and in the caches of SDKs.
+        for (param, name) in [("dataId", id), ("group", group)] {
+            if matches!(name, "." | "..") {
+                return Err(ParamError::Characters(param));
+            }
         }
+
+        Ok(Self {
+            namespace: namespace.into(),
+            group: group.into(),
+            id: id.into(),
+        })
     }
 
     /// A key that sorts before all configs of a namespace, as the start of a range.
@@ -138,27 +140,32 @@ impl Audience {
     /// if both are empty. Fails if both are given, or one is invalid.
     pub fn new(addresses: &str, tag: &str) -> Result<Self, ConfigError> {
         ConfigError::check_length("betaIps", addresses, limits::BETA_ADDRESSES)?;
-        match (addresses.trim(), tag.trim()) {
-            ("", "") => Ok(Self::All),
-            (addresses, "")
-                if addresses
-                    .split(',')
-                    .any(|one| one.trim().contains([' ', '\n', '/', '*', ';'])) =>
-            {
-                Err(ConfigError::Invalid(
-                    "betaIps are single addresses, separated by commas".into(),
-                ))
-            }
-            (addresses, "") => Ok(Self::Beta(addresses.into())),
-            ("", tag) if check_param(ParamName::Group, tag).is_ok() => Ok(Self::Tag(tag.into())),
-            ("", _) => Err(ConfigError::Invalid(format!(
-                "a tag has up to {} letters, digits and _-.:",
-                limits::GROUP
-            ))),
-            _ => Err(ConfigError::Invalid(
-                "a gray release has either betaIps or a tag".into(),
-            )),
+        let addresses = addresses.trim();
+        let tag = tag.trim();
+        if !addresses.is_empty() && !tag.is_empty() {
+            let why = "a gray release has either betaIps or a tag";
+            return Err(ConfigError::Invalid(why.into()));
         }
+
+        if !addresses.is_empty() {
+            for address in addresses.split(',') {
+                if address.trim().contains([' ', '\n', '/', '*', ';']) {
+                    let why = "betaIps are single addresses, separated by commas";
+                    return Err(ConfigError::Invalid(why.into()));
+                }
+            }
+            return Ok(Self::Beta(addresses.into()));
+        }
+
+        if !tag.is_empty() {
+            if check_param(ParamName::Group, tag).is_err() {
+                let why = format!("a tag has up to {} letters, digits and _-.:", limits::GROUP);
+                return Err(ConfigError::Invalid(why));
+            }
+            return Ok(Self::Tag(tag.into()));
+        }
+
+        Ok(Self::All)
     }
 
     /// The name of the gray release (Nacos `grayName`). Empty for [`Audience::All`].

@@ -221,15 +221,15 @@ impl ConfigAttributes {
                 limits::CONFIG_TAGS
             )));
         }
-        if self
-            .data_key
-            .as_ref()
-            .is_some_and(|key| !key.bytes().all(|byte| byte.is_ascii_graphic()))
+
+        if let Some(key) = &self.data_key
+            && !key.bytes().all(|byte| byte.is_ascii_graphic())
         {
             return Err(ConfigError::Invalid(
                 "encryptedDataKey must fit into a header; encode it in Base64".into(),
             ));
         }
+
         let texts = [
             ("desc", &self.description, limits::CONFIG_WORDS),
             ("appName", &self.app, limits::CONFIG_WORDS),
@@ -239,9 +239,10 @@ impl ConfigAttributes {
             ("effect", &self.effect, limits::CONFIG_WORDS),
             ("schema", &self.schema, limits::CONFIG_SCHEMA),
         ];
-        texts.into_iter().try_for_each(|(name, text, limit)| {
-            ConfigError::check_length(name, text.as_deref().unwrap_or_default(), limit)
-        })
+        for (name, text, limit) in texts {
+            ConfigError::check_length(name, text.as_deref().unwrap_or_default(), limit)?;
+        }
+        Ok(())
     }
 }
 

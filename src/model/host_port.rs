@@ -41,31 +41,34 @@ impl FromStr for HostPort {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let illegal = || HostPortError(text.to_owned());
         let (host, port) = text.trim().rsplit_once(':').ok_or_else(illegal)?;
-        let digits = port.bytes().all(|byte| byte.is_ascii_digit());
-        let port = port
-            .parse()
-            .ok()
-            .filter(|port| digits && *port != 0)
-            .ok_or_else(illegal)?;
-        let host = match host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'))
-        {
-            Some(host) => {
-                let address: IpAddr = host
-                    .parse()
-                    .ok()
-                    .filter(IpAddr::is_ipv6)
-                    .ok_or_else(illegal)?;
-                address.to_string()
-            }
-            None => host.to_ascii_lowercase(),
-        };
-        let bare = !host.contains(':') || text.contains('[');
-        let named = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte);
-        if host.is_empty() || host.len() > HOST_BYTES || !bare || !host.bytes().all(named) {
+
+        // `parse` alone would accept a plus sign.
+        let has_only_digits = port.bytes().all(|byte| byte.is_ascii_digit());
+        let port = port.parse().map_err(|_| illegal())?;
+        if !has_only_digits || port == 0 {
             return Err(illegal());
         }
+
+        // Each host gets one spelling. Only an IPv6 address has colons, and it needs brackets.
+        let in_brackets = host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'));
+        let host = match in_brackets {
+            Some(address) => match address.parse() {
+                Ok(IpAddr::V6(address)) => address.to_string(),
+                _ => return Err(illegal()),
+            },
+            None if host.contains(':') => return Err(illegal()),
+            None => host.to_ascii_lowercase(),
+        };
+
+        let has_legal_bytes = host
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte));
+        if host.is_empty() || host.len() > HOST_BYTES || !has_legal_bytes {
+            return Err(illegal());
+        }
+
         Ok(Self {
             host: host.into(),
             port,

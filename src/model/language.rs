@@ -93,6 +93,7 @@ impl Catalog {
             debug_assert!(false, "there is no message {id} in {language:?}");
             return id.to_owned().into();
         };
+
         let arguments: FluentArgs<'_> = values
             .iter()
             .map(|(name, value)| (*name, value.to_string()))

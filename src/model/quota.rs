@@ -38,22 +38,17 @@ impl FromStr for QuotaTable {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut table = BTreeMap::new();
-        for entry in text
-            .split(',')
-            .map(str::trim)
-            .filter(|entry| !entry.is_empty())
-        {
-            match entry
-                .split_once('=')
-                .map(|(namespace, limit)| (namespace.trim(), limit.trim().parse()))
-            {
-                Some((namespace, Ok(limit)))
-                    if !namespace.is_empty() && !table.contains_key(namespace) =>
-                {
-                    table.insert(CompactString::from(namespace), limit)
-                }
-                _ => return Err(QuotaTableError(entry.to_owned())),
-            };
+        let entries = text.split(',').map(str::trim);
+        for entry in entries.filter(|entry| !entry.is_empty()) {
+            let illegal = || QuotaTableError(entry.to_owned());
+            let (namespace, limit) = entry.split_once('=').ok_or_else(illegal)?;
+            let limit = limit.trim().parse().map_err(|_| illegal())?;
+
+            let namespace = namespace.trim();
+            if namespace.is_empty() || table.contains_key(namespace) {
+                return Err(illegal());
+            }
+            table.insert(CompactString::from(namespace), limit);
         }
         Ok(Self(table))
     }

@@ -178,24 +178,23 @@ impl Amendment {
     /// Applies the amendment to the override `before`, and returns the new override. Starts from an
     /// empty one if `before` has already ended with a deregistration.
     pub fn amend(&self, before: Option<Override>) -> Override {
-        let Override {
-            weight,
-            enabled,
-            metadata,
-            ..
-        } = before
-            .filter(|before| Some(before.at) != self.ended)
-            .unwrap_or_default();
+        // An override that has ended may still be stored. Nothing of it is inherited.
+        let before = match before {
+            Some(before) if Some(before.at) != self.ended => before,
+            _ => Override::default(),
+        };
+
+        let metadata = match &self.metadata {
+            AmendedMetadata::Keep => before.metadata,
+            AmendedMetadata::Replace(labels) => labels.clone(),
+            AmendedMetadata::Merge(labels) => before.metadata.merged(labels),
+            AmendedMetadata::Remove(labels) => before.metadata.without(labels),
+        };
         Override {
             at: self.at,
-            weight: self.weight.amend(weight),
-            enabled: self.enabled.amend(enabled),
-            metadata: match &self.metadata {
-                AmendedMetadata::Keep => metadata,
-                AmendedMetadata::Replace(these) => these.clone(),
-                AmendedMetadata::Merge(these) => metadata.merged(these),
-                AmendedMetadata::Remove(these) => metadata.without(these),
-            },
+            weight: self.weight.amend(before.weight),
+            enabled: self.enabled.amend(before.enabled),
+            metadata,
         }
     }
 }

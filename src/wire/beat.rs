@@ -78,11 +78,13 @@ impl BeatInstanceForm {
         if self.ephemeral == Some(false) {
             return Err("only ephemeral instances beat".to_owned());
         }
+
         // Nacos defaults to weight 0 here, with which the instance would get no calls.
         let weight = self.weight.unwrap_or(1.0);
         if !limits::WEIGHTS.contains(&weight) {
             return Err("The weights range from 0.0 to 10000.0".to_owned());
         }
+
         let cluster = if self.cluster.trim().is_empty() {
             DEFAULT_CLUSTER.into()
         } else {
@@ -98,6 +100,7 @@ impl BeatInstanceForm {
             id,
             ..Instance::default()
         };
+
         instance.check_legal().map_err(|fault| fault.to_string())?;
         Ok(instance)
     }

@@ -121,16 +121,16 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
     let form: ConfigForm = json::read(body)
         .map_err(|_| RequestError::malformed())?
         .ok_or(RequestError::state(502, "Invalid request"))?;
-    let key =
-        || ConfigKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
+
     Ok(match request {
         RequestType::ConfigPublish => {
-            let key = key()?;
+            let key = form.key()?;
             let addition = form.addition_map.0.unwrap_or_default();
             let content = form.content.filter(|content| !content.is_empty());
             let content = content.ok_or_else(|| {
                 RequestError::param("Param 'content' is illegal, it must not be empty.")
             })?;
+
             let publish = ConfigOperation::publish(addition.into_config(key, &content)?);
             ConfigRequest::Change(publish.expecting(Precondition::of_nacos(&form.cas_md5)))
         }
@@ -138,17 +138,21 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
             let gray = Audience::new("", &form.tag)
                 .map_err(RequestError::param)?
                 .gray_name();
-            ConfigRequest::Change(ConfigOperation::remove(key()?, &gray, ChangedBy::default()))
+            ConfigRequest::Change(ConfigOperation::remove(
+                form.key()?,
+                &gray,
+                ChangedBy::default(),
+            ))
         }
         RequestType::ConfigBatchListen => {
+            // Entries that are null or illegal are skipped.
             let contexts = form
                 .config_listen_contexts
                 .into_iter()
                 .flatten()
-                .filter_map(|context| context.0);
-            let contexts = contexts.filter_map(ListeningForm::into_listening).collect();
-            let listens = form.listen != Some(false);
-            if listens {
+                .filter_map(|context| context.0?.into_listening())
+                .collect();
+            if form.listen.unwrap_or(true) {
                 ConfigRequest::Listen(contexts)
             } else {
                 ConfigRequest::Unlisten(contexts)
@@ -157,10 +161,17 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
         // The Python SDK crashes after an error with code 400. A config with an illegal name does
         // not exist.
         _ => ConfigRequest::Query {
-            key: key().map_err(|_| absent())?,
+            key: form.key().map_err(|_| absent())?,
             tag: form.tag.clone(),
         },
     })
+}
+
+impl ConfigForm {
+    /// The config that the request names. Fails for an illegal name.
+    fn key(&self) -> Result<ConfigKey, RequestError> {
+        ConfigKey::new(&self.tenant, &self.group, &self.data_id).map_err(RequestError::param)
+    }
 }
 
 impl AdditionForm {
@@ -174,39 +185,25 @@ impl AdditionForm {
             ));
         }
         let audience = Audience::new(&self.beta_ips, &self.tag).map_err(RequestError::param)?;
-        let Self {
-            desc: description,
-            app_name: app,
-            tags,
-            usage,
-            effect,
-            schema,
-            author,
-            ..
-        } = self;
-        let format = ConfigFormat::named(&self.format).unwrap_or_default();
-        let data_key = self.encrypted_data_key.filter(|key| !key.is_empty());
+
         let attributes = ConfigAttributes {
-            format,
-            description,
-            app,
-            tags,
-            data_key,
-            usage,
-            effect,
-            schema,
+            format: ConfigFormat::named(&self.format).unwrap_or_default(),
+            description: self.desc,
+            app: self.app_name,
+            tags: self.tags,
+            data_key: self.encrypted_data_key.filter(|key| !key.is_empty()),
+            usage: self.usage,
+            effect: self.effect,
+            schema: self.schema,
         };
+        let changed_by = ChangedBy {
+            author: self.author,
+            ..ChangedBy::default()
+        };
+
         Ok(Config {
             audience,
-            ..Config::new(
-                key,
-                content,
-                attributes,
-                ChangedBy {
-                    author,
-                    ..ChangedBy::default()
-                },
-            )
+            ..Config::new(key, content, attributes, changed_by)
         })
     }
 }
@@ -248,7 +245,13 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         #[serde(skip_serializing_if = "Option::is_none")]
         encrypted_data_key: Option<&'a str>,
     }
+
     let config = config.ok_or_else(absent)?;
+    let tag = match &config.audience {
+        Audience::Tag(tag) => Some(&**tag),
+        _ => None,
+    };
+
     Ok(response::json(&ConfigQueryBody {
         result_code: 200,
         error_code: 0,
@@ -258,11 +261,7 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         content_type: config.attributes.format.name(),
         last_modified: config.changed.at,
         beta: matches!(config.audience, Audience::Beta(_)),
-        tag: if let Audience::Tag(tag) = &config.audience {
-            Some(tag)
-        } else {
-            None
-        },
+        tag,
         encrypted_data_key: config.attributes.data_key.as_deref(),
     }))
 }
@@ -285,17 +284,17 @@ pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> 
         success: bool,
         changed_configs: Vec<ConfigKeyJson<'a>>,
     }
-    let named = |one: &'a ListenContext| ConfigKeyJson {
-        data_id: &one.key.id,
-        group: &one.key.group,
-        tenant: &one.namespace,
-    };
-    let changed_configs = changed.map(named).collect();
+
+    let keys = changed.map(|context| ConfigKeyJson {
+        data_id: &context.key.id,
+        group: &context.key.group,
+        tenant: &context.namespace,
+    });
     response::json(&ChangedConfigsBody {
         result_code: 200,
         error_code: 0,
         success: true,
-        changed_configs,
+        changed_configs: keys.collect(),
     })
 }
 
@@ -311,6 +310,7 @@ pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Bod
         #[serde(flatten)]
         config: ConfigKeyJson<'a>,
     }
+
     let config = ConfigKeyJson {
         data_id: &key.id,
         group: &key.group,

@@ -114,26 +114,31 @@ pub fn write_message(
     body: &BodyParts,
     compression: Compression,
 ) -> Option<[Bytes; 2]> {
-    let saves_bytes =
-        |list: &&CompressedList| list.blocks().len() + MIN_SAVED_BYTES <= list.plain().len();
-    let compressed = body
-        .compressed
-        .as_deref()
-        .filter(|_| compression == Compression::Gzip)
-        .filter(saves_bytes);
-    let list = compressed.map_or(&body.hosts, CompressedList::blocks);
+    // Use the compressed list if the client accepts it, and it saves enough.
+    let mut compressed: Option<&CompressedList> = None;
+    let mut list = &body.hosts;
+    if compression == Compression::Gzip
+        && let Some(candidate) = body.compressed.as_deref()
+        && candidate.blocks().len() + MIN_SAVED_BYTES <= candidate.plain().len()
+    {
+        compressed = Some(candidate);
+        list = candidate.blocks();
+    }
+
     let is_copied = list.len() <= COPIED_LIST_BYTES;
+    let copied_bytes = if is_copied { list.len() } else { 0 };
     // The constant is room for the protobuf keys and lengths, and for the header and the trailer of
     // gzip.
-    out.reserve(
-        96 + kind.len() + sender.len() + body.head.len() + if is_copied { list.len() } else { 0 },
-    );
+    out.reserve(96 + kind.len() + sender.len() + body.head.len() + copied_bytes);
 
+    // Leave room for the prefix of gRPC, and write all that comes before the list.
     let prefix = out.len();
     let start = prefix + PREFIX_BYTES;
     out.resize(start, 0);
     write_payload_head(out, kind, sender, body.plain_bytes());
     out.extend_from_slice(&body.head);
+
+    // With a compressed list, the head and the tail must become part of its gzip stream.
     let tail = match compressed {
         None => Bytes::from_static(body.tail),
         Some(compressed) => {
@@ -143,6 +148,8 @@ pub fn write_message(
             after.into()
         }
     };
+
+    // The prefix is a flag for compression, and the length of the message.
     let length = out.len() - start + list.len() + tail.len();
     out[prefix] = u8::from(compressed.is_some());
     out[prefix + 1..start].copy_from_slice(&(length as u32).to_be_bytes());
@@ -157,26 +164,30 @@ pub fn write_message(
 
 /// Appends the protobuf encoding of a [`Payload`], up to where its JSON of `json_bytes` begins.
 fn write_payload_head(out: &mut Vec<u8>, kind: &str, sender: &str, json_bytes: usize) {
-    let field_bytes = |bytes: usize| 1 + encoded_len_varint(bytes as u64) + bytes;
-    let begin_field = |out: &mut Vec<u8>, number, bytes: usize| {
-        encode_key(number, WireType::LengthDelimited, out);
-        encode_varint(bytes as u64, out);
-    };
     // Protobuf leaves out empty texts.
     let texts = [(METADATA_TYPE, kind), (METADATA_CLIENT_IP, sender)]
         .into_iter()
         .filter(|(_, text)| !text.is_empty());
-    begin_field(
-        out,
-        PAYLOAD_METADATA,
-        texts.clone().map(|(_, text)| field_bytes(text.len())).sum(),
-    );
+    let metadata_bytes = texts.clone().map(|(_, text)| field_bytes(text.len())).sum();
+    begin_field(out, PAYLOAD_METADATA, metadata_bytes);
     for (number, text) in texts {
         begin_field(out, number, text.len());
         out.extend_from_slice(text.as_bytes());
     }
+
     begin_field(out, PAYLOAD_BODY, field_bytes(json_bytes));
     begin_field(out, ANY_VALUE, json_bytes);
+}
+
+/// The encoded size of a protobuf field with so many `bytes` of content, and a key of one byte.
+fn field_bytes(bytes: usize) -> usize {
+    1 + encoded_len_varint(bytes as u64) + bytes
+}
+
+/// Writes the key and the length of a protobuf field. Its content must follow.
+fn begin_field(out: &mut Vec<u8>, number: u32, bytes: usize) {
+    encode_key(number, WireType::LengthDelimited, out);
+    encode_varint(bytes as u64, out);
 }
 
 #[cfg(test)]

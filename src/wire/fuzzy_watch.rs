@@ -54,6 +54,7 @@ pub(super) fn decode(
     let kind = form
         .watch_type
         .ok_or(RequestError::thrown(500, "The request has no watchType"))?;
+
     let text = form.group_key_pattern.ok_or(RequestError::thrown(
         500,
         "The request has no groupKeyPattern",
@@ -64,6 +65,7 @@ pub(super) fn decode(
             limits::PATTERN
         )));
     }
+
     let watch = match kind.as_str() {
         "CANCEL_WATCH" => None,
         "WATCH" => {
@@ -79,6 +81,7 @@ pub(super) fn decode(
         }
         other => return Err(unsupported(other)),
     };
+
     Ok(FuzzyWatchRequest {
         pattern: Arc::new(NamePattern::new(resources, &text)),
         watch,
@@ -173,15 +176,19 @@ pub fn notify_names(
         total_batch: usize,
         current_batch: usize,
     }
-    let sync_type = match (names.is_empty(), initial) {
-        (true, _) => "FINISH_FUZZY_WATCH_INIT_NOTIFY",
-        (false, true) => "FUZZY_WATCH_INIT_NOTIFY",
-        (false, false) => "FUZZY_WATCH_DIFF_SYNC_NOTIFY",
+
+    let sync_type = if names.is_empty() {
+        "FINISH_FUZZY_WATCH_INIT_NOTIFY"
+    } else if initial {
+        "FUZZY_WATCH_INIT_NOTIFY"
+    } else {
+        "FUZZY_WATCH_DIFF_SYNC_NOTIFY"
     };
     let (class, module) = match pattern.kind {
         ResourceKind::Services => ("NamingFuzzyWatchSyncRequest", "naming"),
         ResourceKind::Configs => ("ConfigFuzzyWatchSyncRequest", "config"),
     };
+
     let body = FuzzySyncBody {
         headers: Headers {},
         request_id: request_id.to_string(),
@@ -216,37 +223,36 @@ pub fn notify_name_changed(
         #[serde(flatten)]
         change: NameChangeJson,
     }
-    let (class, module, sync_type, change) = match NameChangeJson::new(name, exists) {
+
+    match NameChangeJson::new(name, exists) {
         NameChangeJson::Config {
             group_key,
-            changed_type: change_type,
-        } => (
-            "ConfigFuzzyWatchChangeNotifyRequest",
-            "config",
-            None,
-            NameChangeJson::OneConfig {
-                group_key,
-                change_type,
-            },
-        ),
-        service => (
-            "NamingFuzzyWatchChangeNotifyRequest",
-            "naming",
-            Some("FUZZY_WATCH_RESOURCE_CHANGED"),
-            service,
-        ),
-    };
-    let request_id = request_id.to_string();
-    (
-        class,
-        response::json(&FuzzyChangeBody {
-            headers: Headers {},
-            request_id,
-            module,
-            sync_type,
-            change,
-        }),
-    )
+            changed_type,
+        } => {
+            let body = FuzzyChangeBody {
+                headers: Headers {},
+                request_id: request_id.to_string(),
+                module: "config",
+                sync_type: None,
+                // Only this request spells the field `changeType`.
+                change: NameChangeJson::OneConfig {
+                    group_key,
+                    change_type: changed_type,
+                },
+            };
+            ("ConfigFuzzyWatchChangeNotifyRequest", response::json(&body))
+        }
+        service_change => {
+            let body = FuzzyChangeBody {
+                headers: Headers {},
+                request_id: request_id.to_string(),
+                module: "naming",
+                sync_type: Some("FUZZY_WATCH_RESOURCE_CHANGED"),
+                change: service_change,
+            };
+            ("NamingFuzzyWatchChangeNotifyRequest", response::json(&body))
+        }
+    }
 }
 
 #[cfg(test)]

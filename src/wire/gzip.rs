@@ -80,29 +80,34 @@ impl CompressedList {
     /// after the last one are copied, so a change of one instance compresses about one segment,
     /// however long the list is.
     pub fn new(plain: &Bytes, previous: Option<&Self>) -> Self {
-        let (front, back) = previous.map_or((&[][..], &[][..]), |previous| {
-            previous.unchanged_segments(plain)
-        });
-        let previous_blocks = previous.map_or(&[][..], |previous| &previous.blocks);
+        // The segments before and after the change are reused without compressing them again.
+        let (front, back) = match previous {
+            Some(previous) => previous.unchanged_segments(plain),
+            None => Default::default(),
+        };
+        let previous_blocks: &[u8] = match previous {
+            Some(previous) => &previous.blocks,
+            None => &[],
+        };
         let changed = &plain[total(front).plain..plain.len() - total(back).plain];
 
         let mut blocks = previous_blocks[..total(front).compressed].to_vec();
         let mut segments = front.to_vec();
+
         if !changed.is_empty() {
             let mut compressor = Compress::new(flate2::Compression::fast(), false);
-            let even_length = changed
-                .len()
-                .div_ceil(changed.len().div_ceil(SEGMENT_BYTES));
-            segments.extend(
-                changed
-                    .chunks(even_length)
-                    .map(|part| deflate(&mut compressor, part, &mut blocks)),
-            );
+            let segment_count = changed.len().div_ceil(SEGMENT_BYTES);
+            segments.reserve(segment_count);
+            for part in changed.chunks(changed.len().div_ceil(segment_count)) {
+                segments.push(deflate(&mut compressor, part, &mut blocks));
+            }
         }
-        blocks
-            .extend_from_slice(&previous_blocks[previous_blocks.len() - total(back).compressed..]);
+
+        let back_start = previous_blocks.len() - total(back).compressed;
+        blocks.extend_from_slice(&previous_blocks[back_start..]);
         segments.extend_from_slice(back);
         blocks.shrink_to_fit();
+
         Self {
             plain: plain.clone(),
             blocks: blocks.into(),
@@ -132,30 +137,38 @@ impl CompressedList {
     fn unchanged_segments(&self, next: &[u8]) -> (&[SegmentLengths], &[SegmentLengths]) {
         let mut old = &self.plain[..];
         let mut new = next;
+
+        // Strip the segments with which both lists begin.
         let mut front = 0;
         for segment in &self.segments {
             let (part, rest) = old.split_at(segment.plain);
             let Some(after) = new.strip_prefix(part) else {
                 break;
             };
-            (old, new) = (rest, after);
+            old = rest;
+            new = after;
             front += 1;
         }
+
+        // Of the rest, strip the segments with which both end.
         let mut back = self.segments.len();
         for segment in self.segments[front..].iter().rev() {
             let (rest, part) = old.split_at(old.len() - segment.plain);
             let Some(before) = new.strip_suffix(part) else {
                 break;
             };
-            (old, new) = (rest, before);
+            old = rest;
+            new = before;
             back -= 1;
         }
+
         // A short remainder is compressed together with a neighbour. Otherwise the segments would
         // shrink over time.
         if (1..SEGMENT_BYTES / 2).contains(&new.len()) {
-            match front {
-                0 => back = self.segments.len().min(back + 1),
-                _ => front -= 1,
+            if front > 0 {
+                front -= 1;
+            } else if back < self.segments.len() {
+                back += 1;
             }
         }
         (&self.segments[..front], &self.segments[back..])
@@ -196,14 +209,17 @@ fn total(segments: &[SegmentLengths]) -> SegmentLengths {
 /// the compressor forget it, so that the next segment does not refer to it.
 fn deflate(compressor: &mut Compress, plain: &[u8], blocks: &mut Vec<u8>) -> SegmentLengths {
     let start = blocks.len();
-    let (read_before, written_before) = (compressor.total_in(), compressor.total_out());
+    let read_before = compressor.total_in();
+    let written_before = compressor.total_out();
     blocks.resize(start + plain.len(), 0);
+
     // One call must do it all. After a call with too little room, nothing tells whether the flush
     // is complete: miniz_oxide 0.9.1 may have read all input and leave room in the output, and
     // still hold back the last bytes.
     let result = compressor.compress(plain, &mut blocks[start..], FlushCompress::Full);
     let read = (compressor.total_in() - read_before) as usize;
     let written = (compressor.total_out() - written_before) as usize;
+
     if result.is_ok() && read == plain.len() && written < plain.len() {
         blocks.truncate(start + written);
     } else {
@@ -212,6 +228,7 @@ fn deflate(compressor: &mut Compress, plain: &[u8], blocks: &mut Vec<u8>) -> Seg
         blocks.truncate(start);
         write_stored_blocks(blocks, plain);
     }
+
     SegmentLengths {
         plain: plain.len(),
         compressed: blocks.len() - start,

@@ -102,6 +102,7 @@ impl InstanceForm {
             metadata: self.metadata,
             id,
         };
+
         // A quirk of Nacos: if the instance names a service itself, that name goes into its id.
         if instance.id == InstanceId::Derived && !self.service_name.trim().is_empty() {
             let (ip, port, cluster) = instance.address();
@@ -109,7 +110,8 @@ impl InstanceForm {
                 format_compact!("{ip}#{port}#{cluster}#{}", self.service_name).into(),
             );
         }
-        // The id that a client read and sends back is the derived one: not worth keeping.
+
+        // A client may send back the derived id that it has read. Storing that would waste memory.
         if let InstanceId::Given(given) = &instance.id {
             let derived = Instance {
                 id: InstanceId::Derived,

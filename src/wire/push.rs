@@ -36,6 +36,7 @@ pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: 
         #[serde(flatten)]
         target: Option<ResetTarget<'a>>,
     }
+
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ResetTarget<'a> {
@@ -43,6 +44,7 @@ pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: 
         server_port: &'a str,
         connection_id: &'a str,
     }
+
     let target = target.map(|(server_ip, server_port)| ResetTarget {
         server_ip,
         server_port,

@@ -135,6 +135,7 @@ struct RequestForm {
 /// that clients get the same error. Only what the operation uses is checked, so an illegal instance
 /// can still be deregistered. Unsupported types give [`Request::NotImplemented`], not an error.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
+    // Configs and fuzzy watches have their own forms. All other requests share one.
     if request.is_about_configs() {
         return config::decode(request, body).map(Request::Config);
     }
@@ -147,6 +148,7 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
         }
         _ => {}
     }
+
     let form: RequestForm = json::read(body)
         .map_err(|_| RequestError::malformed())?
         .ok_or(RequestError::state(502, "Invalid request"))?;
@@ -184,6 +186,7 @@ impl RequestForm {
             self.check_instances()?;
         }
         refuse_blank(&service)?;
+
         let operation = match self.operation()? {
             "registerInstance" => {
                 let form = self
@@ -201,9 +204,9 @@ impl RequestForm {
                     .instance
                     .0
                     .ok_or(RequestError::thrown(500, "Instance can not be null."))?;
-                InstanceOperation::Deregister(
-                    form.into_lenient_instance(&service).ok().map(Box::new),
-                )
+                // An illegal instance does not prevent the deregistration.
+                let instance = form.into_lenient_instance(&service).ok();
+                InstanceOperation::Deregister(instance.map(Box::new))
             }
             other => return Err(unsupported(other)),
         };
@@ -218,15 +221,17 @@ impl RequestForm {
             self.check_instances()?;
         }
         refuse_blank(&service)?;
-        let operation = self.operation()?;
-        if !matches!(operation, "registerInstance" | "deregisterInstance") {
-            return Err(unsupported(operation));
-        }
-        let registers = operation == "registerInstance";
+
+        let registers = match self.operation()? {
+            "registerInstance" => true,
+            "deregisterInstance" => false,
+            other => return Err(unsupported(other)),
+        };
         let form = self
             .instance
             .0
             .ok_or(RequestError::thrown(500, "Instance can not be null."))?;
+
         let operation = if registers {
             PersistentInstanceOperation::Register(Box::new(form.into_lenient_instance(&service)?))
         } else {

@@ -77,6 +77,7 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
         count: usize,
         service_names: Vec<&'a str>,
     }
+
     let service_names = names.iter().map(AsRef::as_ref).collect();
     let body = json(&ServiceList {
         result_code: 200,
@@ -85,6 +86,7 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
         count,
         service_names,
     });
+
     if body.len() + ENVELOPE > limit {
         Err(body.len())
     } else {

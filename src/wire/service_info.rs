@@ -165,8 +165,11 @@ impl ServiceInfo<'_> {
             cache_millis: self.list.cache,
         };
         write_open(&mut out, &front);
+
+        // The hosts are encoded already.
         out.extend_from_slice(br#","hosts":"#);
         out.extend_from_slice(&self.list.hosts);
+
         let back = UdpSuffix {
             last_ref_time: self.list.stamp,
             checksum: "",
@@ -177,7 +180,7 @@ impl ServiceInfo<'_> {
         let opening = out.len();
         serde_json::to_writer(&mut out, &back)
             .expect("own types have text keys and finite numbers");
-        // The members of the second object go on with the first.
+        // A comma in place of the suffix's opening brace joins both into one object.
         out[opening] = b',';
         out
     }

@@ -132,17 +132,17 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         #[serde(flatten)]
         pace: PaceForm,
     }
+
     let form: CheckerForm =
         read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
-    if [&form.pwd, &form.headers]
-        .into_iter()
-        .flatten()
-        .any(|secret| secret == MASK)
-    {
+
+    // A caller may send back settings that it has read, in which the secrets are masked.
+    if form.pwd.as_deref() == Some(MASK) || form.headers.as_deref() == Some(MASK) {
         return Err(HealthCheckerError::Unreadable(format!(
             "{MASK} stands for a hidden value; send the value itself"
         )));
     }
+
     let checker = match form.r#type.as_deref() {
         Some("TCP") => HealthChecker::Tcp,
         Some("HTTP") => {
@@ -160,6 +160,7 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         },
         _ => HealthChecker::None,
     };
+
     let pace = ProbePace::from(form.pace);
     pace.check_legal()?;
     Ok((checker, pace))
@@ -309,6 +310,7 @@ impl Serialize for CheckerJson<'_> {
             },
             None,
         }
+
         #[derive(Serialize)]
         struct CheckerWithPace<'a> {
             #[serde(flatten)]
@@ -316,6 +318,7 @@ impl Serialize for CheckerJson<'_> {
             #[serde(flatten)]
             pace: PaceForm,
         }
+
         let checker = match self.checker {
             HealthChecker::Tcp => TaggedChecker::Tcp,
             HealthChecker::Http {
@@ -338,6 +341,7 @@ impl Serialize for CheckerJson<'_> {
             },
             HealthChecker::None => TaggedChecker::None,
         };
+
         CheckerWithPace {
             checker,
             pace: self.pace.into(),

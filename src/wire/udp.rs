@@ -38,11 +38,15 @@ pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTo
         data: &'a str,
         last_ref_time: u64,
     }
+
+    // Do not encode a list that could not fit even when compressed.
     if info.list.hosts.len() > limits::UDP_LIST_BYTES {
         return Err(DatagramTooLargeError {
             bytes: info.list.hosts.len(),
         });
     }
+
+    // The list is JSON inside a string of the packet's JSON.
     let data = info.to_udp_json();
     let data = std::str::from_utf8(&data).expect("JSON is UTF-8");
     let mut plain = Vec::with_capacity(64 + data.len() + data.len() / 8);
@@ -53,6 +57,7 @@ pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTo
     };
     serde_json::to_writer(&mut plain, &packet)
         .expect("own types have text keys and finite numbers");
+
     let datagram = if plain.len() < COMPRESSED_FROM {
         plain
     } else {

@@ -10,7 +10,7 @@ use crate::state_machine::apply::Edit;
 
 impl Edit<'_> {
     /// Applies a change of users, roles, permissions or token keys. An error becomes a refusal.
-    pub(super) fn access(&mut self, operation: AccessOperation) -> Outcome {
+    pub(super) fn apply_access(&mut self, operation: AccessOperation) -> Outcome {
         match self.try_access(operation) {
             Ok(()) => Outcome::Done,
             Err(error) => Outcome::Refused(RegistryError::Access(error)),
@@ -44,7 +44,11 @@ impl Edit<'_> {
                 user.logouts.insert(token);
                 self.put(CommittedValue::User(user));
             }
+            AccessOperation::LogOutExternal { name, token, now } => {
+                self.log_out_external(name, token, now)
+            }
             AccessOperation::DeleteUser(name) => self.delete_user(name)?,
+
             AccessOperation::AddRole(member) => {
                 self.require_user(&member.user)?;
                 let key = CommittedKey::RoleMember(member.clone());
@@ -55,22 +59,21 @@ impl Edit<'_> {
                 self.put(CommittedValue::RoleMember(member));
             }
             AccessOperation::RemoveRole(role, user) => self.remove_role(&role, user.as_deref())?,
-            AccessOperation::AddPermission(permission)
-                if self.users_with(&permission.role).next().is_none() =>
-            {
-                return Err(AccessError::NoRole(permission.role));
+
+            AccessOperation::AddPermission(permission) => {
+                if self.users_with(&permission.role).next().is_none() {
+                    return Err(AccessError::NoRole(permission.role));
+                }
+                self.add_permission(permission)?;
             }
-            AccessOperation::AddPermission(permission)
-            | AccessOperation::AddExternalPermission(permission) => {
-                self.require_room(CommittedKey::Permission(Permission::default()))?;
-                self.put(CommittedValue::Permission(permission));
-            }
-            AccessOperation::LogOutExternal { name, token, now } => {
-                self.log_out_external(name, token, now)
+            // The roles of external identities are not stored, so they cannot be checked.
+            AccessOperation::AddExternalPermission(permission) => {
+                self.add_permission(permission)?
             }
             AccessOperation::RemovePermission(permission) => {
                 self.remove(CommittedKey::Permission(permission))
             }
+
             AccessOperation::FirstKey(key) => {
                 if self.state.get(&CommittedKey::TokenKeys).is_none() {
                     self.put(CommittedValue::TokenKeys(TokenKeys {
@@ -81,6 +84,13 @@ impl Edit<'_> {
             }
             AccessOperation::NewKey { key, now, until } => self.change_key(key, now, until),
         }
+        Ok(())
+    }
+
+    /// Stores a permission, unless there are too many.
+    fn add_permission(&mut self, permission: Permission) -> Result<(), AccessError> {
+        self.require_room(CommittedKey::Permission(Permission::default()))?;
+        self.put(CommittedValue::Permission(permission));
         Ok(())
     }
 
@@ -168,27 +178,27 @@ impl Edit<'_> {
     /// Those that have expired at `now` are dropped, and so are the oldest beyond
     /// [`limits::TOKEN_KEYS`].
     fn change_key(&mut self, key: Box<[u8]>, now: Millis, until: Millis) {
-        let TokenKeys {
-            mut previous,
-            mut changed_users,
-            ..
-        } = TokenKeys::default();
-        if let Some(CommittedValue::TokenKeys(keys)) = self.state.get(&CommittedKey::TokenKeys) {
-            previous = keys.previous;
-            changed_users = keys.changed_users;
-            for (_, end) in &mut previous {
-                *end = until.min(*end);
-            }
-            previous.push((keys.current, until));
-        }
-        previous.retain(|(old, until)| *until > now && *old != key);
-        let excess = previous.len().saturating_sub(limits::TOKEN_KEYS);
-        previous.drain(..excess);
-        self.put(CommittedValue::TokenKeys(TokenKeys {
+        let mut keys = TokenKeys {
             current: key,
-            previous,
-            changed_users,
-        }));
+            ..TokenKeys::default()
+        };
+
+        // The current key becomes a previous one, and none of those outlasts `until`.
+        if let Some(CommittedValue::TokenKeys(stored)) = self.state.get(&CommittedKey::TokenKeys) {
+            keys.changed_users = stored.changed_users;
+            for (old_key, end) in stored.previous {
+                keys.previous.push((old_key, end.min(until)));
+            }
+            keys.previous.push((stored.current, until));
+        }
+
+        // Keep only the newest of the previous keys that are still valid.
+        keys.previous
+            .retain(|(old_key, end)| *end > now && *old_key != keys.current);
+        let excess = keys.previous.len().saturating_sub(limits::TOKEN_KEYS);
+        keys.previous.drain(..excess);
+
+        self.put(CommittedValue::TokenKeys(keys));
     }
 
     /// All pairs of role and user.

@@ -28,17 +28,22 @@ impl State {
     /// and the disk. A repeated `id` changes nothing and gets the first outcome, or `Outcome::Late`
     /// if that may have been forgotten. Of a refused proposal only the outcome is stored.
     pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> ApplyResult {
-        let known = self.known(id);
+        let earlier_outcome = self.earlier_outcome(id);
         let mut edit = Edit {
             state: self,
             changes: Vec::new(),
             pairs: Vec::new(),
         };
-        let outcome = known.unwrap_or_else(|| {
-            let outcome = edit.decide(proposal);
-            edit.remember(id, outcome.clone());
-            outcome
-        });
+
+        let outcome = match earlier_outcome {
+            Some(outcome) => outcome,
+            None => {
+                let outcome = edit.decide(proposal);
+                edit.remember(id, outcome.clone());
+                outcome
+            }
+        };
+
         ApplyResult {
             outcome,
             changes: edit.changes,
@@ -59,16 +64,19 @@ impl Edit<'_> {
     /// retry.
     pub(super) fn decide(&mut self, proposal: Proposal) -> Outcome {
         match proposal {
-            Proposal::Instance(operation) => return self.instance(operation),
-            Proposal::Metadata(operation) => return self.metadata(operation),
-            Proposal::Namespace(operation) => return self.namespace(operation),
-            Proposal::Access(operation) => return self.access(operation),
-            Proposal::Config(operation) => return self.config(operation),
-            Proposal::Origin(operation) => return self.origin(operation),
+            Proposal::Instance(operation) => return self.apply_instance(operation),
+            Proposal::Metadata(operation) => return self.apply_metadata(operation),
+            Proposal::Namespace(operation) => return self.apply_namespace(operation),
+            Proposal::Access(operation) => return self.apply_access(operation),
+            Proposal::Config(operation) => return self.apply_config(operation),
+            Proposal::Origin(operation) => return self.apply_origin(operation),
             Proposal::Requested(by, change) => {
                 let outcome = self.decide(*change);
-                let requested = |change| CommittedChange::Requested(by.clone(), Box::new(change));
-                self.changes = self.changes.drain(..).map(requested).collect();
+                // Each resulting change names its requester, for the history of the service.
+                for change in std::mem::take(&mut self.changes) {
+                    let requested = CommittedChange::Requested(by.clone(), Box::new(change));
+                    self.changes.push(requested);
+                }
                 return outcome;
             }
             Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
@@ -77,10 +85,11 @@ impl Edit<'_> {
                     self.forget(expired);
                 }
             }
-            Proposal::RaiseVersion(to) if to > self.state.version() => {
-                self.put(CommittedValue::ClusterVersion(to))
+            Proposal::RaiseVersion(to) => {
+                if to > self.state.version() {
+                    self.put(CommittedValue::ClusterVersion(to));
+                }
             }
-            Proposal::RaiseVersion(_) => {}
             Proposal::ConfirmBackup(at) => self.put(CommittedValue::LastBackup(at)),
         }
         Outcome::Done
@@ -88,7 +97,7 @@ impl Edit<'_> {
 
     /// Registers or deregisters a persistent instance, or sets its health. A registration ends its
     /// drain, and a deregistration its override.
-    fn instance(&mut self, operation: PersistentOperation) -> Outcome {
+    fn apply_instance(&mut self, operation: PersistentOperation) -> Outcome {
         match operation {
             PersistentOperation::Register { service, instance } => {
                 // An instance that registers again has restarted, so its drain ends.
@@ -102,15 +111,14 @@ impl Edit<'_> {
                 else {
                     return Outcome::Deregistered(false);
                 };
+
+                let address = Address {
+                    ip,
+                    port,
+                    cluster: instance.cluster,
+                };
                 self.remove(key);
-                self.remove(CommittedKey::Override(
-                    service,
-                    Address {
-                        ip,
-                        port,
-                        cluster: instance.cluster,
-                    },
-                ));
+                self.remove(CommittedKey::Override(service, address));
                 Outcome::Deregistered(true)
             }
             PersistentOperation::Health {
@@ -119,11 +127,11 @@ impl Edit<'_> {
                 port,
                 healthy,
             } => {
-                let known = self.state.get(&CommittedKey::Instance(service, ip, port));
+                let stored = self.state.get(&CommittedKey::Instance(service, ip, port));
                 if let Some(CommittedValue::Instance {
                     service,
                     mut instance,
-                }) = known
+                }) = stored
                 {
                     instance.healthy = healthy;
                     self.put(CommittedValue::Instance { service, instance });
@@ -136,93 +144,61 @@ impl Edit<'_> {
     /// Applies a change of what operators set on a service, its clusters or its instances. Enabling
     /// an instance also ends its drain. Refuses only to create an existing service, or to remove
     /// one with persistent instances.
-    fn metadata(&mut self, operation: MetadataOperation) -> Outcome {
+    fn apply_metadata(&mut self, operation: MetadataOperation) -> Outcome {
         match operation {
             MetadataOperation::Create {
                 service,
                 ephemeral,
                 metadata,
             } => {
-                if self
-                    .state
-                    .get(&CommittedKey::Service(service.clone()))
-                    .is_some()
-                {
+                let key = CommittedKey::Service(service.clone());
+                if self.state.get(&key).is_some() {
                     return Outcome::Refused(RegistryError::ServiceExists(service));
                 }
-                self.put(CommittedValue::Service {
-                    service,
-                    ephemeral,
-                    metadata,
-                });
+                self.put_service(service, ephemeral, metadata);
             }
             MetadataOperation::Update { service, metadata } => {
                 let (ephemeral, _) = self.settings(&service);
-                self.put(CommittedValue::Service {
-                    service,
-                    ephemeral,
-                    metadata,
-                });
+                self.put_service(service, ephemeral, metadata);
             }
             MetadataOperation::Protect { service, threshold } => {
-                let (ephemeral, metadata) = self.settings(&service);
-                let metadata = ServiceMetadata {
-                    protect_threshold: threshold,
-                    ..metadata
-                };
-                self.put(CommittedValue::Service {
-                    service,
-                    ephemeral,
-                    metadata,
-                });
+                let (ephemeral, mut metadata) = self.settings(&service);
+                metadata.protect_threshold = threshold;
+                self.put_service(service, ephemeral, metadata);
             }
             MetadataOperation::Remove { service } => return self.remove_service(service),
+
             MetadataOperation::UpdateCluster {
                 service,
                 cluster,
-                metadata,
+                mut metadata,
             } => {
-                let pace = metadata.pace.or(self.cluster(&service, &cluster).pace);
-                self.put(CommittedValue::Cluster {
-                    service,
-                    cluster,
-                    metadata: ClusterMetadata { pace, ..metadata },
-                });
+                // The stored pace of the health checks stays, unless the update has one.
+                metadata.pace = metadata.pace.or(self.cluster(&service, &cluster).pace);
+                self.put_cluster(service, cluster, metadata);
             }
             MetadataOperation::HealthCheck {
                 service,
                 cluster,
-                metadata,
+                mut metadata,
             } => {
-                let labels = self.cluster(&service, &cluster).metadata;
-                let metadata = ClusterMetadata {
-                    metadata: labels,
-                    ..metadata
-                };
-                self.put(CommittedValue::Cluster {
-                    service,
-                    cluster,
-                    metadata,
-                });
+                // The stored labels stay.
+                metadata.metadata = self.cluster(&service, &cluster).metadata;
+                self.put_cluster(service, cluster, metadata);
             }
+
             MetadataOperation::Drain {
                 service,
                 address,
-                at: Some(at),
-            } => {
-                self.put(CommittedValue::Drained {
+                at,
+            } => match at {
+                Some(at) => self.put(CommittedValue::Drained {
                     service,
                     address,
                     at,
-                });
-            }
-            MetadataOperation::Drain {
-                service,
-                address,
-                at: None,
-            } => {
-                self.remove(CommittedKey::Drained(service, address));
-            }
+                }),
+                None => self.remove(CommittedKey::Drained(service, address)),
+            },
             MetadataOperation::Override {
                 service,
                 amendments,
@@ -236,6 +212,29 @@ impl Edit<'_> {
             }
         }
         Outcome::Done
+    }
+
+    /// Stores the settings of a service.
+    fn put_service(&mut self, service: ServiceKey, ephemeral: bool, metadata: ServiceMetadata) {
+        self.put(CommittedValue::Service {
+            service,
+            ephemeral,
+            metadata,
+        });
+    }
+
+    /// Stores the settings of a cluster of a service.
+    fn put_cluster(
+        &mut self,
+        service: ServiceKey,
+        cluster: CompactString,
+        metadata: ClusterMetadata,
+    ) {
+        self.put(CommittedValue::Cluster {
+            service,
+            cluster,
+            metadata,
+        });
     }
 
     /// Whether a service is ephemeral, and its metadata. If nothing is stored, it is ephemeral
@@ -271,22 +270,22 @@ impl Edit<'_> {
         if self.state.instances.has_service(&service) {
             return Outcome::Refused(RegistryError::NotEmpty(service));
         }
-        let clusters = self
-            .state
-            .keys_like(CommittedKey::Cluster(service.clone(), "".into()));
-        let overrides = self
-            .state
-            .keys_like(CommittedKey::Override(service.clone(), Address::default()));
-        let drained = self
-            .state
-            .keys_like(CommittedKey::Drained(service.clone(), Address::default()));
-        let all: Vec<CommittedKey> = clusters.chain(overrides).chain(drained).cloned().collect();
-        for key in all {
-            self.remove(key);
+
+        let first_of_each_kind = [
+            CommittedKey::Cluster(service.clone(), "".into()),
+            CommittedKey::Override(service.clone(), Address::default()),
+            CommittedKey::Drained(service.clone(), Address::default()),
+        ];
+        for first in first_of_each_kind {
+            let keys: Vec<CommittedKey> = self.state.keys_like(first).cloned().collect();
+            for key in keys {
+                self.remove(key);
+            }
         }
         self.remove(CommittedKey::Service(service.clone()));
-        // Also if nothing was set: lists may still show the service for an instance that was
-        // removed.
+
+        // Tell the registry even if nothing was stored: lists may still show the service for an
+        // instance that was removed.
         let gone = CommittedChange::Gone(CommittedKey::Service(service));
         if !self.changes.contains(&gone) {
             self.changes.push(gone);
@@ -316,29 +315,23 @@ impl Edit<'_> {
 
     /// Creates, updates or deletes a namespace. Only a creation can be refused: for a taken id, or
     /// at the limit.
-    fn namespace(&mut self, operation: NamespaceOperation) -> Outcome {
+    fn apply_namespace(&mut self, operation: NamespaceOperation) -> Outcome {
         match operation {
             NamespaceOperation::Create(namespace) => {
                 let key = CommittedKey::Namespace(namespace.id.clone());
                 if namespace.id == DEFAULT_NAMESPACE || self.state.get(&key).is_some() {
                     return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
                 }
-                if self
-                    .state
-                    .keys_like(CommittedKey::Namespace("".into()))
-                    .count()
-                    >= limits::NAMESPACES
-                {
+
+                let namespaces = self.state.keys_like(CommittedKey::Namespace("".into()));
+                if namespaces.count() >= limits::NAMESPACES {
                     return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
                 self.put(CommittedValue::Namespace(namespace));
             }
             NamespaceOperation::Update(namespace) => {
-                if self
-                    .state
-                    .get(&CommittedKey::Namespace(namespace.id.clone()))
-                    .is_some()
-                {
+                let key = CommittedKey::Namespace(namespace.id.clone());
+                if self.state.get(&key).is_some() {
                     self.put(CommittedValue::Namespace(namespace));
                 }
             }

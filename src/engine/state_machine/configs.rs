@@ -55,7 +55,7 @@ impl FormerConfigs {
 
 impl Edit<'_> {
     /// Publishes or removes a config. An error becomes a refusal.
-    pub(super) fn config(&mut self, operation: ConfigOperation) -> Outcome {
+    pub(super) fn apply_config(&mut self, operation: ConfigOperation) -> Outcome {
         let changed = match operation {
             ConfigOperation::Publish { config, expected } => self.publish(config, &expected),
             ConfigOperation::Remove {
@@ -81,38 +81,44 @@ impl Edit<'_> {
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
         let gray = config.audience.gray_name();
-        let known = self.expected_config(&config.key, &gray, expected)?;
+        let previous = self.expected_config(&config.key, &gray, expected)?;
+
+        // Complete the new version from the one that it replaces.
         config.revision = self.next_revision();
-        config.serial = known.as_ref().map_or(config.revision, |known| known.serial);
-        config
-            .attributes
-            .inherit(known.as_ref().map(|known| &known.attributes));
+        config.serial = match &previous {
+            Some(previous) => previous.serial,
+            None => config.revision,
+        };
+        let previous_attributes = previous.as_ref().map(|previous| &previous.attributes);
+        config.attributes.inherit(previous_attributes);
+
         // An export has no key, and the same encrypted content is useless without it.
-        if let Some(known) = known.as_ref().filter(|known| known.md5 == config.md5) {
-            config.attributes.data_key = config
-                .attributes
-                .data_key
-                .or_else(|| known.attributes.data_key.clone());
+        if let Some(previous) = &previous
+            && previous.md5 == config.md5
+            && config.attributes.data_key.is_none()
+        {
+            config.attributes.data_key = previous.attributes.data_key.clone();
         }
-        let names = self.gray_names(&config.key).into_iter().chain(["".into()]);
-        config.check_data_key(
-            names.filter_map(|name| self.known_config(&config.key, &name)),
-            self.state.version(),
-        )?;
-        match known {
-            // Some applications publish the same at each start.
-            Some(known) if known.has_same_content(&config) => return Ok(()),
-            Some(known) => self.add_former_version(known, config.changed.clone(), false),
-            None if !gray.is_empty()
-                && self.gray_names(&config.key).len() >= limits::GRAY_RELEASES =>
-            {
-                let limit = limits::GRAY_RELEASES;
-                return Err(ConfigError::Invalid(format!(
-                    "a config has {limit} gray releases at most; stop one first"
-                )));
+
+        // The empty name stands for the config itself.
+        let gray_names = self.gray_names(&config.key);
+        let names = gray_names.iter().map(|name| name.as_str()).chain([""]);
+        let stored = names.filter_map(|name| self.known_config(&config.key, name));
+        config.check_data_key(stored, self.state.version())?;
+
+        if let Some(previous) = previous {
+            // Some applications publish the same content at each start.
+            if previous.has_same_content(&config) {
+                return Ok(());
             }
-            None => {}
+            self.add_former_version(previous, config.changed.clone(), false);
+        } else if !gray.is_empty() && gray_names.len() >= limits::GRAY_RELEASES {
+            let limit = limits::GRAY_RELEASES;
+            return Err(ConfigError::Invalid(format!(
+                "a config has {limit} gray releases at most; stop one first"
+            )));
         }
+
         self.put(CommittedValue::Config(config));
         Ok(())
     }
@@ -127,20 +133,22 @@ impl Edit<'_> {
         by: &ChangedBy,
         expected: &Precondition,
     ) -> Result<(), ConfigError> {
-        let known = self.expected_config(key, gray, expected)?;
-        let with_it = if gray.is_empty() {
-            self.gray_names(key)
-        } else {
-            Vec::new()
-        };
-        let all: Vec<Config> = with_it
-            .into_iter()
-            .filter_map(|name| self.known_config(key, &name))
-            .chain(known)
-            .collect();
-        for (index, config) in all.into_iter().enumerate() {
-            // Each has a revision of its own.
-            self.state.turn += u64::from(index > 0);
+        let target = self.expected_config(key, gray, expected)?;
+
+        // A config takes its gray releases with it.
+        let mut removed = Vec::new();
+        if gray.is_empty() {
+            for name in self.gray_names(key) {
+                removed.extend(self.known_config(key, &name));
+            }
+        }
+        removed.extend(target);
+
+        for (index, config) in removed.into_iter().enumerate() {
+            // Each removal needs a revision of its own, and revisions are numbered by the turn.
+            if index > 0 {
+                self.state.turn += 1;
+            }
             self.remove(CommittedKey::Config(
                 key.clone(),
                 config.audience.gray_name(),
@@ -228,23 +236,24 @@ impl Edit<'_> {
             end,
             config,
         })));
+
         // Gray releases are counted apart, so that trying them never removes the version to go back
         // to.
-        let is_alike = |until: &u64| {
-            self.state
-                .former
-                .by_age
-                .get(until)
-                .is_some_and(|one| one.is_gray == is_gray)
-        };
+        let by_age = &self.state.former.by_age;
         let excess = self
             .state
             .former_configs(&key)
-            .filter(is_alike)
+            .filter(|until| {
+                by_age
+                    .get(until)
+                    .is_some_and(|entry| entry.is_gray == is_gray)
+            })
             .nth_back(limits::FORMER_CONFIGS);
         if let Some(oldest) = excess {
             self.remove(CommittedKey::FormerConfig(key, oldest));
         }
+
+        // The history of all configs together is limited too. The oldest versions go first.
         while self.state.former.bytes > limits::FORMER_CONFIG_BYTES {
             let Some((until, FormerEntry { key, .. })) =
                 self.state.former.by_age.get_min().cloned()

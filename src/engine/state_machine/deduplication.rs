@@ -42,7 +42,7 @@ pub(super) struct AppliedProposal {
 impl State {
     /// The outcome of a proposal that was applied before, or came too late. None if it is to be
     /// applied.
-    pub(super) fn known(&self, id: &ProposalId) -> Option<Outcome> {
+    pub(super) fn earlier_outcome(&self, id: &ProposalId) -> Option<Outcome> {
         if let Some(done) = self.applied.get(&(id.origin, id.number)) {
             return Some(done.0.outcome.clone());
         }
@@ -93,14 +93,17 @@ impl Edit<'_> {
     /// outcomes of the idlest one.
     pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.numbers(id.origin).next().is_none();
+
         self.state.turn += 1;
         let done = AppliedProposal {
             outcome,
             oldest: id.oldest.min(id.number),
             turn: self.state.turn,
         };
-        self.pairs
-            .extend(self.state.set_applied((id.origin, id.number), Some(done)));
+        let pair = self.state.set_applied((id.origin, id.number), Some(done));
+        self.pairs.extend(pair);
+
+        // The proposer never repeats a proposal that nobody waits for.
         let oldest = self.state.oldest(id.origin);
         let settled = self
             .state
@@ -108,15 +111,12 @@ impl Edit<'_> {
             .map(|(number, _)| number)
             .take_while(|number| *number < oldest);
         self.forget_done(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
+
+        // Each start of a node adds an origin, so the origins of earlier runs must make room.
         if is_new_origin && self.state.origins().count() > self.state.max_origins() {
             let (_, idlest) = self.state.origins().min().expect("there are origins");
-            self.forget_done(
-                idlest,
-                self.state
-                    .numbers(idlest)
-                    .map(|(number, _)| number)
-                    .collect(),
-            );
+            let numbers = self.state.numbers(idlest).map(|(number, _)| number);
+            self.forget_done(idlest, numbers.collect());
         }
     }
 

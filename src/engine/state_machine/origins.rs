@@ -44,11 +44,11 @@ impl State {
 impl Edit<'_> {
     /// Applies an operation on an origin. Copies that arrive after the migration has ended are
     /// ignored.
-    pub(super) fn origin(&mut self, operation: OriginOperation) -> Outcome {
+    pub(super) fn apply_origin(&mut self, operation: OriginOperation) -> Outcome {
         match operation {
             OriginOperation::Start(origin) if self.state.origin(&origin.name).is_some() => {
                 let Origin { name, settings, .. } = *origin;
-                self.change_origin(&name, |known| known.settings = settings);
+                self.change_origin(&name, |stored| stored.settings = settings);
             }
             OriginOperation::Start(origin) => self.put(CommittedValue::Origin(origin)),
             OriginOperation::End(name) => {
@@ -56,8 +56,8 @@ impl Edit<'_> {
             }
             OriginOperation::Finish => {
                 self.change_origin(Origin::NACOS, |origin| origin.settings = None);
-                let all: Vec<_> = self.state.copied_keys(None).cloned().collect();
-                for key in all {
+                let copied_keys: Vec<_> = self.state.copied_keys(None).cloned().collect();
+                for key in copied_keys {
                     self.remove(CommittedKey::Copied(Box::new(key)));
                 }
             }
@@ -67,6 +67,8 @@ impl Edit<'_> {
             OriginOperation::SwitchConfigs(to) => {
                 self.change_origin(Origin::NACOS, |origin| origin.configs_switched = to);
             }
+
+            // A copy that arrives after the end of the migration is ignored.
             OriginOperation::Copy(_) | OriginOperation::Archive(_)
                 if self.state.origin(Origin::NACOS).is_none() => {}
             OriginOperation::Copy(copy) => return self.copy(*copy),

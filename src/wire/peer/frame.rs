@@ -47,15 +47,9 @@ pub fn encode(message: &Message) -> proto::Frame {
             at: at.0,
             buckets: buckets.iter().map(encode_bucket).collect(),
         }),
-        Message::Want { wanted } => {
-            let one = |(id, version): &(PublicationId, Option<Version>)| proto::Wanted {
-                id: Some(encode_id(id)),
-                version: version.map(encode_version),
-            };
-            FrameMessage::Want(proto::Want {
-                wanted: wanted.iter().map(one).collect(),
-            })
-        }
+        Message::Want { wanted } => FrameMessage::Want(proto::Want {
+            wanted: wanted.iter().map(encode_wanted).collect(),
+        }),
         Message::ConnectionBroke(client) => FrameMessage::ConnectionBroke(proto::ConnectionBroke {
             client: client.to_string(),
         }),
@@ -71,83 +65,87 @@ pub fn encode(message: &Message) -> proto::Frame {
 
 /// Reads a frame from another node, and validates its fields and the lengths of its lists.
 pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
-    Ok(
-        match frame.message.ok_or(MessageError::Missing("a message"))? {
-            FrameMessage::Heartbeat(heartbeat) => Message::Heartbeat(decode_heartbeat(&heartbeat)?),
-            FrameMessage::Sync(sync) => {
-                at_most(limits::SYNC_STATES, "states", sync.states.len())?;
-                let states = sync
-                    .states
-                    .into_iter()
-                    .map(|state| decode_state(state).map(Arc::new));
-                Message::Sync {
-                    number: sync.number,
-                    states: states.collect::<Result<_, _>>()?,
-                }
-            }
-            FrameMessage::SyncTaken(taken) => Message::SyncTaken {
-                number: taken.number,
-            },
-            FrameMessage::Digest(digest) => Message::Digest(decode_digest(&digest)?),
-            FrameMessage::Compared(compared) => {
-                if !compared.differ.is_sorted_by(|a, b| a < b) {
-                    return Err(MessageError::Range("the order of the buckets"));
-                }
-                Message::Compared {
-                    number: compared.number,
-                    differ: compared.differ.into(),
-                }
-            }
-            FrameMessage::Contents(contents) => {
-                let buckets: Vec<_> = contents
-                    .buckets
-                    .into_iter()
-                    .map(decode_bucket)
-                    .collect::<Result<_, _>>()?;
-                if !buckets.is_sorted_by(|a, b| a.bucket < b.bucket) {
-                    return Err(MessageError::Range("the order of the buckets"));
-                }
-                Message::Contents {
-                    at: HybridTime(contents.at),
-                    buckets,
-                }
-            }
-            FrameMessage::Want(want) => {
-                at_most(limits::WANTED, "wanted publications", want.wanted.len())?;
-                let one = |wanted: proto::Wanted| {
-                    let version = wanted
-                        .version
-                        .map(|version| decode_version(Some(version)))
-                        .transpose()?;
-                    Ok((decode_id(wanted.id.as_ref())?, version))
-                };
-                let wanted = want
-                    .wanted
-                    .into_iter()
-                    .map(one)
-                    .collect::<Result<_, MessageError>>()?;
-                Message::Want { wanted }
-            }
-            FrameMessage::ConnectionBroke(broke) => {
-                Message::ConnectionBroke(decode_client(&broke.client)?)
-            }
-            FrameMessage::LeaveTaken(_) => Message::LeaveTaken,
-            FrameMessage::HealthStatuses(reported) => {
-                at_most(
-                    limits::HEALTH_STATUSES,
-                    "health statuses",
-                    reported.statuses.len(),
-                )?;
-                Message::HealthStatuses(
-                    reported
-                        .statuses
-                        .into_iter()
-                        .map(decode_status)
-                        .collect::<Result<_, _>>()?,
-                )
-            }
-        },
-    )
+    match frame.message.ok_or(MessageError::Missing("a message"))? {
+        FrameMessage::Heartbeat(heartbeat) => decode_heartbeat(&heartbeat).map(Message::Heartbeat),
+        FrameMessage::Sync(sync) => decode_sync(sync),
+        FrameMessage::SyncTaken(proto::SyncTaken { number }) => Ok(Message::SyncTaken { number }),
+        FrameMessage::Digest(digest) => decode_digest(&digest).map(Message::Digest),
+        FrameMessage::Compared(compared) => decode_compared(compared),
+        FrameMessage::Contents(contents) => decode_contents(contents),
+        FrameMessage::Want(want) => decode_want(want),
+        FrameMessage::ConnectionBroke(broke) => {
+            decode_client(&broke.client).map(Message::ConnectionBroke)
+        }
+        FrameMessage::LeaveTaken(_) => Ok(Message::LeaveTaken),
+        FrameMessage::HealthStatuses(reported) => decode_statuses(reported.statuses),
+    }
+}
+
+fn decode_sync(sync: proto::Sync) -> Result<Message, MessageError> {
+    at_most(limits::SYNC_STATES, "states", sync.states.len())?;
+
+    let states = sync
+        .states
+        .into_iter()
+        .map(|state| decode_state(state).map(Arc::new));
+    Ok(Message::Sync {
+        number: sync.number,
+        states: states.collect::<Result<_, _>>()?,
+    })
+}
+
+/// Decodes the answer to a digest. Its buckets must ascend, so that none is there twice.
+fn decode_compared(compared: proto::Compared) -> Result<Message, MessageError> {
+    if !compared.differ.is_sorted_by(|a, b| a < b) {
+        return Err(MessageError::Range("the order of the buckets"));
+    }
+    Ok(Message::Compared {
+        number: compared.number,
+        differ: compared.differ.into(),
+    })
+}
+
+/// Decodes the contents of buckets. They must ascend, so that none is there twice.
+fn decode_contents(contents: proto::Contents) -> Result<Message, MessageError> {
+    let mut buckets = Vec::new();
+    for bucket in contents.buckets {
+        buckets.push(decode_bucket(bucket)?);
+    }
+    if !buckets.is_sorted_by(|a, b| a.bucket < b.bucket) {
+        return Err(MessageError::Range("the order of the buckets"));
+    }
+    Ok(Message::Contents {
+        at: HybridTime(contents.at),
+        buckets,
+    })
+}
+
+fn encode_wanted((id, version): &(PublicationId, Option<Version>)) -> proto::Wanted {
+    proto::Wanted {
+        id: Some(encode_id(id)),
+        version: version.map(encode_version),
+    }
+}
+
+fn decode_want(want: proto::Want) -> Result<Message, MessageError> {
+    at_most(limits::WANTED, "wanted publications", want.wanted.len())?;
+
+    let mut wanted = Vec::with_capacity(want.wanted.len());
+    for publication in want.wanted {
+        let version = match publication.version {
+            Some(version) => Some(decode_version(Some(version))?),
+            None => None,
+        };
+        wanted.push((decode_id(publication.id.as_ref())?, version));
+    }
+    Ok(Message::Want { wanted })
+}
+
+fn decode_statuses(statuses: Vec<proto::HealthStatus>) -> Result<Message, MessageError> {
+    at_most(limits::HEALTH_STATUSES, "health statuses", statuses.len())?;
+
+    let statuses = statuses.into_iter().map(decode_status);
+    Ok(Message::HealthStatuses(statuses.collect::<Result<_, _>>()?))
 }
 
 fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
@@ -161,6 +159,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         MemberState::Suspect => proto::MemberState::Suspect,
         MemberState::Down => proto::MemberState::Down,
     };
+
     proto::Heartbeat {
         time: heartbeat.time,
         steady: heartbeat.steady.0,
@@ -211,50 +210,31 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
             return Err(MessageError::Missing("the receiver's state"));
         }
     };
-    at_most(
-        limits::MEMBERS,
-        "members",
-        heartbeat
-            .missed
-            .len()
-            .max(heartbeat.lacks.len())
-            .max(heartbeat.known.len()),
-    )?;
-    let missed = heartbeat
-        .missed
-        .iter()
-        .map(|node| decode_node(*node))
-        .collect();
-    let lacks = heartbeat
-        .lacks
-        .iter()
-        .map(|address| text("an address", address))
-        .collect::<Result<_, _>>()?;
-    let known = heartbeat
-        .known
-        .iter()
-        .map(decode_gossip)
-        .collect::<Result<_, _>>()?;
+
     let proto::Heartbeat {
-        time,
-        wall,
-        status_digest,
-        stale_for,
-        peer_count,
-        ..
-    } = *heartbeat;
-    Ok(Heartbeat {
-        time,
-        steady: SteadyTime(heartbeat.steady),
-        wall,
-        phase,
         missed,
-        receiver_state,
         lacks,
         known,
-        status_digest,
-        stale_for,
-        peer_count,
+        ..
+    } = heartbeat;
+    let longest_list = missed.len().max(lacks.len()).max(known.len());
+    at_most(limits::MEMBERS, "members", longest_list)?;
+
+    Ok(Heartbeat {
+        time: heartbeat.time,
+        steady: SteadyTime(heartbeat.steady),
+        wall: heartbeat.wall,
+        phase,
+        missed: missed.iter().copied().map(decode_node).collect(),
+        receiver_state,
+        lacks: lacks
+            .iter()
+            .map(|address| text("an address", address))
+            .collect::<Result<_, _>>()?,
+        known: known.iter().map(decode_gossip).collect::<Result<_, _>>()?,
+        status_digest: heartbeat.status_digest,
+        stale_for: heartbeat.stale_for,
+        peer_count: heartbeat.peer_count,
     })
 }
 

@@ -40,9 +40,11 @@ pub(super) fn decode_status(reported: proto::HealthStatus) -> Result<InstanceHea
     // Unlike publications between nodes, this may be about a persistent instance.
     let client = ClientId::from(text("a client's id", &id.client)?.as_str());
     let service = Arc::new(decode_service(id.service.as_ref())?);
+
     let port = u16::try_from(reported.port).map_err(|_| MessageError::Range("a port"))?;
     let ip = text("an address", &reported.ip)?;
     let cluster = text("a cluster", &reported.cluster)?;
+
     let by = decode_node(reported.by.ok_or(MessageError::Missing("a node"))?);
     let reason = text("a reason", &reported.reason)?;
     Ok(InstanceHealth {

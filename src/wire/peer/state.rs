@@ -137,6 +137,7 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
     if !weight.is_finite() {
         return Err(MessageError::Range("a weight"));
     }
+
     let id = match instance.id {
         None => InstanceId::Derived,
         Some(proto::instance::Id::Generated(_)) => InstanceId::pending(),
@@ -145,16 +146,17 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
             InstanceId::Given(Box::new(id.into()))
         }
     };
+
     let labels: Result<Metadata, MessageError> = instance
         .metadata
         .iter()
         .map(|label| {
-            Ok((
-                text("a label", &label.key)?,
-                text("a label's value", &label.value)?,
-            ))
+            let key = text("a label", &label.key)?;
+            let value = text("a label's value", &label.value)?;
+            Ok((key, value))
         })
         .collect();
+
     Ok(Instance {
         ip: text("an address", &instance.ip)?,
         port: u16::try_from(instance.port).map_err(|_| MessageError::Range("a port"))?,
@@ -214,9 +216,13 @@ fn decode_publication(
     {
         return Err(MessageError::IdNotGenerated);
     }
-    if publication.beating && !(client.is_address() && matches!(content, Published::One(_))) {
+
+    // Heartbeats exist only for a single instance of a client over HTTP.
+    let can_beat = client.is_address() && matches!(content, Published::One(_));
+    if publication.beating && !can_beat {
         return Err(MessageError::Beating);
     }
+
     Ok(Publication {
         published: HybridTime(publication.published),
         rank: SteadyTime(publication.rank),
@@ -250,15 +256,18 @@ pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
 /// more causes.
 pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, MessageError> {
     let id = decode_id(state.id.as_ref())?;
-    let publication = state
-        .publication
-        .map(|publication| decode_publication(&id.client, publication))
-        .transpose()?;
+    let publication = match state.publication {
+        Some(publication) => Some(decode_publication(&id.client, publication)?),
+        None => None,
+    };
+
+    // Only the owner gives versions to a publication.
     let version = decode_version(state.version)?;
     let owner = decode_incarnation(state.owner)?;
     if version.node != owner.node {
         return Err(MessageError::Version);
     }
+
     Ok(PublicationState {
         id,
         version,

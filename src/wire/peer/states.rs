@@ -79,22 +79,23 @@ pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>
     if version != STATES_VERSION {
         return Err(StatesError::Version(version));
     }
-    let mut time = || bytes.try_get_u64().map_err(short);
+
     let at = JournalTime {
-        hybrid: time()?,
-        steady: SteadyTime(time()?),
-        leases: time()?,
+        hybrid: bytes.try_get_u64().map_err(short)?,
+        steady: SteadyTime(bytes.try_get_u64().map_err(short)?),
+        leases: bytes.try_get_u64().map_err(short)?,
     };
+
     let mut entries = Vec::new();
     while !bytes.is_empty() {
         let number = bytes.try_get_u32().map_err(short)?;
+        // A length of zero says that the publication is gone.
         let state = if bytes.first() == Some(&0) {
             bytes.advance(1);
             None
         } else {
-            Some(decode_state(
-                proto::PublicationState::decode_length_delimited(&mut bytes)?,
-            )?)
+            let state = proto::PublicationState::decode_length_delimited(&mut bytes)?;
+            Some(decode_state(state)?)
         };
         entries.push((number, state));
     }
