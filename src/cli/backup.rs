@@ -26,7 +26,7 @@ use roster_runtime::durable::{self, UNFINISHED};
 use roster_schema::{
     ChangeResponse, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
 };
-use roster_wire::raft::encode;
+use roster_wire::raft::{encode_value, encode_values};
 use serde_json::json;
 
 use crate::{ApiArgs, client::download, encryption::KeyFileArgs, printable};
@@ -227,12 +227,12 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
         let mut some = Vec::new();
         let mut bytes = 0;
         while let Some(value) = values.next_if(|_| bytes < REQUEST_BYTES) {
-            bytes += encode(&value).len();
+            bytes += encode_value(&value).len();
             some.push(value);
         }
         let request = RestoreNamespaceRequest {
             namespace: namespace.clone(),
-            content: BASE64_STANDARD.encode(encode(&some)),
+            content: BASE64_STANDARD.encode(encode_values(&some)),
             apply,
         };
         let answer = target

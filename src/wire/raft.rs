@@ -6,7 +6,7 @@
 //! `#[serde(default, skip_serializing_if = "…")]`. `docs/design/raft.md` says when it may be used.
 
 use bytes::Bytes;
-use roster_model::{Proposal, ProposalId};
+use roster_model::{CommittedValue, Proposal, ProposalId};
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
@@ -40,6 +40,28 @@ pub fn decode<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
     } else {
         Err(DecodeError(format!("{} bytes are left", bytes.len())))
     }
+}
+
+/// Encodes a committed value. Use this instead of [`encode`], which would compile the large
+/// serializer again in the caller's crate.
+pub fn encode_value(value: &CommittedValue) -> Bytes {
+    encode(value)
+}
+
+/// Decodes a committed value. Use this instead of [`decode`], which would compile the large
+/// deserializer again in the caller's crate.
+pub fn decode_value(bytes: &[u8]) -> Result<CommittedValue, DecodeError> {
+    decode(bytes)
+}
+
+/// Encodes a list of committed values, for the restore of a namespace.
+pub fn encode_values(values: &[CommittedValue]) -> Bytes {
+    encode(&values)
+}
+
+/// Decodes what [`encode_values`] wrote.
+pub fn decode_values(bytes: &[u8]) -> Result<Vec<CommittedValue>, DecodeError> {
+    decode(bytes)
 }
 
 /// Encodes a proposal as an entry of the log carries it.

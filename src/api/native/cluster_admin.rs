@@ -9,7 +9,7 @@ use roster_schema::{
     CHANGED, ChangeResponse, MemberRequest, MemberResponse, RebalanceReport,
     RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse, TransferRequest,
 };
-use roster_wire::raft::decode;
+use roster_wire::raft::decode_values;
 
 use crate::{
     http::{Api, ApiError, ApiResult, bad_request, context::Context},
@@ -133,8 +133,8 @@ pub(crate) async fn restore(
         content,
         apply,
     } = asked;
-    let values =
-        decode(&BASE64_STANDARD.decode(content).map_err(bad_request)?).map_err(bad_request)?;
+    let values = decode_values(&BASE64_STANDARD.decode(content).map_err(bad_request)?)
+        .map_err(bad_request)?;
     let sender = context.batch_sender("restored from a backup");
     let values = context
         .api

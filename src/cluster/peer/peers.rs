@@ -261,21 +261,24 @@ impl Peers {
     /// Forwards a write to `to`, the node that is responsible for the client, and waits up to
     /// `deadline`, without retrying. If that node's registry refuses the write, the refusal is
     /// inside the `Ok`. [`ForwardError`] tells whether an unanswered write may have happened.
-    pub async fn forward(
-        &self,
+    pub fn forward<'a>(
+        &'a self,
         to: NodeId,
-        write: &Write,
+        write: &'a Write,
         deadline: Duration,
-    ) -> Result<ForwardedReply, ForwardError> {
-        let answered = self.call(to, write, deadline).await;
-        let result = match &answered {
-            Ok(ForwardedReply { result: Ok(_), .. }) => "ok",
-            Ok(ForwardedReply { result: Err(_), .. }) => "refused",
-            Err(error) => error.name(),
-        };
-        ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
-        tracing::debug!(%to, result, "forwarded a write");
-        answered
+    ) -> BoxFuture<'a, Result<ForwardedReply, ForwardError>> {
+        // Boxed, so that only this crate compiles the gRPC client.
+        Box::pin(async move {
+            let answered = self.call(to, write, deadline).await;
+            let result = match &answered {
+                Ok(ForwardedReply { result: Ok(_), .. }) => "ok",
+                Ok(ForwardedReply { result: Err(_), .. }) => "refused",
+                Err(error) => error.name(),
+            };
+            ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
+            tracing::debug!(%to, result, "forwarded a write");
+            answered
+        })
     }
 
     /// Sends a forwarded write to the node `to`, and waits up to `deadline` for the answer. The

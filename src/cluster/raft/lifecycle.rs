@@ -107,7 +107,12 @@ impl Group {
     /// Waits until the node has its stored state and members, or it is clear that there are none.
     /// Gives up with a warning after a minute. A node that is the only voter also waits briefly
     /// until it has caught up.
-    pub async fn loaded(&self) {
+    pub fn loaded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.wait_until_loaded())
+    }
+
+    /// The body of [`Self::loaded`], which boxes it so that only this crate compiles it.
+    async fn wait_until_loaded(&self) {
         let mut part = self.watch_participation();
         let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
         // Only `is_err` is kept: the value itself would lock the part.
@@ -120,6 +125,7 @@ impl Group {
                  them"
             );
         }
+
         if self.is_alone() {
             // This node does not wait for others, so it has caught up in a moment.
             let _ = tokio::time::timeout(self.settings.recovery, self.recovery.decided()).await;

@@ -14,7 +14,7 @@ use std::{
 };
 
 use compact_str::CompactString;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use openraft::{
     ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
@@ -95,7 +95,12 @@ impl Group {
     /// If this node leads and another member is up, tries for up to 2 s to transfer the leadership.
     /// A failure is only logged. Call it before the node stops, so that the group need not wait for
     /// an election.
-    pub async fn hand_over(&self) {
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.try_hand_over())
+    }
+
+    /// The body of [`Self::hand_over`], which boxes it so that only this crate compiles openraft.
+    async fn try_hand_over(&self) {
         if self.members_up().is_empty() {
             return;
         }

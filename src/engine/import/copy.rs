@@ -11,7 +11,7 @@ use roster_model::{
     NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember, ServiceMetadata,
     ValueCopy,
 };
-use roster_wire::raft::encode;
+use roster_wire::raft::{encode, encode_value};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -67,7 +67,7 @@ pub fn digest(value: &CommittedValue) -> Option<u64> {
             encode(&(&namespace.name, description))
         }
         CommittedValue::User(user) => encode(&user.password),
-        other => encode(other),
+        other => encode_value(other),
     };
     Some(xxh3_64(&encoded))
 }

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use roster_model::{
     ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigKey, ServiceKey,
 };
-use roster_wire::raft::{DecodeError, decode, encode};
+use roster_wire::raft::{DecodeError, decode, decode_value, encode, encode_value};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -79,7 +79,7 @@ impl State {
     /// The hash of the encoded value with this key, to detect later whether it has changed. `None`
     /// if there is no value.
     pub fn fingerprint(&self, key: &CommittedKey) -> Option<u64> {
-        self.get(key).map(|value| xxh3_64(&encode(&value)))
+        self.get(key).map(|value| xxh3_64(&encode_value(&value)))
     }
 
     /// How many committed values there are, including persistent instances.
@@ -127,7 +127,7 @@ impl State {
         let instances = self
             .instances
             .values()
-            .map(|value| (value_key(&value.key()), encode(&value)));
+            .map(|value| (value_key(&value.key()), encode_value(&value)));
         values.chain(instances).chain(
             self.applied
                 .iter()
@@ -139,7 +139,7 @@ impl State {
     /// removes the pair.
     pub fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
         match (decode(key)?, value) {
-            (PairKey::Thing(_), Some(value)) => self.insert(&decode(value)?),
+            (PairKey::Thing(_), Some(value)) => self.insert(&decode_value(value)?),
             (PairKey::Thing(key), None) => self.remove(&key),
             (PairKey::Done(origin, number), value) => {
                 self.set_applied((origin, number), value.map(decode).transpose()?)
@@ -157,7 +157,7 @@ impl State {
             .filter(|key| newer.get(key).is_none());
         let news = newer.all_values().filter(|value| {
             self.get(&value.key())
-                .is_none_or(|old| encode(&old) != encode(value))
+                .is_none_or(|old| encode_value(&old) != encode_value(value))
         });
         // First what is gone, because something new may need the same address.
         gone.map(CommittedChange::Gone)
@@ -179,7 +179,7 @@ impl State {
     /// or `None` if the same value was there.
     pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
         let key = value.key();
-        let bytes = encode(value);
+        let bytes = encode_value(value);
         let name = value_key(&key);
         let new = pair_hash(&name, &bytes);
         if let CommittedValue::FormerConfig(former) = value {
@@ -263,7 +263,7 @@ fn pair_hash(key: &[u8], value: &[u8]) -> u64 {
 /// Decodes a value that the state itself has encoded, and panics on invalid bytes. The content of a
 /// config shares the memory of `bytes`.
 fn decoded(bytes: &Bytes) -> CommittedValue {
-    decode::<CommittedValue>(bytes)
+    decode_value(bytes)
         .expect("the state has encoded it")
         .sharing(bytes)
 }
