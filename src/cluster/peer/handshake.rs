@@ -463,5 +463,4 @@ async fn receive_proof(socket: &mut (impl AsyncRead + Unpin)) -> Result<Bytes, H
 }
 
 #[cfg(test)]
-#[path = "handshake_test.rs"]
-mod handshake_test;
+mod tests;

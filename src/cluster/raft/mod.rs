@@ -41,18 +41,16 @@ mod membership;
 mod metrics;
 mod network;
 mod offline;
-#[cfg(test)]
-mod offline_test;
 mod outbox;
 mod proposal_ids;
 mod propose;
 mod recovery;
 mod service;
-#[cfg(test)]
-mod sim_test;
 mod state_machine;
 mod status;
 pub mod store;
+#[cfg(test)]
+mod tests;
 pub mod types;
 mod version;
 

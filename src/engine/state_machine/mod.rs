@@ -9,17 +9,15 @@
 
 mod acl;
 mod apply;
-#[cfg(test)]
-mod apply_test;
 mod configs;
-#[cfg(test)]
-mod configs_test;
 mod deduplication;
 mod instances;
 mod origins;
 #[cfg(any(test, feature = "test-support"))]
 mod standalone;
 mod state;
+#[cfg(test)]
+mod tests;
 
 pub use apply::ApplyResult;
 #[cfg(any(test, feature = "test-support"))]

@@ -3,14 +3,14 @@
 //! Each message is self-contained: loss, duplication and delay do no harm. Unknown fields are
 //! ignored, and frames of an unknown kind are skipped.
 
-#[cfg(test)]
-mod codec_test;
 mod error;
 mod frame;
 mod health_status;
 mod message;
 mod state;
 mod states;
+#[cfg(test)]
+mod tests;
 
 pub use error::{MessageError, decode_client};
 pub use frame::{decode, encode};

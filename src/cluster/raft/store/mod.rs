@@ -18,13 +18,9 @@
 //!   less, it lost data.
 
 mod applied;
-#[cfg(test)]
-mod damage_test;
 mod database;
 mod disk;
 mod encrypted_disk;
-#[cfg(test)]
-mod encryption_test;
 mod error;
 mod files;
 mod flush;
@@ -37,13 +33,11 @@ pub(crate) mod memory;
 mod record;
 mod rewrite;
 mod runs;
-#[cfg(test)]
-mod runs_test;
 mod salvage;
 mod snapshot_file;
 mod snapshots;
 #[cfg(test)]
-mod suite_test;
+mod tests;
 
 use std::{path::Path, sync::Arc, time::Duration};
 

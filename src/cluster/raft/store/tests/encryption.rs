@@ -4,11 +4,8 @@ use std::{fs, ops::ControlFlow};
 
 use openraft::{RaftSnapshotBuilder, storage::RaftStateMachine};
 
-use super::{
-    memory::MemoryDisk,
-    suite_test::{append, apply, entries, machine, vote},
-    *,
-};
+use super::suite::{append, apply, entries, machine, vote};
+use crate::raft::store::{memory::MemoryDisk, *};
 
 fn medium(dir: &Path, keys: &[u8]) -> OnDisk {
     OnDisk {

@@ -12,9 +12,9 @@ const LINES: usize = 60;
 /// Processes at the same time.
 const AT_ONCE: usize = 2;
 /// What people run, and what a process of a seed runs.
-const TESTS: [&str; 2] = ["raft::sim_test::one", "raft::sim_test::in_this_process"];
+const TESTS: [&str; 2] = ["raft::tests::sim::one", "raft::tests::sim::in_this_process"];
 /// The source of a library that takes the system's random numbers from the seed.
-const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/sim_test/random.rs");
+const RANDOM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/tests/sim/random.rs");
 
 struct Ran {
     seed: u64,

@@ -47,7 +47,7 @@ pub(super) struct Machine {
     pub(super) suffrage: Suffrage,
     pub(super) disk: MemoryDisk,
     data: DataDirectory,
-    pub(super) lives: u64,
+    pub(super) incarnations: u64,
     /// The newest cluster version of its binary, and the limit that its operator set.
     pub(super) versions: (ClusterVersion, Option<ClusterVersion>),
     /// How many milliseconds its clock is ahead.
@@ -102,7 +102,7 @@ impl Machine {
             suffrage: Suffrage::Voter,
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),
-            lives: 0,
+            incarnations: 0,
             versions: (ClusterVersion::NEWEST, None),
             clock_off: Arc::default(),
             requests: None,
@@ -122,7 +122,7 @@ impl Machine {
             // one.
             snapshot_entries: 60,
             kept_entries: 20,
-            seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.lives),
+            seed: Some(seed ^ (self.data.id as u64) << 32 ^ self.incarnations),
             newest_version: self.versions.0,
             max_version: self.versions.1,
             ..RaftSettings::DEFAULT
@@ -165,7 +165,7 @@ fn runtime(machine: &Machine) -> Arc<Runtime> {
 }
 
 fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
-    machine.lives += 1;
+    machine.incarnations += 1;
     let runtime = runtime(machine);
     let members = runtime
         .cluster()
@@ -205,7 +205,7 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
 }
 
 /// Runs the process of a machine until the simulation ends it.
-pub(super) async fn live(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Result {
+pub(super) async fn run(machine: Arc<Mutex<Machine>>, seed: u64) -> turmoil::Result {
     let (group, peers) = begin(&mut machine.lock(), seed);
     let stop = CancellationToken::new();
     tokio::spawn(group.clone().run(stop.clone()));

@@ -82,9 +82,9 @@ impl Cluster {
         self.set_clock(&machine.lock());
         let (name, seed) = (machine.lock().name.clone(), self.seed);
         self.trace.note(&format!("{name} is started"));
-        let lives = machine.clone();
+        let host = machine.clone();
         self.sim
-            .host(name, move || machine::live(lives.clone(), seed));
+            .host(name, move || machine::run(host.clone(), seed));
         self.machines.push(machine);
         number - 1
     }

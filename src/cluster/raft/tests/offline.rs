@@ -13,7 +13,7 @@ use openraft::storage::RaftLogStorage;
 use roster_engine::state_machine::State;
 use roster_model::{ClusterVersion, Proposal, ProposalId};
 
-use super::{
+use crate::raft::{
     identity::{IdentityFile, MemberIdentityError},
     offline::{OfflineError, recover, restore},
     store::Store,

@@ -6,11 +6,8 @@ use proptest::prelude::*;
 use prost::Message;
 use roster_wire::proto;
 
-use super::{
-    memory::MemoryDisk,
-    suite_test::{entries, entry, long},
-    *,
-};
+use super::suite::{entries, entry, long};
+use crate::raft::store::{memory::MemoryDisk, *};
 use crate::raft::{codec::encode_entry, types::Entry};
 
 fn read(disk: &MemoryDisk, from: u64, before: u64) -> Vec<Entry> {

@@ -17,7 +17,7 @@ use crate::raft::{
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeState {
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) part: &'static str,
     pub(super) id: u64,
     pub(super) term: u64,
@@ -45,7 +45,7 @@ pub(super) struct Invariants {
     hashes: BTreeMap<u64, (u64, String)>,
 }
 
-fn look(machine: &Machine) -> NodeState {
+fn observe(machine: &Machine) -> NodeState {
     let Some(group) = machine.group.upgrade() else {
         return NodeState {
             part: "down",
@@ -64,7 +64,7 @@ fn look(machine: &Machine) -> NodeState {
         machine.name
     );
     let seen = NodeState {
-        life: machine.lives,
+        incarnation: machine.incarnations,
         ..NodeState::default()
     };
     match group.participation() {
@@ -84,14 +84,14 @@ fn look(machine: &Machine) -> NodeState {
             part: "removed",
             ..seen
         },
-        Participation::Running(running) => look_at(&running, machine.lives),
+        Participation::Running(running) => observe_member(&running, machine.incarnations),
     }
 }
 
-fn look_at(running: &RunningRaft, life: u64) -> NodeState {
+fn observe_member(running: &RunningRaft, incarnation: u64) -> NodeState {
     let (metrics, applied) = (running.metrics(), running.shared.current());
     NodeState {
-        life,
+        incarnation,
         part: "member",
         id: running.identity.id,
         term: metrics.current_term,
@@ -126,7 +126,7 @@ impl Invariants {
     pub(super) fn check(&mut self, node: usize, machine: &Machine) -> NodeState {
         self.seen
             .resize(self.seen.len().max(node + 1), NodeState::default());
-        let (seen, name) = (look(machine), &machine.name);
+        let (seen, name) = (observe(machine), &machine.name);
         let before = std::mem::replace(&mut self.seen[node], seen.clone());
         if before == seen {
             return seen;
@@ -145,7 +145,7 @@ impl Invariants {
         ));
         if seen.part == "member"
             && before.part == "member"
-            && before.life == seen.life
+            && before.incarnation == seen.incarnation
             && before.id == seen.id
         {
             assert!(

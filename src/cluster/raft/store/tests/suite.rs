@@ -20,7 +20,7 @@ use roster_model::{
 use roster_wire::raft::{decode_command, encode_command};
 use tempfile::TempDir;
 
-use super::{memory::MemoryDisk, *};
+use crate::raft::store::{memory::MemoryDisk, *};
 use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, TypeConfig, Vote};
 
 fn command(number: u64, proposal: &Proposal) -> RaftCommand {

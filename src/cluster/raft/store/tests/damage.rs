@@ -4,10 +4,8 @@ use std::{fs, path::Path, time::Duration};
 
 use openraft::{RaftLogReader, RaftSnapshotBuilder, storage::RaftStateMachine};
 
-use super::{
-    suite_test::{append, entries, machine},
-    *,
-};
+use super::suite::{append, entries, machine};
+use crate::raft::store::*;
 use crate::raft::types::LogId;
 
 const SHORT_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -19,9 +17,9 @@ async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
     let store = Store::open(&store_dir, &KeyRing::default()).expect("is made");
     let mut log = store.log();
     append(&mut log, entries(1, 0..200)).await;
-    suite_test::vote(&mut log, 2).await;
+    super::suite::vote(&mut log, 2).await;
     let mut machine = machine(&store);
-    suite_test::apply(&mut machine, entries(1, 0..200)).await;
+    super::suite::apply(&mut machine, entries(1, 0..200)).await;
     machine
         .get_snapshot_builder()
         .await

@@ -5,9 +5,8 @@
 //! Each seed runs in a process of its own, because some libraries keep random state for each
 //! thread. So the same seed always gives the same run, to the millisecond.
 //!
-//! Run other seeds: `ROSTER_SIM_SEEDS=100..200 cargo test -p roster-cluster raft::sim_test::many --
-//! --ignored --nocapture`. Print all events of one seed: `ROSTER_SIM_SEED=17 cargo test -p
-//! roster-cluster raft::sim_test::one -- --exact --nocapture`.
+//! `docs/development/testing.md` has the commands that run other seeds, and that print all events
+//! of one seed.
 
 mod callers;
 mod cluster;
@@ -62,7 +61,7 @@ fn a_seed_holds_all_promises_and_repeats_itself_exactly() {
 /// it must be used.
 #[test]
 fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
-    super::blocking::simulated::SLOW_SYNC.set(6);
+    crate::raft::blocking::simulated::SLOW_SYNC.set(6);
     let mut cluster = cluster::Cluster::new(1, 3);
     cluster.until(
         "all follow one leader",
@@ -112,7 +111,7 @@ fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
         faults::is_whole(cluster, &[0])
     });
     // Storing the identity takes longer than a node waits for a leader.
-    super::blocking::simulated::SLOW_SYNC.set(16);
+    crate::raft::blocking::simulated::SLOW_SYNC.set(16);
     let joining = cluster.add(vec![machine::address("n1")], false);
     cluster.pass(Duration::from_secs(1));
     cluster.until("it answers", Duration::from_secs(60), |cluster| {

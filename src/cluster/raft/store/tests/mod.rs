@@ -1,0 +1,6 @@
+//! Tests of the store. `suite.rs` has the helpers that they share.
+
+mod damage;
+mod encryption;
+mod runs;
+mod suite;

@@ -1,0 +1,4 @@
+//! Tests of the whole Raft group, and of the commands for a stopped node.
+
+mod offline;
+mod sim;

@@ -1,0 +1,4 @@
+//! Tests that apply proposals to a state.
+
+mod apply;
+mod configs;
