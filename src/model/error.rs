@@ -16,13 +16,22 @@ pub enum RegistryError {
     #[error("Client [{0}] connection already disconnect, can't register ephemeral instance.")]
     ClientGone(ClientId),
     /// The service has persistent instances, and a service has instances of one kind only.
-    #[error("Current service {} is persistent service, can't register ephemeral instance.", .0.grouped())]
+    #[error(
+        "Current service {} is persistent service, can't register ephemeral instance.",
+        .0.grouped()
+    )]
     IsPersistent(ServiceKey),
     /// The same for a batch of instances: Nacos has another message for it.
-    #[error("Current service {} is persistent service, can't batch register ephemeral instance.", .0.grouped())]
+    #[error(
+        "Current service {} is persistent service, can't batch register ephemeral instance.",
+        .0.grouped()
+    )]
     TakesNoBatch(ServiceKey),
     /// The service has ephemeral instances, and a service has instances of one kind only.
-    #[error("Current service {} is ephemeral service, can't register persistent instance.", .0.grouped())]
+    #[error(
+        "Current service {} is ephemeral service, can't register persistent instance.",
+        .0.grouped()
+    )]
     IsEphemeral(ServiceKey),
     /// A service with this name exists.
     #[error("specified service {} already exists!", .0.grouped())]
@@ -31,7 +40,10 @@ pub enum RegistryError {
     #[error("service {} not found!", .0.grouped())]
     NoService(ServiceKey),
     /// A service with instances cannot be removed.
-    #[error("Service {} is not empty, can't be delete. Please unregister instance first", .0.grouped())]
+    #[error(
+        "Service {} is not empty, can't be delete. Please unregister instance first",
+        .0.grouped()
+    )]
     NotEmpty(ServiceKey),
     /// The node already keeps as many bytes for this connection as it may.
     #[error(
@@ -48,7 +60,8 @@ pub enum RegistryError {
     LabelsTooLong(usize, usize),
     /// One change would set more bytes of labels than one entry of the log may have.
     #[error(
-        "these are {0} bytes of labels over all instances, and one change may have {most}; name fewer instances at a time",
+        "these are {0} bytes of labels over all instances, and one change may have {most}; name \
+         fewer instances at a time",
         most = limits::LABELS_TOGETHER
     )]
     TooManyLabels(usize),

@@ -129,7 +129,9 @@ macro_rules! catalog {
 #[expect(clippy::crate_in_macro_def, reason = "each crate has its own catalog")]
 macro_rules! phrase {
     ($language:expr, $id:literal $(, $variable:ident)* $(,)?) => {
-        crate::CATALOG.format($language, $id, &[$((stringify!($variable), &$variable)),*]).into_owned()
+        crate::CATALOG
+            .format($language, $id, &[$((stringify!($variable), &$variable)),*])
+            .into_owned()
     };
 }
 

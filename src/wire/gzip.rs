@@ -5,7 +5,7 @@
 //! compression. So each message is one gzip member (RFC 1952) that is put together from parts:
 //!
 //! ```text
-//! gzip header | stored: the client's head | the shared blocks of the list | stored: the tail | CRC-32 and length
+//! gzip header | stored: client's head | shared blocks of the list | stored: tail | CRC-32, length
 //! ```
 //!
 //! Several gzip members would be simpler, but the Python SDK (grpcio 1.86.1) cannot read them.
@@ -385,7 +385,11 @@ mod tests {
         #[test]
         fn edits_keep_the_content_and_do_not_shorten_the_segments(
             edits in prop::collection::vec(
-                (any::<prop::sample::Index>(), prop_oneof![0..500_usize, 0..200_000_usize], 0..200_usize),
+                (
+                    any::<prop::sample::Index>(),
+                    prop_oneof![0..500_usize, 0..200_000_usize],
+                    0..200_usize,
+                ),
                 1..6,
             ),
         ) {
@@ -393,11 +397,13 @@ mod tests {
             let mut list = CompressedList::new(&plain.clone().into(), None);
             for (position, removed, inserted) in edits {
                 let start = position.index(plain.len() + 1);
-                plain.splice(start..plain.len().min(start + removed), hosts(inserted, start as u64));
+                let end = plain.len().min(start + removed);
+                plain.splice(start..end, hosts(inserted, start as u64));
                 list = CompressedList::new(&plain.clone().into(), Some(&list));
                 prop_assert!(unzipped(&list, b"", b"") == plain);
                 let is_short = |segment: &&SegmentLengths| segment.plain < SEGMENT_BYTES / 3;
-                prop_assert!(list.segments.iter().filter(is_short).count() <= 1, "{:?}", list.segments);
+                let short_segments = list.segments.iter().filter(is_short).count();
+                prop_assert!(short_segments <= 1, "{:?}", list.segments);
             }
         }
     }

@@ -40,7 +40,8 @@ pub(crate) mod simulated {
     const STUCK: Duration = Duration::from_secs(120);
 
     thread_local! {
-        static PAUSE: RefCell<Option<(SyncSender<()>, Receiver<()>)>> = const { RefCell::new(None) };
+        static PAUSE: RefCell<Option<(SyncSender<()>, Receiver<()>)>> =
+            const { RefCell::new(None) };
         /// How many more pauses the sync of a member's identity takes.
         pub(crate) static SLOW_SYNC: Cell<usize> = const { Cell::new(0) };
     }

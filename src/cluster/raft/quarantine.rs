@@ -66,7 +66,10 @@ pub fn prepare_rejoin(data: &DataDir) -> io::Result<Option<Vec<CompactString>>> 
     if dir.join(ROLLED_BACK).exists() {
         data.forget_node()?;
         let kept = set_aside(&dir)?;
-        tracing::warn!(kept = %kept.display(), "set the rolled-back data aside; this node joins as a new member");
+        tracing::warn!(
+            kept = %kept.display(),
+            "set the rolled-back data aside; this node joins as a new member"
+        );
     }
     let members = durable::read(&rejoin_file(&dir))?;
     Ok(members.map(|members| {

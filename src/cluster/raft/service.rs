@@ -184,7 +184,7 @@ impl Raft for RaftService {
             leader_commit: request.committed.map(decode_log_id),
         };
 
-        // Each id in the request is from the leader's log, so none may contradict this node's state.
+        // All these ids are from the leader's log, so none may contradict this node's state.
         let entry_ids = rpc.entries.iter().map(|entry| entry.log_id);
         let log_ids = entry_ids.chain(rpc.prev_log_id).chain(rpc.leader_commit);
         if !running.check_leader(rpc.vote, log_ids, request.acknowledged) {

@@ -330,7 +330,9 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_message_is_read_or_refused(message in message(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn a_damaged_message_is_read_or_refused(
+        message in message(), at in any::<prop::sample::Index>(), byte in any::<u8>(),
+    ) {
         let mut bytes = encode(&message).encode_to_vec();
         let at = at.index(bytes.len());
         bytes[at] = byte;
@@ -340,13 +342,21 @@ proptest! {
     }
 
     #[test]
-    fn an_instance_to_be_minted_travels_in_writes_only(one in instance(Just(InstanceId::pending()))) {
+    fn an_instance_to_be_minted_travels_in_writes_only(
+        one in instance(Just(InstanceId::pending())),
+    ) {
         prop_assert_eq!(decode_instance(encode_instance(&one)), Ok(one.clone()));
         let content = Published::One(one);
         prop_assert_eq!(decode_content(Some(encode_content(&content))), Ok(content.clone()));
-        let published = Publication { published: HybridTime::at(1), rank: SteadyTime(0), beating: false, content };
-        let states = encode_states(&[PublicationState { publication: Some(published), ..example() }]);
-        prop_assert_eq!(decode_states(&states), Err(StatesError::Illegal(MessageError::IdNotGenerated)));
+        let publication = Some(Publication {
+            published: HybridTime::at(1),
+            rank: SteadyTime(0),
+            beating: false,
+            content,
+        });
+        let states = encode_states(&[PublicationState { publication, ..example() }]);
+        let refusal = StatesError::Illegal(MessageError::IdNotGenerated);
+        prop_assert_eq!(decode_states(&states), Err(refusal));
     }
 }
 

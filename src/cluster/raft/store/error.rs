@@ -16,7 +16,8 @@ use crate::{encryption::MissingKey, raft::store::record::FORMAT};
 
 /// What an operator can do about a damaged file. A node cannot know whether another copy of its
 /// data exists.
-pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only copy. Stop this node. If the other members have \
+pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only \
+     copy. Stop this node. If the other members have \
      a leader, rename the data directory and start the node with `peers` or `join`: it joins them \
      as a new member. Otherwise `roster cluster recover --dry-run` shows what can be saved \
      (docs/guides/recover.md)";

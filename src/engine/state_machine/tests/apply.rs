@@ -279,7 +279,11 @@ fn removing_a_service_removes_all_its_metadata() {
     assert_eq!(group.propose(remove("s")).1.len(), 2);
     let left: Vec<CommittedChange> = group.state.changes().collect();
     assert!(
-        matches!(&left[..], [CommittedChange::Put(CommittedValue::Service { service: t, .. })] if *t == service("t")),
+        matches!(
+            &left[..],
+            [CommittedChange::Put(CommittedValue::Service { service: t, .. })]
+                if *t == service("t")
+        ),
         "{left:?}"
     );
 }
@@ -310,9 +314,11 @@ fn an_override_keeps_the_fields_that_an_update_leaves_unchanged() {
     let set = group
         .state
         .get(&CommittedKey::Override(service("s"), address));
-    assert!(
-        matches!(set, Some(CommittedValue::Override { value, .. }) if (value.weight, value.enabled) == (Some(3.0), Some(false)))
-    );
+    assert!(matches!(
+        set,
+        Some(CommittedValue::Override { value, .. })
+            if (value.weight, value.enabled) == (Some(3.0), Some(false))
+    ));
 }
 
 #[test]
@@ -330,9 +336,11 @@ fn a_health_update_applies_only_to_an_existing_instance() {
     group.propose(register("s", 80));
     assert_eq!(group.propose(found(81)).1, []);
     assert_eq!(group.propose(found(80)).1.len(), 1);
-    assert!(
-        matches!(group.state.get(&named("s", 80)), Some(CommittedValue::Instance { instance, .. }) if !instance.healthy)
-    );
+    assert!(matches!(
+        group.state.get(&named("s",
+        80)), Some(CommittedValue::Instance { instance, .. })
+            if !instance.healthy
+    ));
 }
 
 #[test]
@@ -416,7 +424,9 @@ proptest! {
     /// Replaying all entries, a snapshot with the later entries, or only the changes gives the same
     /// state.
     #[test]
-    fn entries_snapshots_and_changes_give_the_same_state(proposals in proposals(), at in 0..200_usize) {
+    fn entries_snapshots_and_changes_give_the_same_state(
+        proposals in proposals(), at in 0..200_usize,
+    ) {
         let mut state = State::default();
         let mut copy = State::default();
         let mut from_pairs = std::collections::BTreeMap::<Bytes, Bytes>::new();

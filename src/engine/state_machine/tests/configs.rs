@@ -261,9 +261,11 @@ fn a_config_that_clients_encrypt_takes_no_plain_content() {
         },
         plain,
     ] {
-        assert!(
-            matches!(scene.publish(refused), Outcome::Refused(why) if why.to_string().contains("encryptedDataKey"))
-        );
+        assert!(matches!(
+            scene.publish(refused),
+            Outcome::Refused(why)
+                if why.to_string().contains("encryptedDataKey")
+        ));
     }
     assert_eq!(scene.versions("cipher-aes-db"), ["c1 -"]);
     // The same ciphertext comes back from an export, which has no key.

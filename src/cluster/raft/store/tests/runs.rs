@@ -123,7 +123,8 @@ proptest! {
             let end = first + expected.len() as u64;
             match step {
                 Step::Append(count, length) => {
-                    let more = (end..end + count).map(|index| entry(term as u64, index, long(index, length)));
+                    let more = (end..end + count)
+                        .map(|index| entry(term as u64, index, long(index, length)));
                     let more: Vec<_> = more.collect();
                     let bytes = runs::append(&disk, &more).expect("appends");
                     prop_assert_eq!(bytes.len(), more.len());
@@ -143,8 +144,9 @@ proptest! {
             }
             prop_assert_eq!(&read(&disk, first, u64::MAX), &expected);
             let middle = first + expected.len() as u64 / 2;
-            prop_assert_eq!(&read(&disk, first, middle)[..], &expected[..(middle - first) as usize]);
-            prop_assert_eq!(&read(&disk, middle, u64::MAX)[..], &expected[(middle - first) as usize..]);
+            let (front, back) = expected.split_at((middle - first) as usize);
+            prop_assert_eq!(&read(&disk, first, middle)[..], front);
+            prop_assert_eq!(&read(&disk, middle, u64::MAX)[..], back);
         }
     }
 }

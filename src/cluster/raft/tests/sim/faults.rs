@@ -197,7 +197,7 @@ impl Run {
     fn makes_no_guess(&mut self, node: usize, service: u64) {
         let began = self.cluster.trace.now();
         loop {
-            match self.cluster.ask(node, Request::Exists(service)) {
+            match self.cluster.ask(node, Request::Count(service)) {
                 Some(Answer::Seen(count)) => {
                     return assert_eq!(count, Some(1), "the instance was there before");
                 }

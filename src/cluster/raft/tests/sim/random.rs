@@ -5,7 +5,8 @@
 use std::{cell::Cell, ffi::c_uint};
 
 thread_local! {
-    static STATE: Cell<u64> = Cell::new(std::env::var("ROSTER_SIM_SEED").map_or(0, |seed| seed.parse().unwrap_or(0)));
+    static STATE: Cell<u64> =
+        Cell::new(std::env::var("ROSTER_SIM_SEED").map_or(0, |seed| seed.parse().unwrap_or(0)));
 }
 
 /// Splitmix64.

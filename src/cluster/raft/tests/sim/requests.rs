@@ -26,7 +26,7 @@ pub(super) enum Request {
     /// Registers an instance in the service with this number.
     Make(u64),
     /// Asks how many instances that service has. The node answers from its own state.
-    Exists(u64),
+    Count(u64),
     Members(MemberChange),
 }
 
@@ -80,7 +80,7 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
             };
             group.propose(Proposal::Instance(operation)).await.map(drop)
         }
-        Request::Exists(number) => {
+        Request::Count(number) => {
             let now = group.runtime.clock().now();
             match group.runtime.reader().query(
                 now,
