@@ -20,6 +20,7 @@ mod clocks;
 mod config_commands;
 mod cut_off_node;
 mod damaged_data;
+mod debug_log;
 mod deploy;
 mod dev;
 mod doctor;
