@@ -162,7 +162,7 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
         // not exist.
         _ => ConfigRequest::Query {
             key: form.key().map_err(|_| absent())?,
-            tag: form.tag.clone(),
+            tag: form.tag,
         },
     })
 }

@@ -35,7 +35,7 @@ use tokio_util::either::Either;
 use tonic::{Code, Status};
 
 use crate::peer::{
-    IDLE_TIMEOUT, PeerSecret, PeerSettings,
+    IDLE_TIMEOUT, PeerSettings,
     tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller},
 };
 

@@ -157,7 +157,7 @@ pub(super) fn trace_message(action: &str, peer: &str, message: &Message) {
             tracing::debug!(peer, kind, number, states, "{action} a sync message");
         }
         Message::SyncTaken { number } => {
-            tracing::trace!(peer, kind, number, "{action} a sync message")
+            tracing::trace!(peer, kind, number, "{action} a sync message");
         }
         Message::Heartbeat(_) => tracing::trace!(peer, "{action} a heartbeat"),
         _ => tracing::trace!(peer, kind, "{action} a sync message"),

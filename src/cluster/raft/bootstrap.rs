@@ -129,7 +129,7 @@ impl Group {
                 }
                 BootstrapStep::Join(at) => self.ask_to_join(&at).await,
                 BootstrapStep::Bootstrap(members) => {
-                    self.bootstrap_group(running.as_deref(), members).await
+                    self.bootstrap_group(running.as_deref(), members).await;
                 }
             }
 
@@ -373,7 +373,7 @@ impl Group {
             match random_bits() {
                 Ok(group) => self.store_identity(MemberIdentity { group, id: *id }).await,
                 Err(error) => {
-                    tracing::error!(%error, "cannot found a group without random numbers")
+                    tracing::error!(%error, "cannot found a group without random numbers");
                 }
             }
             return;
@@ -448,10 +448,10 @@ impl Group {
             Ok(Ok(true)) => self.identity_changed.notify_one(),
             Ok(Ok(false)) => {}
             Ok(Err(error)) => {
-                tracing::error!(%error, "cannot store which member of the group this node is")
+                tracing::error!(%error, "cannot store which member of the group this node is");
             }
             Err(panic) => {
-                tracing::error!(%panic, "storing which member of the group this node is failed")
+                tracing::error!(%panic, "storing which member of the group this node is failed");
             }
         }
     }

@@ -113,7 +113,7 @@ impl Group {
             Ok(Ok(to)) => tracing::info!(to, "another member leads now"),
             Ok(Err(MemberChangeError::NotLeader)) => {}
             Ok(Err(why)) => {
-                tracing::debug!(why = why.to_string(), "leadership was not handed over")
+                tracing::debug!(why = why.to_string(), "leadership was not handed over");
             }
             Err(_) => tracing::warn!(
                 "no other member took over the leadership in time; there will be an election"

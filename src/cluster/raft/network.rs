@@ -169,7 +169,7 @@ impl MemberConnection {
                 self.refused = refused;
             }
             Err(status) => {
-                tracing::debug!(member = %self.member.address, %status, "a node got no identity")
+                tracing::debug!(member = %self.member.address, %status, "a node got no identity");
             }
         }
     }

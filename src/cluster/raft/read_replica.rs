@@ -228,7 +228,7 @@ impl Group {
                 decode_snapshot("the state of the leader", &*file, file.len() as u64)
                     .map_err(unreadable)?;
             shared.replace(AppliedState { state, meta }, |changes| {
-                runtime.committed(changes)
+                runtime.committed(changes);
             });
             Ok(())
         })

@@ -126,7 +126,7 @@ impl Raft for RaftService {
             Participation::Starting => return Err(Status::unavailable(STARTING)),
             // A node that is stopping, or is about to read its data again.
             Participation::Waiting(_) => {
-                answer.has_data = group.identity_file().is_used().unwrap_or(true)
+                answer.has_data = group.identity_file().is_used().unwrap_or(true);
             }
             // There are files in the directory, whatever their state.
             Participation::Broken(_) | Participation::Removed => answer.has_data = true,

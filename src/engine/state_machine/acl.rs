@@ -45,7 +45,7 @@ impl Edit<'_> {
                 self.put(CommittedValue::User(user));
             }
             AccessOperation::LogOutExternal { name, token, now } => {
-                self.log_out_external(name, token, now)
+                self.log_out_external(name, token, now);
             }
             AccessOperation::DeleteUser(name) => self.delete_user(name)?,
 
@@ -68,10 +68,10 @@ impl Edit<'_> {
             }
             // The roles of external identities are not stored, so they cannot be checked.
             AccessOperation::AddExternalPermission(permission) => {
-                self.add_permission(permission)?
+                self.add_permission(permission)?;
             }
             AccessOperation::RemovePermission(permission) => {
-                self.remove(CommittedKey::Permission(permission))
+                self.remove(CommittedKey::Permission(permission));
             }
 
             AccessOperation::FirstKey(key) => {

@@ -52,7 +52,7 @@ impl Edit<'_> {
             }
             OriginOperation::Start(origin) => self.put(CommittedValue::Origin(origin)),
             OriginOperation::End(name) => {
-                self.change_origin(&name, |origin| origin.settings = None)
+                self.change_origin(&name, |origin| origin.settings = None);
             }
             OriginOperation::Finish => {
                 self.change_origin(Origin::NACOS, |origin| origin.settings = None);
@@ -62,7 +62,7 @@ impl Edit<'_> {
                 }
             }
             OriginOperation::MarkStale(name, since) => {
-                self.change_origin(&name, |origin| origin.stale_since = since)
+                self.change_origin(&name, |origin| origin.stale_since = since);
             }
             OriginOperation::SwitchConfigs(to) => {
                 self.change_origin(Origin::NACOS, |origin| origin.configs_switched = to);

@@ -167,7 +167,7 @@ fn a_proof_is_only_valid_for_its_side_and_both_unchanged_hellos() {
                 .as_mut()
                 .and_then(|incarnation| incarnation.node.as_mut())
                 .expect("a node")
-                .low += 1
+                .low += 1;
         },
         |hello| hello.incarnation.as_mut().expect("an incarnation").since += 1,
     ];

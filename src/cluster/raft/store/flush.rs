@@ -107,7 +107,7 @@ mod tests {
         for _ in 0..100 {
             let (sender, receiver) = oneshot::channel();
             let done: BarrierCallback = Box::new(move |result: Result<(), _>| {
-                sender.send(result.is_ok()).expect("the receiver exists")
+                sender.send(result.is_ok()).expect("the receiver exists");
             });
             flusher
                 .queue()

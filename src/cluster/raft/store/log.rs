@@ -552,7 +552,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
 
         self.flush(end, move |result| {
-            callback.io_completed(result.map_err(io::Error::from))
+            callback.io_completed(result.map_err(io::Error::from));
         })
         .await;
         Ok(())

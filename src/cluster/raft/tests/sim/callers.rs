@@ -140,7 +140,7 @@ impl Callers {
         match (answer, operation) {
             (Answer::Seen(seen), _) => {
                 self.histories
-                    .answered(key, caller, RegisterOperation::Read(*seen))
+                    .answered(key, caller, RegisterOperation::Read(*seen));
             }
             (Answer::Done, _) => {
                 self.histories.answered(key, caller, operation);

@@ -233,7 +233,7 @@ impl Cluster {
         let all: Vec<usize> = (0..self.machines.len()).collect();
         let latency = latency.unwrap_or(LATENCY.end);
         self.each_pair(&all, &all, |a, b| {
-            self.sim.set_link_max_message_latency(a, b, latency)
+            self.sim.set_link_max_message_latency(a, b, latency);
         });
     }
 }

@@ -28,14 +28,14 @@ pub(super) type Fault = fn(&mut Run, usize, usize);
 /// All kinds of faults, with their names.
 pub(super) const FAULT_KINDS: [(&str, Fault); 15] = [
     ("LeaderKilled", |run, leader, _| {
-        run.leader_dies(leader, false)
+        run.leader_dies(leader, false);
     }),
     ("PowerCutOfAll", |run, _, _| run.power_cut_of_all()),
     ("LeaderParted", |run, leader, _| run.parted(leader)),
     ("Wiped", |run, _, any| run.wiped(any)),
     ("Transfer", |run, _, any| run.transfer(any)),
     ("LeaderSilent", |run, leader, _| {
-        run.leader_dies(leader, true)
+        run.leader_dies(leader, true);
     }),
     ("Away", |run, _, any| run.away(any)),
     ("Joins", |run, _, _| run.joins()),

@@ -77,7 +77,7 @@ fn a_leader_is_elected_although_a_handshake_takes_longer_than_an_election() {
     cluster.each_pair(&all, &all, |a, b| {
         cluster
             .sim
-            .set_link_latency(a, b, Duration::from_millis(200))
+            .set_link_latency(a, b, Duration::from_millis(200));
     });
     cluster.until(
         "all follow one leader",
