@@ -59,6 +59,8 @@ fn http_handlers_cannot_read_without_a_proof() {
         "src/api/http",
         "src/api/nacos/http",
         "src/api/native",
+        "src/api/pages",
+        "src/api/router",
         "src/ops",
     ]
     .into_iter()

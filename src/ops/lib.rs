@@ -130,9 +130,9 @@ impl Ops {
         peers: Arc<Peers>,
         group: Arc<dyn Consensus>,
         authorizer: Arc<Authorizer>,
+        bridges: Arc<Bridges>,
         recorder: Option<Arc<FlightRecorder>>,
     ) -> Arc<Self> {
-        let bridges = Bridges::new(connections.clone(), group.clone());
         Arc::new(Self {
             bridges,
             connections,

@@ -10,47 +10,47 @@ use roster_cluster::{
 };
 use roster_engine::node::{Input, Output};
 use roster_model::{Address, HostPort, InstanceHealth, PEER_OFFSET, limits};
-use roster_runtime::{
-    DataDir, Runtime,
-    connection::Connections,
-    probe::{ProbeTargets, Prober},
-};
+use roster_runtime::{DataDir, Runtime, connection::Connections, probe::Prober};
 use roster_wire::peer::Phase;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::server::{
-    StartError,
+    Signals, StartError,
     own_entry::OwnEntry,
     settings::{RoutedMember, ServerSettings},
+    tasks::BackgroundTasks,
     tls::{CertificateWatch, load_for_nodes},
 };
 
 /// Creates the transport to the other nodes, without connecting yet. With TLS, also returns the
 /// watcher that reloads its certificate.
-pub(super) fn peers(
+pub(super) fn create_peers(
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
     members: Vec<CompactString>,
 ) -> Result<(Arc<Peers>, Option<CertificateWatch>), StartError> {
     let cluster = &settings.cluster;
-    let (tls, certificate) = cluster
-        .tls
-        .as_ref()
-        .map(|files| load_for_nodes(files, runtime))
-        .transpose()?
-        .unzip();
+    let (tls, certificate) = match &cluster.tls {
+        Some(files) => Some(load_for_nodes(files, runtime)?).unzip(),
+        None => (None, None),
+    };
     if cluster.previous_secret.is_some() || cluster.is_tls_optional {
         tracing::warn!(
             "remove peer_previous_secret and peer_tls_optional when all nodes have the new secret \
              or their certificate"
         );
     }
-    let member = |routed: &RoutedMember| match routed {
-        RoutedMember::Node(id) => id.to_string(),
-        RoutedMember::Address(address) => address.to_string(),
-    };
+
+    let routes = cluster.routes.iter().map(|route| {
+        let member = match &route.member {
+            RoutedMember::Node(id) => id.to_string(),
+            RoutedMember::Address(address) => address.to_string(),
+        };
+        (member, route.at.to_string())
+    });
+
     let settings = peer::PeerSettings {
         cluster: cluster.name.to_compact_string(),
         secret: cluster
@@ -67,11 +67,7 @@ pub(super) fn peers(
         unprotected: !settings.host.is_loopback() && !cluster.is_protected(),
         members,
         offset: PEER_OFFSET,
-        routes: cluster
-            .routes
-            .iter()
-            .map(|route| (member(&route.member), route.at.to_string()))
-            .collect(),
+        routes: routes.collect(),
     };
     Ok((Peers::new(runtime.clone(), &settings)?, certificate))
 }
@@ -110,24 +106,23 @@ pub(super) fn set_dialing(runtime: &Runtime, is_dialing: bool) {
 pub(super) fn raft_bootstrap(
     settings: &ServerSettings,
     data: &DataDir,
-    place: &OwnEntry,
+    own_entry: &OwnEntry,
 ) -> io::Result<Bootstrap> {
     let cluster = &settings.cluster;
-    let joins = cluster.join.iter().map(HostPort::to_compact_string);
-    let is_initial_member = cluster.join.is_empty();
-    let mut seeds: Vec<CompactString> = if is_initial_member {
-        place
-            .peers
-            .iter()
-            .chain([&place.address])
-            .cloned()
-            .collect()
+    let mut is_initial_member = cluster.join.is_empty();
+    let mut seeds = Vec::new();
+    if is_initial_member {
+        seeds.extend_from_slice(&own_entry.peers);
+        seeds.push(own_entry.address.clone());
     } else {
-        joins.collect()
-    };
-    let former_members = prepare_rejoin(data)?;
-    let is_initial_member = is_initial_member && former_members.is_none();
-    seeds.extend(former_members.into_iter().flatten());
+        seeds.extend(cluster.join.iter().map(HostPort::to_compact_string));
+    }
+
+    if let Some(former_members) = prepare_rejoin(data)? {
+        is_initial_member = false;
+        seeds.extend(former_members);
+    }
+
     seeds.sort_unstable();
     seeds.dedup();
     Ok(Bootstrap {
@@ -155,49 +150,28 @@ pub(super) async fn serve(
 
 /// Passes the outputs of the node to the connections, the UDP socket and the other nodes.
 pub(super) struct OutputDelivery {
-    runtime: Arc<Runtime>,
-    connections: Arc<Connections>,
-    udp: Arc<UdpPusher>,
-    peers: Arc<Peers>,
-    prober: Prober,
-    /// Cancelled when the node has loaded.
-    pub(super) loaded: CancellationToken,
-    /// Cancelled when all reachable nodes know that this node leaves.
-    pub(super) left: CancellationToken,
+    pub(super) connections: Arc<Connections>,
+    pub(super) udp: Arc<UdpPusher>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) prober: Prober,
+    pub(super) signals: Signals,
 }
 
 impl OutputDelivery {
-    /// Connects the destinations of the engine's outputs, and creates the prober for health checks
-    /// of the addresses that `targets` allows. `loaded` is cancelled at once if the node serves
-    /// already.
-    pub(super) fn new(
-        runtime: Arc<Runtime>,
-        connections: Arc<Connections>,
-        udp: Arc<UdpPusher>,
-        peers: Arc<Peers>,
-        targets: ProbeTargets,
-    ) -> Self {
-        let loaded = CancellationToken::new();
+    /// Spawns the dispatcher, which polls the engine and delivers its outputs until the node has
+    /// ended. An engine that is loading does not finish before [`set_dialing`] allows it.
+    pub(super) fn spawn(self, tasks: &mut BackgroundTasks) {
+        let runtime = self.connections.runtime().clone();
+        // An engine that serves from the start sends no `Output::Loaded`.
         if runtime.cluster().phase == Phase::Serving {
-            loaded.cancel();
+            self.signals.loaded.cancel();
         }
-        let prober = Prober::new(runtime.clone(), targets);
-        Self {
-            runtime,
-            connections,
-            udp,
-            peers,
-            prober,
-            loaded,
-            left: CancellationToken::new(),
-        }
-    }
+        set_dialing(&runtime, false);
 
-    /// Polls the engine and delivers its outputs, until `stop` is cancelled.
-    pub(super) async fn run(self, stop: CancellationToken) {
-        self.runtime
-            .dispatch(|output| self.deliver(output), stop.cancelled_owned())
-            .await;
+        tasks.spawn("dispatcher", async move {
+            let ended = self.signals.ended.cancelled();
+            runtime.dispatch(|output| self.deliver(output), ended).await;
+        });
     }
 
     /// Routes one output of the engine to the part that acts on it: a client connection, another
@@ -213,26 +187,16 @@ impl OutputDelivery {
                 let service = &list.service;
                 let bytes = list.bytes;
                 let subscribers = list.outgrown().0;
-                tracing::warn!(%service, bytes, subscribers, outgrows = %list,
-                                        "the instance list of a service is too large for some subscribers, which get no more pushes; split the service");
+                tracing::warn!(
+                    %service, bytes, subscribers, outgrows = %list,
+                    "the instance list of a service is too large for some subscribers, which get \
+                     no more pushes; split the service"
+                );
             }
             Output::Probe(probe) => self.prober.begin(*probe),
-            Output::HealthChanged(health) => {
-                let InstanceHealth {
-                    publication,
-                    address: Address { ip, port, .. },
-                    status,
-                } = *health;
-                let service = publication.service;
-                let reason = status.reason;
-                if status.healthy {
-                    tracing::info!(%service, %ip, port, %reason, "an instance is healthy again");
-                } else {
-                    tracing::warn!(%service, %ip, port, %reason, "an instance is unhealthy");
-                }
-            }
+            Output::HealthChanged(health) => log_health(&health),
             Output::Peer { to, message } => self.peers.deliver(to, message),
-            Output::Ceiling(ceiling) => self.runtime.ask_ceiling(ceiling),
+            Output::Ceiling(ceiling) => self.connections.runtime().ask_ceiling(ceiling),
             Output::Resumed(millis) => {
                 tracing::warn!(
                     millis,
@@ -242,9 +206,21 @@ impl OutputDelivery {
             }
             Output::Loaded => {
                 tracing::info!("loaded: this node has the instances that the other nodes know");
-                self.loaded.cancel();
+                self.signals.loaded.cancel();
             }
-            Output::Left => self.left.cancel(),
+            Output::Left => self.signals.left.cancel(),
         }
+    }
+}
+
+/// Logs that a probe has changed the health of an instance.
+fn log_health(health: &InstanceHealth) {
+    let service = &health.publication.service;
+    let Address { ip, port, .. } = &health.address;
+    let reason = &health.status.reason;
+    if health.status.healthy {
+        tracing::info!(%service, %ip, port, %reason, "an instance is healthy again");
+    } else {
+        tracing::warn!(%service, %ip, port, %reason, "an instance is unhealthy");
     }
 }

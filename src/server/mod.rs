@@ -7,6 +7,7 @@
 //! pushes to the connections of the subscribers, and Distro messages to the other nodes.
 //!
 //! - `settings/`: flags, environment and file. `settings/raw.rs` lists all settings.
+//! - `ports.rs` binds the ports. `parts.rs` lists the background tasks, and `tasks.rs` runs them.
 //! - `listen.rs`, `tls/`, `transport.rs`: accept connections, and pass their requests to `api/`.
 //!   `executor.rs` and `coalesce.rs` make that cheap, and `connection_job.rs` fair.
 //! - `cluster.rs` starts Raft and the peer streams, and delivers the outputs of the engine.
@@ -20,58 +21,59 @@ mod connection_job;
 mod executor;
 mod listen;
 mod own_entry;
+mod parts;
+mod ports;
 pub mod settings;
+mod tasks;
 mod tls;
 mod transport;
 mod unread_body;
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::future::BoxFuture;
 pub use own_entry::OwnEntryError;
 use roster_api::{
     dns::Dns,
-    http::{self, Api, Process},
-    nacos::{grpc::Grpc, udp::UdpPusher},
+    http::{Api, Process},
+    nacos::udp::UdpPusher,
+    router::{Grpc, http_router, http_routes},
 };
-use roster_auth::{Authorizer, FirstAdmin, oidc::OidcProvider};
+use roster_auth::{Authorizer, oidc::OidcProvider};
+use roster_bridge::Bridges;
 use roster_cluster::{
     peer::AddressError,
     raft::{
-        Group, KeyCheckError, MemberIdentityError, VersionFileError, check_keys, check_version,
-        store::StoreError,
+        Bootstrap, Group, KeyCheckError, MemberIdentityError, VersionFileError, check_keys,
+        check_version, store::StoreError,
     },
 };
 use roster_console as console;
 use roster_engine::node::{Input, Membership};
 use roster_model::{BinaryTooOld, EventKind, GRPC_OFFSET, PEER_OFFSET};
 use roster_net::tls::TlsError;
-use roster_ops::{Ops, add_operator_service, recorder::FlightRecorder, trend::SAMPLE_INTERVAL};
-use roster_platform::process;
+use roster_ops::{Ops, add_operator_service, recorder::FlightRecorder, watch::Watches};
 use roster_runtime::{
     CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections,
-    metrics::Metrics,
+    metrics::Metrics, probe::Prober,
 };
 use thiserror::Error;
-use tokio::{
-    net::TcpListener,
-    task::{JoinError, JoinSet},
-    time::timeout,
-};
+use tokio::{task::JoinError, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::{
     cluster::{OutputDelivery, raft_bootstrap, restore},
+    own_entry::OwnEntry,
+    parts::NodeParts,
+    ports::{BoundPorts, reachable},
     settings::ServerSettings,
+    tasks::BackgroundTasks,
     tls::ClientTls,
     transport::App,
 };
@@ -172,18 +174,15 @@ pub enum StopCause {
 pub struct Server {
     addresses: [SocketAddr; 2],
     dns: Option<SocketAddr>,
-    connections: Arc<Connections>,
-    auth: Arc<Authorizer>,
-    recorder: Option<Arc<FlightRecorder>>,
-    data: Arc<DataDir>,
+    parts: NodeParts,
     signals: Signals,
-    tasks: JoinSet<()>,
-    group: Arc<Group>,
-
+    tasks: BackgroundTasks,
+    /// Over how much time the connections are closed when the node stops.
     grace: Duration,
 }
 
 /// How the tasks of a node tell each other of its start and its end.
+#[derive(Clone, Default)]
 struct Signals {
     /// Cancelled when the node starts to stop.
     stop: CancellationToken,
@@ -215,185 +214,139 @@ impl Server {
         settings: &ServerSettings,
         log: Option<Arc<Log>>,
     ) -> Result<Self, StartError> {
+        let signals = Signals::default();
+
         // Ports first, because a second start on the same machine should fail with "cannot listen".
-        let (listeners, cluster_port) = listen_all(settings.host, settings.port)?;
-        let addresses = [local(&listeners[0])?, local(&listeners[1])?];
-        let place =
-            own_entry::find(&settings.cluster, addresses[0], reachable(addresses[0])).await?;
-        // Before the directory is opened, so that a wrong key changes nothing.
-        check_keys(&DataDir::raft_in(&settings.data), &settings.encryption_keys)?;
-        let data = Arc::new(DataDir::open(&settings.data)?);
-        check_version(&data.raft(), settings.raft.newest_version)?;
-        let bootstrap = raft_bootstrap(settings, &data, &place).map_err(StartError::Quarantine)?;
+        let ports = BoundPorts::bind(settings.host, settings.port)?;
+        let addresses = ports.client_addresses()?;
+        let [main, _] = addresses;
+        let own_entry = own_entry::find(&settings.cluster, main, reachable(main)).await?;
+
+        // The engine, with what the last run has left on the disk.
+        let data = open_data_dir(settings)?;
+        let bootstrap =
+            raft_bootstrap(settings, &data, &own_entry).map_err(StartError::Quarantine)?;
         let metrics = Metrics::install()?;
-        let membership = Membership {
-            this: data.node_id()?,
-            address: place.address.clone(),
-            peers: place.peers.clone(),
-            joins: !bootstrap.is_initial_member && place.peers.is_empty(),
-        };
-        let runtime = Runtime::start(settings.node, membership, &data)?;
-        let limited = runtime.handle(Input::Quotas(settings.quotas.clone()));
-        debug_assert!(limited.is_ok(), "the node never refuses `Input::Quotas`");
-        restore(&runtime, &data);
-        let (peers, node_certificate) = cluster::peers(settings, &runtime, place.peers.clone())?;
+        let runtime = create_runtime(settings, &data, &own_entry, &bootstrap)?;
+
+        // The ways to the other nodes.
+        let (peers, node_certificate) = cluster::create_peers(settings, &runtime, own_entry.peers)?;
         let group = Group::new(
             runtime.clone(),
             peers.clone(),
             bootstrap,
             settings.raft.clone(),
         )?;
+
+        // The ways to clients.
         let connections = Connections::new(runtime.clone(), metrics.clone(), settings.connection);
-        let (tls, certificate) = ClientTls::load(settings, &runtime, &place.address)?.unzip();
-        let stop = CancellationToken::new();
-        let udp =
-            UdpPusher::open(settings.host, runtime.clone(), metrics.clone()).map_err(|cause| {
-                StartError::Udp {
-                    host: settings.host,
-                    cause,
-                }
-            })?;
+        let (tls, client_certificate) =
+            ClientTls::load(settings, &runtime, &own_entry.address)?.unzip();
+        let udp = open_udp(settings, &runtime, &metrics)?;
+
+        // The operations, which are the same for all protocols.
         let recorder = open_recorder(settings, &runtime, &data)?;
+        let authorizer = create_authorizer(settings, &runtime, &group)?;
+        let watches = Watches::new(connections.clone(), group.clone(), authorizer.clone());
+        let bridges = Bridges::new(connections.clone(), group.clone());
+        let ops = Ops::new(
+            connections.clone(),
+            metrics,
+            peers.clone(),
+            group.clone(),
+            authorizer.clone(),
+            bridges.clone(),
+            recorder.clone(),
+        );
+
+        // The protocols.
         let process = Process {
-            stopping: stop.clone(),
+            stopping: signals.stop.clone(),
             log,
             recorder: recorder.clone(),
         };
-
-        let http = settings.http.clone();
-        let auth = Authorizer::new(
-            settings.auth,
-            runtime.clone(),
-            group.clone(),
-            &settings.data,
-        )?;
-        let auth = Arc::new(
-            auth.with_single_sign_on(settings.oidc.clone().map(OidcProvider::new).transpose()?),
-        );
+        let grpc = Grpc::new(&ops, watches.clone());
         let api = Api::new(
-            connections.clone(),
-            metrics.clone(),
-            peers.clone(),
-            group.clone(),
+            ops.clone(),
+            watches,
+            http_routes(),
             process,
-            http,
-            auth.clone(),
+            settings.http.clone(),
         );
-        let member_services = add_operator_service(group.routes(), api.ops.clone());
-        let grpc = Grpc::new(
-            connections.clone(),
-            metrics.clone(),
-            group.clone(),
-            auth.clone(),
-            api.watches().clone(),
-        );
-        let router = console::router(http::router(&api), auth.clone(), &settings.http);
-        let app = Arc::new(App::new(
-            connections.clone(),
-            api.ops.bridges.clone(),
-            grpc,
-            router,
-            settings,
-        ));
+        let router = console::router(http_router(&api), authorizer.clone(), &settings.http);
+        let app = App::new(connections.clone(), bridges.clone(), grpc, router, settings);
+        let member_services = add_operator_service(group.routes(), ops.clone());
 
-        // These tasks go on while the node closes its ports, because it still has to inform the
-        // other nodes.
-        let ended = CancellationToken::new();
-        let targets = settings.probe_targets;
-        let deliver = OutputDelivery::new(
-            runtime.clone(),
-            connections.clone(),
-            udp.clone(),
-            peers.clone(),
-            targets,
+        // Where the outputs of the engine go.
+        let delivery = OutputDelivery {
+            connections: connections.clone(),
+            udp: udp.clone(),
+            peers: peers.clone(),
+            prober: Prober::new(runtime.clone(), settings.probe_targets),
+            signals: signals.clone(),
+        };
+        let parts = NodeParts {
+            data,
+            runtime,
+            group,
+            connections,
+            udp,
+            recorder,
+            authorizer,
+            bridges,
+            ops,
+        };
+
+        // Nothing has run so far. Start the background work, but let no client in yet.
+        let Signals { stop, ended, .. } = &signals;
+        let mut tasks = BackgroundTasks::default();
+        let dns = start_dns(&mut tasks, stop, settings, &parts.runtime)?;
+        delivery.spawn(&mut tasks);
+        parts.spawn_runtime_tasks(&mut tasks, &signals);
+        parts.spawn_client_tasks(&mut tasks, &signals);
+        parts.spawn_operator_tasks(&mut tasks, &signals, settings);
+        parts.spawn_auth_tasks(&mut tasks, &signals, settings);
+        if let Some(watch) = client_certificate {
+            tasks.spawn_until(stop, "client-certificate", watch.run(parts.ops.clone()));
+        }
+        if let Some(watch) = node_certificate {
+            tasks.spawn_until(stop, "node-certificate", watch.run(parts.ops.clone()));
+        }
+
+        // Wait for the stored Raft state. Without it, lists could lack persistent instances.
+        tasks.spawn(
+            "cluster-port",
+            cluster::serve(peers.clone(), ports.cluster, member_services, ended.clone()),
         );
-        let loaded = deliver.loaded.clone();
-        let left = deliver.left.clone();
-        let mut tasks = JoinSet::new();
-        let dns = start_dns(&mut tasks, &stop, settings, &runtime)?;
-        cluster::set_dialing(&runtime, false);
-        tasks.spawn(deliver.run(ended.clone()));
-        tasks.spawn(until(ended.clone(), connections.clone().pass_acks()));
-        tasks.spawn(until(ended.clone(), runtime.clone().monitor_saturation()));
-        tasks.spawn(until(ended.clone(), notify_watchdog(runtime.clone())));
-        tasks.spawn(until(stop.clone(), udp.clone().send()));
-        tasks.spawn(until(stop.clone(), udp.read()));
-        tasks.spawn(until(stop.clone(), connections.clone().detect()));
-        tasks.spawn(until(
-            stop.clone(),
-            api.ops.bridges.clone().run(settings.kubernetes.clone()),
-        ));
-        tasks.spawn(until(stop.clone(), upkeep(api.ops.clone())));
-        if let Some(interval) = settings.rebalance_interval {
-            tasks.spawn(until(
-                stop.clone(),
-                api.ops.clone().rebalance_regularly(interval),
-            ));
-        }
-        tasks.spawn(until(
-            ended.clone(),
-            runtime.clone().persist_clock_ceiling(data.clone()),
-        ));
-        tasks.spawn(until(
-            stop.clone(),
-            cluster_log::log_changes(runtime.clone(), recorder.clone()),
-        ));
-        tasks.spawn(until(
-            ended.clone(),
-            record(recorder.clone(), loaded.clone()),
-        ));
-        tasks.spawn(until(stop.clone(), runtime.write_journal(data.clone())));
-        tasks.spawn(cluster::serve(
-            peers.clone(),
-            cluster_port,
-            member_services,
-            ended.clone(),
-        ));
-        tasks.spawn(until(
-            stop.clone(),
-            auth_tasks(settings, auth.clone(), connections.clone()),
-        ));
-        for certificate in certificate.into_iter().chain(node_certificate) {
-            tasks.spawn(until(stop.clone(), certificate.run(api.ops.clone())));
-        }
-        tasks.spawn(until(
-            stop.clone(),
-            auth.clone().apply_admin_resets(settings.data.clone()),
-        ));
-        tasks.spawn(until(
-            stop.clone(),
-            redirect_clients(group.clone(), connections.clone()),
-        ));
-        tasks.spawn(group.spawn(ended.clone()).map_err(StartError::Thread)?);
-        // The ports open only after the applied Raft state was loaded. Otherwise lists could lack
-        // persistent instances.
-        group.loaded().await;
-        if group.is_removed() {
+        let raft_thread = parts.group.spawn(ended.clone());
+        tasks.spawn("raft", raft_thread.map_err(StartError::Thread)?);
+        parts.group.loaded().await;
+        if parts.group.is_removed() {
             return Err(StartError::Removed(settings.data.clone()));
         }
+
         // Only now does the node know all members. With those from its settings, it could finish
         // loading without the others.
-        cluster::set_dialing(connections.runtime(), true);
-        tasks.spawn(until(ended.clone(), peers.dial()));
-        let dns = open_ports(&mut tasks, &stop, listeners, &app, tls.as_ref(), dns);
-        let grace = settings.shutdown_grace;
-        let signals = Signals {
+        cluster::set_dialing(&parts.runtime, true);
+        tasks.spawn_until(ended, "dial-peers", peers.dial());
+
+        // Let clients in.
+        let app = Arc::new(app);
+        tasks.spawn_until(
             stop,
-            ended,
-            loaded,
-            left,
-        };
+            "main-port",
+            listen::accept(ports.main, app.clone(), tls.clone()),
+        );
+        tasks.spawn_until(stop, "grpc-port", listen::accept(ports.grpc, app, tls));
+        let dns = dns.map(|dns| dns.begin());
+
         Ok(Self {
             addresses,
             dns,
-            connections,
-            auth,
-            recorder,
-            data,
+            parts,
             signals,
             tasks,
-            group,
-            grace,
+            grace: settings.shutdown_grace,
         })
     }
 
@@ -409,7 +362,7 @@ impl Server {
 
     /// The connections of this node.
     pub fn connections(&self) -> &Arc<Connections> {
-        &self.connections
+        &self.parts.connections
     }
 
     /// Completes when the node is ready for clients: it has loaded the instances that other nodes
@@ -417,8 +370,8 @@ impl Server {
     /// first admin.
     pub fn ready(&self) -> impl Future<Output = ()> + use<> {
         let loaded = self.signals.loaded.clone();
-        let auth = self.auth.clone();
-        let group = self.group.clone();
+        let auth = self.parts.authorizer.clone();
+        let group = self.parts.group.clone();
         async move {
             loaded.cancelled().await;
             group.trusts_data().await;
@@ -430,25 +383,20 @@ impl Server {
     /// panicked, and returns the reason. This does not stop the node; the caller must then call
     /// `stop`.
     pub async fn stop_cause(&mut self) -> StopCause {
-        loop {
-            tokio::select! {
-                error = self.group.binary_too_old() => return StopCause::BinaryTooOld(error),
-                error = self.group.stuck_store() => return StopCause::StuckStore(error),
-                () = self.group.removed() => return StopCause::Removed,
-                () = self.group.rolled_back() => return StopCause::RolledBack,
-                Some(ended) = self.tasks.join_next() => {
-                    if let Err(panic) = ended {
-                        return StopCause::TaskFailed(panic);
-                    }
-                }
-            }
+        let group = &self.parts.group;
+        tokio::select! {
+            error = group.binary_too_old() => StopCause::BinaryTooOld(error),
+            error = group.stuck_store() => StopCause::StuckStore(error),
+            () = group.removed() => StopCause::Removed,
+            () = group.rolled_back() => StopCause::RolledBack,
+            Some(panic) = self.tasks.next_failure() => StopCause::TaskFailed(panic),
         }
     }
 
     /// Gives these events to the flight recorder, after all that the engine has traced so far. Does
     /// nothing if the recorder is off.
     async fn record(&self, events: Vec<EventKind>) {
-        if let Some(recorder) = &self.recorder {
+        if let Some(recorder) = &self.parts.recorder {
             recorder.note(events).await;
         }
     }
@@ -456,28 +404,90 @@ impl Server {
     /// Stops the node. It hands over the Raft leadership, informs the other nodes, closes its ports
     /// and connections, stores what its clients publish, and ends its tasks.
     pub async fn stop(mut self) {
-        let runtime = self.connections.runtime().clone();
-        self.group.hand_over().await;
+        let runtime = &self.parts.runtime;
+        self.parts.group.hand_over().await;
+
+        // Take no new clients, and wait until the other nodes know that this node leaves.
         let leaving = runtime.handle(Input::Leave);
-        debug_assert!(leaving.is_ok(), "nothing to refuse");
+        debug_assert!(leaving.is_ok(), "the node never refuses `Input::Leave`");
         self.record(vec![EventKind::Stopping]).await;
         self.signals.stop.cancel();
-        if timeout(LEAVE_TIMEOUT, self.signals.left.cancelled())
-            .await
-            .is_err()
-        {
+        let left = timeout(LEAVE_TIMEOUT, self.signals.left.cancelled()).await;
+        if left.is_err() {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
-        self.connections
-            .reset_gradually(RESET_SLICES, self.grace / RESET_SLICES as u32)
+
+        let pause = self.grace / RESET_SLICES as u32;
+        self.connections()
+            .reset_gradually(RESET_SLICES, pause)
             .await;
+
+        // Save the last events and the publications for the next run.
         self.record(Vec::new()).await;
-        if let Err(error) = runtime.store_publications_now(&self.data).await {
+        if let Err(error) = runtime.store_publications_now(&self.parts.data).await {
             tracing::warn!(%error, "what clients published is not kept");
         }
+
         self.signals.ended.cancel();
-        while self.tasks.join_next().await.is_some() {}
+        self.tasks.join_all().await;
     }
+}
+
+/// Opens the data directory, unless this binary or its keys cannot read the data.
+fn open_data_dir(settings: &ServerSettings) -> Result<Arc<DataDir>, StartError> {
+    // Before the directory is opened, so that a wrong key changes nothing.
+    check_keys(&DataDir::raft_in(&settings.data), &settings.encryption_keys)?;
+    let data = Arc::new(DataDir::open(&settings.data)?);
+    check_version(&data.raft(), settings.raft.newest_version)?;
+    Ok(data)
+}
+
+/// Creates the engine, and gives it the quotas and the publications of the last run.
+fn create_runtime(
+    settings: &ServerSettings,
+    data: &DataDir,
+    own_entry: &OwnEntry,
+    bootstrap: &Bootstrap,
+) -> Result<Arc<Runtime>, StartError> {
+    let membership = Membership {
+        this: data.node_id()?,
+        address: own_entry.address.clone(),
+        peers: own_entry.peers.clone(),
+        joins: !bootstrap.is_initial_member && own_entry.peers.is_empty(),
+    };
+    let runtime = Runtime::start(settings.node, membership, data)?;
+
+    let reply = runtime.handle(Input::Quotas(settings.quotas.clone()));
+    debug_assert!(reply.is_ok(), "the node never refuses `Input::Quotas`");
+    restore(&runtime, data);
+    Ok(runtime)
+}
+
+/// Creates the authorizer, with single sign-on if the settings name a provider.
+fn create_authorizer(
+    settings: &ServerSettings,
+    runtime: &Arc<Runtime>,
+    group: &Arc<Group>,
+) -> Result<Arc<Authorizer>, StartError> {
+    let authorizer = Authorizer::new(
+        settings.auth,
+        runtime.clone(),
+        group.clone(),
+        &settings.data,
+    )?;
+    let provider = settings.oidc.clone().map(OidcProvider::new).transpose()?;
+    Ok(Arc::new(authorizer.with_single_sign_on(provider)))
+}
+
+/// Opens the socket for pushes over UDP.
+fn open_udp(
+    settings: &ServerSettings,
+    runtime: &Arc<Runtime>,
+    metrics: &Arc<Metrics>,
+) -> Result<Arc<UdpPusher>, StartError> {
+    let host = settings.host;
+    UdpPusher::open(host, runtime.clone(), metrics.clone())
+        .map_err(|cause| StartError::Udp { host, cause })
 }
 
 /// Opens the flight recorder, if it is on.
@@ -486,214 +496,36 @@ fn open_recorder(
     runtime: &Arc<Runtime>,
     data: &DataDir,
 ) -> Result<Option<Arc<FlightRecorder>>, StartError> {
-    let open = |options| FlightRecorder::open(options, runtime.clone(), data);
-    settings
-        .recorder
-        .map(open)
-        .transpose()
-        .map_err(|cause| StartError::Recorder {
+    let Some(options) = settings.recorder else {
+        return Ok(None);
+    };
+    match FlightRecorder::open(options, runtime.clone(), data) {
+        Ok(recorder) => Ok(Some(recorder)),
+        Err(cause) => Err(StartError::Recorder {
             path: data.events(),
             cause,
-        })
-}
-
-/// Runs the flight recorder for ever. Once the node has `loaded`, records the start, and restores
-/// the known losses of instances from the recorded events. Returns at once if the recorder is off.
-async fn record(recorder: Option<Arc<FlightRecorder>>, loaded: CancellationToken) {
-    let Some(recorder) = recorder else { return };
-    let begin = async {
-        loaded.cancelled().await;
-        recorder.note(vec![EventKind::Started]).await;
-        recorder.recall_losses().await;
-    };
-    tokio::join!(begin, recorder.clone().run());
+        }),
+    }
 }
 
 /// Opens the DNS port and spawns its task. `None` if DNS is off. It answers only after
-/// [`open_ports`].
+/// [`Dns::begin`].
 fn start_dns(
-    tasks: &mut JoinSet<()>,
+    tasks: &mut BackgroundTasks,
     stop: &CancellationToken,
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
 ) -> Result<Option<Dns>, StartError> {
-    let Some(dns) = &settings.dns else {
+    let Some(dns_settings) = &settings.dns else {
         return Ok(None);
     };
-    let failed = |cause| StartError::Listen {
-        address: SocketAddr::new(settings.host, dns.port),
-        cause,
-    };
-    let (dns, serving) = Dns::open(
-        settings.host,
-        dns,
-        runtime.clone(),
-        stop.clone().cancelled_owned(),
-    )
-    .map_err(failed)?;
-    tasks.spawn(serving);
+
+    let address = SocketAddr::new(settings.host, dns_settings.port);
+    let stopped = stop.clone().cancelled_owned();
+    let (dns, serving) = Dns::open(settings.host, dns_settings, runtime.clone(), stopped)
+        .map_err(|cause| StartError::Listen { address, cause })?;
+    tasks.spawn("dns", serving);
     Ok(Some(dns))
-}
-
-/// Spawns the tasks that accept clients on both listeners until `stop`, and lets the DNS server
-/// begin to answer. Returns at once, with the address of the DNS server if there is one.
-fn open_ports(
-    tasks: &mut JoinSet<()>,
-    stop: &CancellationToken,
-    listeners: [TcpListener; 2],
-    app: &Arc<App>,
-    tls: Option<&Arc<ClientTls>>,
-    dns: Option<Dns>,
-) -> Option<SocketAddr> {
-    for listener in listeners {
-        tasks.spawn(until(
-            stop.clone(),
-            listen::accept(listener, app.clone(), tls.cloned()),
-        ));
-    }
-    dns.map(|dns| dns.begin())
-}
-
-/// Wraps a background task, so that it stops when `end` is cancelled.
-fn until(
-    end: CancellationToken,
-    work: impl Future<Output = ()> + Send + 'static,
-) -> BoxFuture<'static, ()> {
-    // All tasks have one type, so the compiler makes the code for spawning them once.
-    end.run_until_cancelled_owned(work.boxed())
-        .map(drop)
-        .boxed()
-}
-
-/// Returns the background work of authentication as one future: it creates the first admin, applies
-/// changes of permissions to connected clients, writes the numbers of refused requests to the audit
-/// trail, and fetches the keys of the provider of single sign-on.
-fn auth_tasks(
-    settings: &ServerSettings,
-    authorizer: Arc<Authorizer>,
-    connections: Arc<Connections>,
-) -> impl Future<Output = ()> + use<> {
-    let password = settings
-        .admin_password
-        .as_ref()
-        .map(|password| password.reveal().to_owned());
-    let first_admin = FirstAdmin {
-        authorizer: authorizer.clone(),
-        dir: settings.data.clone(),
-        password,
-    };
-    async move {
-        tokio::join!(
-            first_admin.create(),
-            authorizer.clone().follow_changes(connections),
-            authorizer.audit_refusals(),
-            authorizer.follow_provider()
-        );
-    }
-}
-
-/// Asks all gRPC clients to reconnect to other nodes whenever this node stops serving persistent
-/// data. The clients would keep old values otherwise. Never completes.
-async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
-    loop {
-        group.stopped_serving().await;
-        connections.reset_surplus(0, &[]);
-    }
-}
-
-/// Tells systemd regularly that the engine is live. Stays silent while the dispatcher hangs, so
-/// that the watchdog of systemd fires. Returns at once unless the unit has `WatchdogSec`.
-async fn notify_watchdog(runtime: Arc<Runtime>) {
-    let Some(timeout) = process::watchdog_timeout() else {
-        return;
-    };
-    loop {
-        if runtime.is_live()
-            && let Ok(Err(error)) = tokio::task::spawn_blocking(process::notify_watchdog).await
-        {
-            tracing::warn!(%error, "cannot notify the watchdog of systemd");
-        }
-        tokio::time::sleep(timeout / 4).await;
-    }
-}
-
-/// Regularly samples the node's statistics for operators, and compacts the metrics. Never
-/// completes.
-async fn upkeep(ops: Arc<Ops>) {
-    loop {
-        ops.sample().await;
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
-        ops.metrics.upkeep();
-    }
-}
-
-/// The address at which other nodes reach a node that listens on `address`: that address itself,
-/// unless it is a wildcard. Then it is the IP that the system uses for outgoing connections, or
-/// loopback if there is no route. Sends no packet.
-fn reachable(address: SocketAddr) -> SocketAddr {
-    if !address.ip().is_unspecified() {
-        return address;
-    }
-    let (any, outside): (IpAddr, IpAddr) = match address {
-        SocketAddr::V4(_) => (
-            Ipv4Addr::UNSPECIFIED.into(),
-            Ipv4Addr::new(192, 0, 2, 1).into(),
-        ),
-        SocketAddr::V6(_) => (
-            Ipv6Addr::UNSPECIFIED.into(),
-            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
-        ),
-    };
-    let outgoing = std::net::UdpSocket::bind((any, 0)).and_then(|socket| {
-        socket.connect((outside, 9))?;
-        socket.local_addr()
-    });
-    let loopback = match address {
-        SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-        SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-    };
-    SocketAddr::new(
-        outgoing.map_or(loopback, |outgoing| outgoing.ip()),
-        address.port(),
-    )
-}
-
-/// The address to which a listener is bound.
-fn local(listener: &TcpListener) -> Result<SocketAddr, StartError> {
-    let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-    listener.local_addr().map_err(|cause| StartError::Listen {
-        address: unknown,
-        cause,
-    })
-}
-
-/// With port 0 the node looks for free ports from here on. The ports are below the range for
-/// outgoing connections. After a burst of connections thousands of ports in that range are in use
-/// for a minute.
-const FIRST_FREE_PORT: u16 = 30_000;
-const FREE_PORTS: u16 = 1_000;
-
-/// Listens on the main port, the gRPC port and the cluster port, and returns them in this order.
-/// With `port` 0, searches for three free ports with the right offsets.
-fn listen_all(host: IpAddr, port: u16) -> Result<([TcpListener; 2], TcpListener), StartError> {
-    if port != 0 {
-        let main = listen::bind(host, port)?;
-        let grpc = listen::bind(host, port + GRPC_OFFSET)?;
-        return Ok(([main, grpc], listen::bind(host, port + PEER_OFFSET)?));
-    }
-    // If this machine does not have the address, this fails with the right error.
-    drop(listen::bind(host, 0)?);
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let own = (std::process::id() % u32::from(FREE_PORTS)) as u16;
-    for _ in 0..FREE_PORTS {
-        let port = FIRST_FREE_PORT
-            + (own + NEXT.fetch_add(1, Ordering::Relaxed) % FREE_PORTS) % FREE_PORTS;
-        let bind = |above| listen::bind(host, port + above);
-        if let (Ok(main), Ok(grpc), Ok(cluster)) = (bind(0), bind(GRPC_OFFSET), bind(PEER_OFFSET)) {
-            return Ok(([main, grpc], cluster));
-        }
-    }
-    Err(StartError::NoFreePorts)
 }
 
 #[cfg(test)]
@@ -719,8 +551,8 @@ mod tests {
             .expect("settings");
         let mut server = Server::start(&settings).await.expect("starts");
         // Like the journal writer, this task does its work on another thread.
-        server.tasks.spawn(async {
-            roster_runtime::propagate_panic(tokio::task::spawn_blocking(|| panic!("a bug")).await)
+        server.tasks.spawn("faulty", async {
+            roster_runtime::propagate_panic(tokio::task::spawn_blocking(|| panic!("a bug")).await);
         });
         let cause = server.stop_cause().await;
         assert!(

@@ -29,7 +29,7 @@ use hyper_util::{
 use ipnet::IpNet;
 use roster_api::{
     http::{self, ClientAddress, in_time},
-    nacos::grpc::Grpc,
+    router::Grpc,
 };
 use roster_bridge::Bridges;
 use roster_model::{CloseReason, Sdk, Tick, limits};

@@ -5,8 +5,12 @@ use std::{sync::Arc, time::Duration};
 use axum::Router;
 use parking_lot::Mutex;
 use roster::server::settings::RawSettings;
-use roster_api::http::{self, Api, Process};
+use roster_api::{
+    http::{Api, Process},
+    router::{http_router, http_routes},
+};
 use roster_auth::Authorizer;
+use roster_bridge::Bridges;
 use roster_cluster::{
     peer::{PeerSettings, Peers},
     raft::{Consensus, GroupError},
@@ -16,6 +20,7 @@ use roster_engine::{
     state_machine::State,
 };
 use roster_model::{ExpiredValue, NodeId, Proposal, ProposalId};
+use roster_ops::{Ops, watch::Watches};
 use roster_runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics};
 use tempfile::TempDir;
 
@@ -48,19 +53,28 @@ impl Handlers {
         )
         .expect("random numbers");
         let metrics = Metrics::install().expect("metrics");
-        let router = http::router(&Api::new(
-            Connections::new(runtime.clone(), metrics.clone(), settings.connection),
+        let authorizer = Arc::new(authorizer);
+        let connections = Connections::new(runtime.clone(), metrics.clone(), settings.connection);
+        let peers = Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members");
+        let watches = Watches::new(connections.clone(), group.clone(), authorizer.clone());
+        let bridges = Bridges::new(connections.clone(), group.clone());
+        let ops = Ops::new(
+            connections,
             metrics,
-            Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members"),
+            peers,
             group,
-            Process {
-                stopping: Default::default(),
-                log: None,
-                recorder: None,
-            },
-            settings.http,
-            Arc::new(authorizer),
-        ));
+            authorizer,
+            bridges,
+            None,
+        );
+
+        let process = Process {
+            stopping: Default::default(),
+            log: None,
+            recorder: None,
+        };
+        let api = Api::new(ops, watches, http_routes(), process, settings.http);
+        let router = http_router(&api);
         (
             Self {
                 router,

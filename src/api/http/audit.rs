@@ -1,17 +1,21 @@
 //! Writes changes by people and tools to the audit trail.
 
-use axum::http::StatusCode;
+use std::sync::Arc;
+
+use axum::{
+    body::Bytes,
+    http::{Request, StatusCode},
+};
 use roster_auth::audit::{AuditEntry, differences};
-use roster_engine::acl::{AccessTarget, ResourcePath};
+use roster_engine::acl::{AccessTarget, OperationId, ResourcePath};
 use roster_model::{
     Address, Audience, ConfigKey, HostPort, MetadataOperation, NamespaceOperation, OriginOperation,
     PersistentOperation, Proposal, ServiceKey, limits,
 };
 use serde_json::{Value, json};
 
-use crate::{
-    http::{context::Context, params::Params, router::routes},
-    nacos::http::read_as_node,
+use crate::http::{
+    Api, ApiVersion, caller::CallerHeaders, context::Context, params::Params, route::RouteHandler,
 };
 
 /// Of a request with more parameters, only those of its operation are recorded. The others could
@@ -35,171 +39,143 @@ impl AuditedChange {
     /// Starts the audit entry of a request: records its parameters without secrets, and the
     /// target's state before the change.
     pub(crate) fn begin(context: &Context, target: &AccessTarget) -> Self {
-        let mut request = context.params.without_secrets();
         let mut params = Params::default();
-        hide_passwords(&mut request);
-        if let Some(given) = request
-            .as_object_mut()
-            .filter(|given| given.len() > PARAMETERS)
-        {
-            let known = || {
-                routes()
-                    .filter(|route| route.operation == context.operation)
-                    .flat_map(|route| route.params)
-            };
-            given.retain(|name, _| known().any(|param| param.name == name));
+        if let AccessTarget::Services(path) | AccessTarget::Configs(path) = target {
+            params.add("namespaceId".into(), path.namespace.clone());
+            params.add("groupName".into(), path.group.clone());
+            params.add("serviceName".into(), path.name.clone());
+            params.add("dataId".into(), path.name.clone());
         }
-        if let AccessTarget::Services(place) | AccessTarget::Configs(place) = target {
-            let ResourcePath {
-                namespace,
-                group,
-                name,
-            } = place;
-            for (param, value) in [
-                ("namespaceId", namespace),
-                ("groupName", group),
-                ("serviceName", name),
-                ("dataId", name),
-            ] {
-                params.add(param.into(), value.clone());
-            }
-        }
-        let this = Self {
+
+        let mut change = Self {
             target: target.clone(),
             subject: None,
             drain: None,
-            request,
+            request: recorded_params(context),
             before: Value::Null,
             params,
         };
-        Self {
-            before: this.state(context),
-            ..this
-        }
+        change.before = change.state(context);
+        change
     }
 
     /// Makes the entry more precise once the proposal is known: names the instance, namespace,
     /// account or origin that changes, and reads the state before the change if that is still
     /// unknown. Of several instances, the first is read.
     pub(crate) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
-        let of = |Address { ip, port, cluster }: &Address| {
-            vec![
-                ("ip", ip.clone()),
-                ("port", port.to_string().into()),
-                ("clusterName", cluster.clone()),
-            ]
-        };
-        self.subject = match proposal {
-            // Of the several changes of a grant, the longest subject has both the role and the
-            // user.
-            Proposal::Access(operation) => self
-                .subject
-                .take()
-                .into_iter()
-                .chain(operation.subject())
-                .max_by_key(String::len),
-            Proposal::Namespace(
-                NamespaceOperation::Create(one) | NamespaceOperation::Update(one),
-            ) => Some(format!("namespace {}", one.id)),
-            Proposal::Origin(OriginOperation::Start(origin)) => Some(format!(
-                "origin {} at {}",
-                origin.name,
-                origin.urls().join(", ")
-            )),
-            Proposal::Namespace(NamespaceOperation::Delete(id)) => Some(format!("namespace {id}")),
+        self.subject = self.subject_of(proposal);
+        if !self.before.is_null() {
+            return;
+        }
+
+        // Tell the operation that shows the state which object changes.
+        match proposal {
             Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => {
-                match amendments.as_slice() {
-                    [(address, _)] => Some(format!("{} {}", self.target, address.host_port())),
-                    _ => None,
+                if let Some((address, _)) = amendments.first() {
+                    self.select_instance(address);
                 }
             }
-            Proposal::Metadata(MetadataOperation::Drain { address, .. }) => {
-                Some(format!("{} {}", self.target, address.host_port()))
-            }
-            Proposal::Instance(
-                PersistentOperation::Health { ip, port, .. }
-                | PersistentOperation::Deregister { ip, port, .. },
-            ) => Some(format!(
-                "{} {}",
-                self.target,
-                HostPort {
-                    host: ip.clone(),
-                    port: *port
-                }
-            )),
-            _ => None,
-        };
-        let part = match proposal {
-            _ if !self.before.is_null() => return,
-            Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => amendments
-                .first()
-                .map(|(address, _)| of(address))
-                .unwrap_or_default(),
             Proposal::Metadata(MetadataOperation::Drain {
                 service, address, ..
             }) => {
                 self.drain = Some((service.clone(), address.clone()));
-                of(address)
+                self.select_instance(address);
             }
-            Proposal::Instance(PersistentOperation::Health { ip, port, .. }) => of(&Address {
-                ip: ip.clone(),
-                port: *port,
-                cluster: context.params.text("clusterName").into(),
-            }),
+            Proposal::Instance(PersistentOperation::Health { ip, port, .. }) => {
+                self.select_instance(&Address {
+                    ip: ip.clone(),
+                    port: *port,
+                    cluster: context.params.text("clusterName").into(),
+                });
+            }
             Proposal::Namespace(
                 NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
             ) => {
-                vec![("namespaceId", namespace.id.clone())]
+                self.params.add("namespaceId".into(), namespace.id.clone());
             }
             Proposal::Namespace(NamespaceOperation::Delete(id)) => {
-                vec![("namespaceId", id.clone())]
+                self.params.add("namespaceId".into(), id.clone());
             }
             _ => return,
-        };
-        for (name, value) in part {
-            self.params.add(name.into(), value);
         }
+
         self.before = self.state(context);
+    }
+
+    /// Makes [`Self::state`] read this instance.
+    fn select_instance(&mut self, Address { ip, port, cluster }: &Address) {
+        self.params.add("ip".into(), ip.clone());
+        self.params.add("port".into(), port.to_string().into());
+        self.params.add("clusterName".into(), cluster.clone());
+    }
+
+    /// Names what a proposal changes. `None` if the target says enough.
+    fn subject_of(&self, proposal: &Proposal) -> Option<String> {
+        let target = &self.target;
+        match proposal {
+            Proposal::Access(operation) => {
+                // Of the several changes of a grant, the longest subject has both the role and the
+                // user.
+                let subjects = [self.subject.clone(), operation.subject()];
+                subjects.into_iter().flatten().max_by_key(String::len)
+            }
+            Proposal::Origin(OriginOperation::Start(origin)) => {
+                let urls = origin.urls().join(", ");
+                Some(format!("origin {} at {urls}", origin.name))
+            }
+
+            Proposal::Namespace(
+                NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
+            ) => Some(format!("namespace {}", namespace.id)),
+            Proposal::Namespace(NamespaceOperation::Delete(id)) => Some(format!("namespace {id}")),
+
+            Proposal::Metadata(MetadataOperation::Override { amendments, .. }) => {
+                match amendments.as_slice() {
+                    [(address, _)] => Some(format!("{target} {}", address.host_port())),
+                    _ => None,
+                }
+            }
+            Proposal::Metadata(MetadataOperation::Drain { address, .. }) => {
+                Some(format!("{target} {}", address.host_port()))
+            }
+            Proposal::Instance(
+                PersistentOperation::Health { ip, port, .. }
+                | PersistentOperation::Deregister { ip, port, .. },
+            ) => {
+                let address = HostPort {
+                    host: ip.clone(),
+                    port: *port,
+                };
+                Some(format!("{target} {address}"))
+            }
+            _ => None,
+        }
     }
 
     /// The current state of the changed object as JSON: what the Nacos API shows, plus drains, and
     /// the revisions of a config and its gray releases.
     fn state(&self, context: &Context) -> Value {
         let mut state = current_state(context, self.params.clone());
-        if let Some(((service, address), members)) = self.drain.as_ref().zip(state.as_object_mut())
-            && let Some(service) = context
-                .api
-                .authorizer
-                .node()
-                .filter(context.operation, service)
-            && let Ok(Some((_, view))) = context.api.service(&service)
+        if state.is_object()
+            && let Some(is_drained) = self.is_drained(context)
         {
-            members.insert("drained".into(), view.is_drained(address).into());
+            state["drained"] = is_drained.into();
         }
-        if let AccessTarget::Configs(ResourcePath {
-            namespace,
-            group,
-            name,
-        }) = &self.target
+        if let AccessTarget::Configs(path) = &self.target
             && (state.is_object() || state.is_null())
-            && let Ok(key) = ConfigKey::new(namespace, group, name)
-            && let Some(key) = context.api.authorizer.node().filter(context.operation, key)
         {
-            let running = context
-                .api
-                .versions(&key)
-                .unwrap_or_default()
-                .into_iter()
-                .filter(|(_, end)| end.is_none());
-            for (config, _) in running {
-                let name = match config.audience {
-                    Audience::All => "revision".to_owned(),
-                    _ => format!("gray release {}", config.audience.gray_name()),
-                };
-                state[name] = json!(config.revision);
-            }
+            add_revisions(&mut state, context, path);
         }
         state
+    }
+
+    /// For a drain, whether its instance is drained now. `None` for other changes, and if the service
+    /// cannot be read.
+    fn is_drained(&self, Context { api, operation, .. }: &Context) -> Option<bool> {
+        let (service, address) = self.drain.as_ref()?;
+        let service = api.authorizer.node().filter(*operation, service)?;
+        let (_, view) = api.service(&service).ok().flatten()?;
+        Some(view.is_drained(address))
     }
 
     /// Reads the state after the change, and returns the future that writes the audit entry with
@@ -211,26 +187,80 @@ impl AuditedChange {
     ) -> impl Future<Output = ()> + use<> {
         let after = self.state(context);
         let (before, after) = differences(self.before, after);
-        let entry = context
-            .principal
-            .audit_entry(context.operation, &self.target);
-        let entry = AuditEntry {
-            target: self.subject.map_or(entry.target, Into::into),
-            agent: context
-                .caller
-                .agent
-                .chars()
-                .take(limits::CLIENT_WORDS)
-                .collect(),
+
+        let Context {
+            principal, caller, ..
+        } = context;
+        let mut entry = AuditEntry {
+            agent: caller.agent.chars().take(limits::CLIENT_WORDS).collect(),
             request: self.request,
             before,
             after,
             status: status.as_u16(),
-            ..entry
+            ..principal.audit_entry(context.operation, &self.target)
         };
+        if let Some(subject) = self.subject {
+            entry.target = subject.into();
+        }
+
         let trail = context.api.authorizer.audit.clone();
         async move { trail.write(vec![entry]).await }
     }
+}
+
+/// The parameters of a request as the audit trail records them: without secrets, and not too many.
+fn recorded_params(context: &Context) -> Value {
+    let mut request = context.params.without_secrets();
+    hide_passwords(&mut request);
+
+    if let Some(sent_params) = request.as_object_mut()
+        && sent_params.len() > PARAMETERS
+    {
+        let routes = context.api.routes.of_operation(context.operation);
+        let declared_params: Vec<_> = routes.flat_map(|route| route.params).collect();
+        sent_params.retain(|name, _| declared_params.iter().any(|param| param.name == name));
+    }
+    request
+}
+
+/// Adds the current revisions of a config and of its gray releases to `state`.
+fn add_revisions(state: &mut Value, Context { api, operation, .. }: &Context, path: &ResourcePath) {
+    let Ok(key) = ConfigKey::new(&path.namespace, &path.group, &path.name) else {
+        return;
+    };
+    let Some(key) = api.authorizer.node().filter(*operation, key) else {
+        return;
+    };
+
+    for (config, end) in api.versions(&key).unwrap_or_default() {
+        if end.is_some() {
+            continue;
+        }
+        let name = match config.audience {
+            Audience::All => "revision".to_owned(),
+            _ => format!("gray release {}", config.audience.gray_name()),
+        };
+        state[name] = json!(config.revision);
+    }
+}
+
+/// Runs a read operation with the rights of the node, in the newest version of the Nacos API that
+/// has it, and returns its JSON. `None` if the operation fails or does not answer with JSON at once.
+fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> Option<Bytes> {
+    let (head, ()) = Request::new(()).into_parts();
+    let caller = CallerHeaders::default();
+    let context = Context::new(api.clone(), id, head, caller, params, api.authorizer.node());
+
+    for wanted in [ApiVersion::V3, ApiVersion::V2, ApiVersion::V1] {
+        for route in api.routes.of_operation(id) {
+            if let RouteHandler::Nacos(version, operation) = route.handler
+                && version == wanted
+            {
+                return operation.read_json(&context, route, version);
+            }
+        }
+    }
+    None
 }
 
 /// Runs the read operation that belongs to this change, and returns its JSON without secrets and
@@ -265,7 +295,9 @@ fn hide_passwords(value: &mut Value) {
             members.remove("pwd");
             members.remove("headers");
             for (name, member) in members {
-                if let (true, Some(text)) = (name == "healthChecker", member.as_str()) {
+                if name == "healthChecker"
+                    && let Some(text) = member.as_str()
+                {
                     *member = serde_json::from_str(text).unwrap_or_default();
                 }
                 hide_passwords(member);

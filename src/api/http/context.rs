@@ -24,16 +24,14 @@ use roster_model::{Language, Proposal};
 use roster_runtime::connection::{Connection, Reservation};
 use roster_schema::ErrorCode;
 
-use crate::{
-    http::{
-        Api, ApiError,
-        audit::AuditedChange,
-        caller::{self, CallerHeaders, ClientAddress},
-        params::{BodyFormat, Params, ParamsError},
-        route::{Route, RouteHandler},
-        status_of,
-    },
-    nacos::http,
+use crate::http::{
+    Api, ApiError, ApiVersion,
+    audit::AuditedChange,
+    caller::{self, CallerHeaders, ClientAddress},
+    enveloped, error_object,
+    params::{BodyFormat, Params, ParamsError},
+    route::{Route, RouteHandler},
+    status_of,
 };
 
 /// A request whose sender is known, and whose parameters are read.
@@ -59,17 +57,36 @@ fn unreadable(route: &Route, error: ParamsError, language: Language) -> Response
     let error = ApiError::from(error);
     if !matches!(
         route.handler,
-        RouteHandler::Nacos(http::ApiVersion::V2 | http::ApiVersion::V3, _)
+        RouteHandler::Nacos(ApiVersion::V2 | ApiVersion::V3, _)
     ) {
         return error.response(language);
     }
     let status = error.status;
-    http::enveloped(
+    enveloped(
         status,
         status.as_u16().into(),
         &error.body(language).message,
         None,
     )
+}
+
+/// The refusal of a request from a page of another site. Such pages must be kept away while
+/// authentication is not enforced. `None` if the request may pass.
+fn refuse_cross_site(api: &Api, route: &Route, head: &Parts) -> Option<Response> {
+    if api.authorizer.mode() == AuthMode::On {
+        return None;
+    }
+    let rules = &api.settings.browsers;
+    let Err(why) = rules.check(route.operation.need(), &head.uri, &head.headers) else {
+        return None;
+    };
+
+    let status = StatusCode::FORBIDDEN;
+    if route.is_native() {
+        let error = ApiError::new(status, ErrorCode::CrossSiteRequest).because(why);
+        return Some(error.response(language(&head.headers)));
+    }
+    Some(error_object(status, &head.uri, &why.to_string()))
 }
 
 impl Context {
@@ -108,74 +125,64 @@ impl Context {
     ) -> Result<Self, Response> {
         let (mut head, body) = request.into_parts();
         let operation = route.operation;
-        let is_native = route.is_native();
-        // Pages of other sites must be kept away while authentication is not enforced.
-        if api.authorizer.mode() != AuthMode::On
-            && let Err(why) =
-                api.settings
-                    .browsers
-                    .check(operation.need(), &head.uri, &head.headers)
-        {
-            return Err(if is_native {
-                ApiError::new(StatusCode::FORBIDDEN, ErrorCode::CrossSiteRequest)
-                    .because(why)
-                    .response(language(&head.headers))
-            } else {
-                http::error_object(StatusCode::FORBIDDEN, &head.uri, &why.to_string())
-            });
+        if let Some(refusal) = refuse_cross_site(&api, route, &head) {
+            return Err(refusal);
         }
+
+        // Authenticate by the head of the request.
         let params = Params::of_head(&mut head).await;
         let params = params.map_err(|error| unreadable(route, error, language(&head.headers)))?;
         let caller = CallerHeaders::read(&head.uri, &head.headers);
         let address = ClientAddress::of(&head.extensions);
         let login = credentials(&caller, &params, route);
-        let may_be_in_body =
-            login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
+        let has_form = format.is_some_and(|format| format != BodyFormat::Json);
+        let form_may_have_login = has_form && login == Credentials::None;
         let principal = api
             .authorizer
             .authenticate(login, address)
             .await
             .with_agent(&caller.agent);
-        let mut this = Self::new(api, operation, head, caller, params, principal);
-        this.is_native = is_native;
-        if !may_be_in_body {
-            this.principal
-                .require_login(operation)
-                .map_err(|why| this.refusal(why))?;
+        let mut context = Self::new(api, operation, head, caller, params, principal);
+        context.is_native = route.is_native();
+
+        // Refuse what can be refused without reading the body.
+        if !form_may_have_login && let Err(why) = context.principal.require_login(operation) {
+            return Err(context.refusal(why));
         }
         if body.size_hint().lower() > route.body_bytes as u64 {
-            return Err(unreadable(
-                route,
-                ParamsError::TooLong(route.body_bytes),
-                this.language(),
-            ));
+            let error = ParamsError::TooLong(route.body_bytes);
+            return Err(unreadable(route, error, context.language()));
         }
+
         // Of the operations for everybody, only the logins of the native API have a JSON body.
         let takes_json = operation.need() != Need::Nothing || route.request.is_some();
-        if let Some(format) = format.filter(|format| *format != BodyFormat::Json || takes_json) {
+        if let Some(format) = format
+            && (has_form || takes_json)
+        {
             // Boxed, because most requests have no body, and the future for reading one is large.
-            let read = Box::pin(this.read_body(body, format, route.body_bytes)).await;
-            read.map_err(|error| unreadable(route, error, this.language()))?;
+            let read = Box::pin(context.read_body(body, format, route.body_bytes)).await;
+            read.map_err(|error| unreadable(route, error, context.language()))?;
         }
-        if may_be_in_body {
-            let login = credentials(&this.caller, &this.params, route);
-            this.principal = this
-                .api
-                .authorizer
-                .authenticate(login, address)
-                .await
-                .with_agent(&this.caller.agent);
+
+        if form_may_have_login {
+            let login = credentials(&context.caller, &context.params, route);
+            let principal = context.api.authorizer.authenticate(login, address).await;
+            context.principal = principal.with_agent(&context.caller.agent);
         }
-        let authorized = match operation.need() {
+        context.check_sender().map_err(|why| context.refusal(why))?;
+        Ok(context)
+    }
+
+    /// Checks as much of the sender's permission as is possible without knowing the target.
+    fn check_sender(&self) -> Result<(), AuthError> {
+        match self.operation.need() {
             Need::Nothing | Need::Login | Need::Admin => {
-                this.authorize(AccessTarget::Server).map(drop)
+                self.authorize(AccessTarget::Server).map(drop)
             }
             Need::Read(_) | Need::Write(_) | Need::OwnAccount => {
-                this.principal.require_login(operation)
+                self.principal.require_login(self.operation)
             }
-        };
-        authorized.map_err(|why| this.refusal(why))?;
-        Ok(this)
+        }
     }
 
     /// Reads a body of at most `limit` bytes into the parameters. Reserves memory for the bytes as
@@ -187,8 +194,10 @@ impl Context {
         limit: usize,
     ) -> Result<(), ParamsError> {
         let mut bytes = BytesMut::new();
+        // A request that is made inside the process has no connection, and so no budget.
         let connection = self.head.extensions.get::<Arc<Connection>>();
         let reading = connection.map(|connection| (connection, connection.begin_reading()));
+
         loop {
             if let Some((connection, reading)) = &reading {
                 let needed = bytes.len().max(reading.deposit());
@@ -199,6 +208,7 @@ impl Context {
                     needed,
                 )?;
             }
+
             let Some(frame) = body.frame().await else {
                 break;
             };
@@ -207,6 +217,7 @@ impl Context {
                 return Err(ParamsError::TooLong(limit));
             }
         }
+
         self.params
             .read_body(Bytes::from(bytes), format, &self.head.headers)
             .await
@@ -276,7 +287,7 @@ impl Context {
         if self.is_native {
             ApiError::from(why).response(self.language())
         } else {
-            http::error_object(status_of(&why), &self.head.uri, &why.to_string())
+            error_object(status_of(&why), &self.head.uri, &why.to_string())
         }
     }
 
@@ -315,7 +326,7 @@ impl Drop for Context {
 }
 
 /// The language that a request asks for in `Accept-Language`.
-pub(super) fn language(headers: &HeaderMap) -> Language {
+pub(crate) fn language(headers: &HeaderMap) -> Language {
     Language::accepted(caller::text(headers, "Accept-Language"))
 }
 
@@ -327,21 +338,32 @@ fn credentials<'a>(
     params: &'a Params,
     route: &Route,
 ) -> Credentials<'a> {
+    if route.operation.need() == Need::Nothing {
+        return Credentials::None;
+    }
+
+    let in_headers = caller.login.credentials();
+    if in_headers != Credentials::None {
+        return in_headers;
+    }
+
     let token = params.text("accessToken");
+    if !token.is_empty() {
+        return Credentials::Token(token);
+    }
+
     let user = params.text("username");
     let password = params.text("password");
-    let is_about_users = || {
-        route
-            .params
-            .iter()
-            .any(|param| ["username", "password"].contains(&param.name))
-    };
-    match caller.login.credentials() {
-        _ if route.operation.need() == Need::Nothing => Credentials::None,
-        Credentials::None if !token.is_empty() => Credentials::Token(token),
-        Credentials::None if !user.is_empty() && !password.is_empty() && !is_about_users() => {
-            Credentials::Password { user, password }
-        }
-        login => login,
+    if user.is_empty() || password.is_empty() || is_about_users(route) {
+        return Credentials::None;
     }
+    Credentials::Password { user, password }
+}
+
+/// Whether a route takes `username` or `password` as data, and not as a login.
+fn is_about_users(route: &Route) -> bool {
+    route
+        .params
+        .iter()
+        .any(|param| ["username", "password"].contains(&param.name))
 }

@@ -1,21 +1,20 @@
 //! What all HTTP routes share. The main port and the gRPC port both serve the whole HTTP API.
 //!
-//! `route.rs` describes a route, and `router.rs` serves the route tables of the Nacos API, of
-//! Roster's own API and of `pages.rs`. Handlers authorize and write through `context.rs`, and read
-//! through `ops/reads.rs`.
+//! `route.rs` describes a route. The Nacos API and Roster's own API each have a table of routes,
+//! which [`crate::router`] serves; this module depends on none of them. Handlers authorize and write
+//! through `context.rs`, and read through `ops/reads.rs`.
 
 mod audit;
 pub(crate) mod browser;
 pub(crate) mod caller;
 pub(crate) mod context;
 pub(crate) mod cors;
+mod dialect;
 mod error;
-pub(crate) mod openapi;
-mod pages;
+mod handler;
 pub(crate) mod params;
 pub(crate) mod process;
 pub mod route;
-mod router;
 
 use std::{
     ops::Deref,
@@ -32,13 +31,15 @@ pub use browser::{BrowserRules, is_from_own_page};
 pub use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
 use compact_str::CompactString;
 pub use cors::{WebOrigin, WebOriginError, cors};
+pub(crate) use dialect::{ApiVersion, enveloped, error_object};
 pub use error::overloaded;
 pub(crate) use error::{ApiError, ApiResult, bad_request};
+pub use handler::BoxHandler;
 pub use process::Process;
-use roster_auth::{AuthError, Authorized, Authorizer, PasswordError, oidc::OidcError};
+use roster_auth::{AuthError, Authorized, PasswordError, oidc::OidcError};
 use roster_cluster::{
-    peer::{FORWARD_DEADLINE, ForwardedReply, Peers},
-    raft::{Consensus, GroupError},
+    peer::{FORWARD_DEADLINE, ForwardedReply},
+    raft::GroupError,
 };
 use roster_engine::node::{Input, NodeError, Reply};
 use roster_model::{
@@ -46,9 +47,9 @@ use roster_model::{
     limits::{self},
 };
 use roster_ops::{Ops, watch::Watches};
-use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics};
+use roster_runtime::FairQueue;
 use roster_wire::peer::Phase;
-pub use router::{BoxHandler, router};
+use route::RouteTable;
 use serde::Serialize;
 
 /// Largest body of an HTTP request, in bytes. A batch of thousands of instances fits.
@@ -58,7 +59,7 @@ pub(crate) const BODY_BYTES: usize = 1024 * 1024;
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";
 
 /// The error of a request that has reached its timeout.
-const TIMED_OUT: &str =
+pub(super) const TIMED_OUT: &str =
     "the request took too long; if it changes something, the change may still happen";
 
 /// Settings of the HTTP API.
@@ -82,6 +83,7 @@ pub struct Api {
     pub(super) process: Process,
     pub(super) settings: HttpSettings,
     pub(super) watches: Watches,
+    pub(super) routes: RouteTable,
     /// Lets one paged list be computed at a time, so that large pages do not starve other requests.
     pub(super) pages: FairQueue,
     /// The OpenAPI description, created by the first request for it.
@@ -97,37 +99,23 @@ impl Deref for Api {
 }
 
 impl Api {
-    /// Creates the API of a node.
+    /// Creates the API of a node. It shares `watches` with the gRPC services.
     pub fn new(
-        connections: Arc<Connections>,
-        metrics: Arc<Metrics>,
-        peers: Arc<Peers>,
-        group: Arc<dyn Consensus>,
+        ops: Arc<Ops>,
+        watches: Watches,
+        routes: RouteTable,
         process: Process,
         settings: HttpSettings,
-        authorizer: Arc<Authorizer>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            watches: Watches::new(connections.clone(), group.clone(), authorizer.clone()),
-            ops: Ops::new(
-                connections,
-                metrics,
-                peers,
-                group,
-                authorizer,
-                process.recorder.clone(),
-            ),
+            ops,
+            watches,
+            routes,
             process,
             settings,
             pages: FairQueue::default(),
             description: OnceLock::new(),
         })
-    }
-
-    /// The open watches of services. The server passes them to the gRPC services, so that watches
-    /// over HTTP and over gRPC share them.
-    pub fn watches(&self) -> &Watches {
-        &self.watches
     }
 
     /// Whether the node can take clients: it runs, has loaded, has caught up with the Raft group,
@@ -143,9 +131,9 @@ impl Api {
     pub(super) fn addresses(&self) -> Vec<CompactString> {
         let cluster = self.cluster();
         let peers = cluster.peers.iter().map(|peer| &peer.address);
-        let mut all: Vec<CompactString> = peers.chain([&cluster.address]).cloned().collect();
-        all.sort_unstable();
-        all
+        let mut addresses: Vec<CompactString> = peers.chain([&cluster.address]).cloned().collect();
+        addresses.sort_unstable();
+        addresses
     }
 
     /// Sets the level of one logger on this node, until the process ends. Does nothing for an
@@ -169,19 +157,25 @@ impl Api {
         let Some(to) = runtime.cluster().forward_to(&write.client) else {
             return runtime.handle(Input::Write(write));
         };
+
         let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
             Ok(ForwardedReply { result, state }) => {
+                let is_outranked = match state {
+                    Some(state) => runtime.handle(Input::Learn(Arc::new(state))).is_err(),
+                    None => false,
+                };
                 // A registration that lost against an earlier one is done again here, or the caller
                 // would not read it.
-                let is_lost = state
-                    .is_some_and(|state| runtime.handle(Input::Learn(Arc::new(state))).is_err());
-                if !(is_lost && write.what.is_registration()) {
+                let must_repeat = is_outranked && write.what.is_registration();
+                if !must_repeat {
                     return result;
                 }
             }
             Err(error) => tracing::debug!(client = %write.client, %error, "not forwarded"),
         }
+
+        // This node makes the change itself, and becomes the owner.
         let received = runtime.steady_time(began);
         runtime.handle(Input::Forwarded {
             valid: received..received + limits::CLIENT_TIMEOUT_MILLIS,
@@ -212,7 +206,7 @@ pub fn in_time(
 }
 
 /// The response with status 408. It warns that a requested change may still happen.
-fn timed_out() -> Response {
+pub(super) fn timed_out() -> Response {
     (StatusCode::REQUEST_TIMEOUT, TIMED_OUT).into_response()
 }
 

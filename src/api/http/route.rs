@@ -3,15 +3,45 @@
 
 use std::time::Duration;
 
-use axum::{extract::Request, response::Response, routing::MethodFilter};
+use axum::{body::Bytes, extract::Request, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
 use roster_engine::acl::OperationId;
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings};
 
-use crate::{
-    http::{Api, ApiResult, BODY_BYTES, context::Context},
-    nacos::http::{ApiVersion, Operation},
-};
+use crate::http::{Api, ApiResult, ApiVersion, BODY_BYTES, context::Context};
+
+/// The routes of all HTTP APIs. [`crate::router::http_routes`] collects them.
+pub struct RouteTable(pub(crate) Vec<&'static Route>);
+
+impl RouteTable {
+    /// All routes, also those that the settings switch off.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &'static Route> {
+        self.0.iter().copied()
+    }
+
+    /// The routes of one operation.
+    pub(crate) fn of_operation(&self, id: OperationId) -> impl Iterator<Item = &'static Route> {
+        self.iter().filter(move |route| route.operation == id)
+    }
+}
+
+/// An operation of the Nacos API, which serves routes in several versions of that API.
+pub(crate) trait VersionedHandler: Sync {
+    /// Runs the operation to its end, and renders its result or its error for this version.
+    fn respond<'a>(
+        &'a self,
+        context: &'a Context,
+        route: &'a Route,
+        version: ApiVersion,
+    ) -> BoxFuture<'a, Response>;
+
+    /// Runs a read operation, and returns its JSON without a wrapper. `None` if the operation fails or
+    /// does not answer with JSON at once.
+    fn read_json(&self, context: &Context, route: &Route, version: ApiVersion) -> Option<Bytes>;
+
+    /// The HTTP statuses of its errors, in addition to 400 for wrong parameters.
+    fn error_statuses(&self) -> &'static [u16];
+}
 
 /// An operation at its path.
 #[derive(Clone, Copy)]
@@ -45,7 +75,7 @@ pub(crate) type SchemaSource = fn(&mut SchemaGenerator) -> Schema;
 #[derive(Clone, Copy)]
 pub(crate) enum RouteHandler {
     /// An operation in a version of the Nacos API.
-    Nacos(ApiVersion, &'static Operation),
+    Nacos(ApiVersion, &'static dyn VersionedHandler),
     /// An operation of Roster's own API.
     Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult<Response>>),
     /// A page that needs no authentication and has no parameters.
@@ -89,24 +119,6 @@ impl Route {
             SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
         self.request
             .map(|schema| schema(&mut settings.into_generator()))
-    }
-
-    /// A route of the Nacos API.
-    pub(crate) const fn nacos(
-        method: Method,
-        path: &'static str,
-        version: ApiVersion,
-        operation: &'static Operation,
-    ) -> Self {
-        Self {
-            params: operation.params,
-            ..Self::new(
-                method,
-                path,
-                operation.id,
-                RouteHandler::Nacos(version, operation),
-            )
-        }
     }
 }
 

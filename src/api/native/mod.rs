@@ -16,6 +16,7 @@ mod drain;
 mod insight;
 mod namespaces;
 mod naming;
+mod openapi;
 mod origins;
 mod overrides;
 mod probes;

@@ -10,16 +10,13 @@ use roster_schema::*;
 use schemars::JsonSchema;
 
 use crate::{
-    http::{
-        openapi,
-        route::{
-            Method, Param, Route, RouteHandler,
-            param::{self, EPHEMERAL, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG},
-        },
+    http::route::{
+        Method, Param, Route, RouteHandler,
+        param::{self, EPHEMERAL, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG},
     },
     native::{
         EncodedJson, RawResponse, ResponseBody, accounts, auth, cluster_admin, cluster_status,
-        config_copies, configs, diagnostics, drain, insight, namespaces, naming, origins,
+        config_copies, configs, diagnostics, drain, insight, namespaces, naming, openapi, origins,
         overrides, probes, search, service_instances, watch_sse,
     },
 };

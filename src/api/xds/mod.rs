@@ -45,7 +45,7 @@ pub use subscription::{TooManyNamesError, XdsSubscription};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::{
-    nacos::grpc::authorization,
+    watcher,
     xds::{
         client::XdsClient,
         delta::DeltaState,
@@ -157,6 +157,7 @@ impl Xds {
             .extensions()
             .get::<Arc<Connection>>()
             .ok_or_else(|| Status::internal("no connection"))?;
+
         let runtime = self.source.connections.runtime();
         let mut cluster = runtime.cluster_changes();
         let served = cluster
@@ -164,7 +165,8 @@ impl Xds {
             .await;
         served.map_err(|_| Status::unavailable("this node stops"))?;
         self.group.recovered().await;
-        let principal = authorization::watcher(
+
+        let principal = watcher::authorize(
             &self.source.authorizer,
             request.metadata().as_ref(),
             request.extensions(),
@@ -175,6 +177,7 @@ impl Xds {
             Status::resource_exhausted("this caller has too many streams for xDS")
         })?;
         let open = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
+
         connection.set_discovery();
         let reader = self
             .source

@@ -1,17 +1,15 @@
 //! Authenticates and authorizes gRPC requests.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
 
-use axum::http::{Extensions, HeaderMap};
-use roster_auth::{AuthError, Authorized, Authorizer, Credentials, Principal, oidc::OidcError};
-use roster_engine::acl::{AccessTarget, OperationId, Protected};
+use roster_auth::{AuthError, Authorized, Credentials, Principal, oidc::OidcError};
+use roster_engine::acl::{OperationId, Protected};
 use roster_model::{Sdk, limits};
 use roster_runtime::connection::Connection;
 use roster_wire as wire;
 use roster_wire::{
     InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
 };
-use tonic::Status;
 
 /// Decodes a request and checks its sender's permission. To save work, an unauthenticated request
 /// is refused before decoding if its type needs authentication or its body is long. The connection
@@ -22,13 +20,8 @@ pub(crate) fn authorize(
     kind: RequestType,
     body: &[u8],
 ) -> Result<Authorized<Request>, RequestError> {
-    let refused = |why| refused(&why, &connection.agent());
-    principal.require_login(operation(kind)).map_err(refused)?;
-    if operation(kind) == OperationId::IsLive && body.len() > limits::STREAM_MESSAGE_BYTES {
-        principal
-            .require_login(OperationId::GetNodeState)
-            .map_err(refused)?;
-    }
+    require_login(principal, kind, body).map_err(|why| refused(&why, &connection.agent()))?;
+
     let request = wire::decode(kind, body)?;
     let operation = match &request {
         Request::Instance(_, InstanceOperation::Deregister(_))
@@ -40,15 +33,28 @@ pub(crate) fn authorize(
         } => OperationId::Unsubscribe,
         _ => operation(kind),
     };
-    let Some(session) = principal.session() else {
-        return principal.authorize(operation, request).map_err(refused);
+
+    let authorized = if let Some(session) = principal.session() {
+        connection.login().record(session);
+        let target = request.target();
+        let authorized = principal.authorize(operation, request);
+        if authorized.is_err() {
+            connection.login().refuse(operation, target);
+        }
+        authorized
+    } else {
+        principal.authorize(operation, request)
     };
-    connection.login().record(session);
-    let target = request.target();
-    principal
-        .authorize(operation, request)
-        .inspect_err(|_| connection.login().refuse(operation, target))
-        .map_err(refused)
+    authorized.map_err(|why| refused(&why, &connection.agent()))
+}
+
+/// Fails if the sender has no login, unless the request is both public and short.
+fn require_login(principal: &Principal, kind: RequestType, body: &[u8]) -> Result<(), AuthError> {
+    principal.require_login(operation(kind))?;
+    if operation(kind) == OperationId::IsLive && body.len() > limits::STREAM_MESSAGE_BYTES {
+        principal.require_login(OperationId::GetNodeState)?;
+    }
+    Ok(())
 }
 
 /// The operation whose permission a request of this type needs. Deregistering and unsubscribing
@@ -73,36 +79,6 @@ fn operation(kind: RequestType) -> OperationId {
         | RequestType::HealthCheck
         | RequestType::NotImplemented(..)
         | RequestType::ClusterOnly(_) => OperationId::IsLive,
-    }
-}
-
-/// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and
-/// checks that it may watch.
-pub(crate) async fn watcher(
-    authorizer: &Arc<Authorizer>,
-    metadata: &HeaderMap,
-    extensions: &Extensions,
-) -> Result<Principal, Status> {
-    let connection = extensions
-        .get::<Arc<Connection>>()
-        .ok_or_else(|| Status::internal("no connection"))?;
-    let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
-    let token = text("accesstoken")
-        .or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
-    let principal = authorizer
-        .authenticate(
-            token.map_or(Credentials::None, Credentials::Token),
-            connection.peer().ip(),
-        )
-        .await;
-    match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
-        Ok(_) => Ok(principal),
-        Err(
-            why @ (AuthError::Node(_)
-            | AuthError::Group(_)
-            | AuthError::Oidc(OidcError::Unavailable(_))),
-        ) => Err(Status::unavailable(why.to_string())),
-        Err(why) => Err(Status::unauthenticated(why.to_string())),
     }
 }
 

@@ -19,12 +19,12 @@ use roster_wire::{
     proto::{Metadata, Payload},
 };
 
-use crate::nacos::grpc::{Grpc, authorization::credentials};
+use crate::nacos::grpc::{NacosGrpc, authorization::credentials};
 
 /// A compressed message unfolds to at most so many times its length (the limit of DEFLATE).
 const INFLATION: usize = 1_032;
 
-impl Grpc {
+impl NacosGrpc {
     /// Reads a unary request's message, with its gRPC prefix, and returns it with its memory
     /// reservation. If the budget is used up, returns a message without a body and the error. Stops
     /// reading a message that exceeds the size limit.
@@ -33,41 +33,53 @@ impl Grpc {
         mut body: Incoming,
         connection: &Connection,
     ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
-        let mut message = BytesMut::new();
         let mut reservation = Reservation::default();
-        let mut reserve = |message: &[u8], bytes| {
-            self.connections.reserve(
-                &mut reservation,
-                connection,
-                || self.party(message, connection),
-                bytes,
-            )
-        };
         let reading = connection.begin_reading();
-        let mut reserved = reserve(&[], reading.deposit());
-        if let Err(error) = reserved {
+        if let Err(error) = self.reserve(&mut reservation, connection, &[], reading.deposit()) {
             return Ok((empty_message(String::new()), Err(error)));
         }
+
+        let mut message = BytesMut::new();
+        let mut reserved = Ok(());
         while !is_too_long(&message)
             && let Some(frame) = body.frame().await
         {
-            if let (Ok(data), Ok(())) = (frame?.into_data(), reserved) {
+            // Once the budget is used up, the remaining frames are dropped.
+            if let Ok(data) = frame?.into_data()
+                && reserved.is_ok()
+            {
                 message.extend_from_slice(&data);
-                reserved = reserve(&message, message.len());
+                reserved = self.reserve(&mut reservation, connection, &message, message.len());
                 if reserved.is_err() {
                     message = empty_message(metadata(&message).r#type).into();
                 }
             }
         }
-        if message.first() == Some(&1)
-            && let Err(error) = reserve(
-                &message,
-                limits::MESSAGE_BYTES.min(message.len() * INFLATION),
-            )
-        {
-            return Ok((empty_message(String::new()), Err(error)));
+
+        let is_compressed = message.first() == Some(&1);
+        if is_compressed {
+            let inflated = limits::MESSAGE_BYTES.min(message.len() * INFLATION);
+            if let Err(error) = self.reserve(&mut reservation, connection, &message, inflated) {
+                return Ok((empty_message(String::new()), Err(error)));
+            }
         }
         Ok((message.freeze(), reserved.map(|()| reservation)))
+    }
+
+    /// Grows `reservation` to `bytes`, at the expense of the sender of `message`.
+    fn reserve(
+        &self,
+        reservation: &mut Reservation,
+        connection: &Connection,
+        message: &[u8],
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        self.connections.reserve(
+            reservation,
+            connection,
+            || self.party(message, connection),
+            bytes,
+        )
     }
 
     /// The caller whose memory quota pays for the message that starts with these bytes. Without a

@@ -13,12 +13,8 @@ use roster_model::{
     ServiceKey,
 };
 use roster_ops::OpsError;
-use serde_json::json;
 
-use crate::{
-    http::{STARTING, json_response},
-    nacos::http::ApiVersion,
-};
+use crate::http::{ApiVersion, STARTING, enveloped, json_response};
 
 /// Why an operation failed.
 #[derive(Debug, PartialEq, Eq)]
@@ -401,20 +397,6 @@ fn text(status: StatusCode, body: String) -> Response {
         status,
         [(axum::http::header::CONTENT_TYPE, "text/plain;charset=UTF-8")],
         body,
-    )
-        .into_response()
-}
-
-/// An error response in the JSON wrapper of the v2 and v3 APIs.
-pub(crate) fn enveloped(
-    status: StatusCode,
-    code: u32,
-    message: &str,
-    data: Option<&str>,
-) -> Response {
-    (
-        status,
-        json_response(&json!({"code": code, "message": message, "data": data})),
     )
         .into_response()
 }

@@ -36,43 +36,26 @@ mod subscribers;
 mod switches;
 mod udp_subscription;
 
-use std::sync::Arc;
-
 use answer::NacosAnswer;
 use axum::{
     body::Bytes,
-    http::{Method, Request, StatusCode, Uri},
+    http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
 use call::NacosCall;
 use error::NacosError;
-pub(crate) use error::enveloped;
+use futures_util::future::BoxFuture;
 pub(crate) use guard::refusal;
-use operation::NextStep;
-pub(crate) use operation::Operation;
+use operation::{NextStep, Operation};
 use roster_engine::acl::OperationId;
 use roster_model::{CONSISTENCY, ContextPath};
-use serde_json::json;
 
 use crate::http::{
-    Api, HttpSettings,
-    caller::CallerHeaders,
+    Api, ApiVersion, HttpSettings,
     context::Context,
-    json_response,
-    params::Params,
-    route::{Route, RouteHandler, param},
+    error_object,
+    route::{Route, VersionedHandler, param},
 };
-
-/// A version of the Nacos API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ApiVersion {
-    /// Responses are plain text or JSON without a wrapper.
-    V1,
-    /// JSON responses are wrapped in an object with `code`, `message` and `data`.
-    V2,
-    /// Like v2, but some responses have other members.
-    V3,
-}
 
 /// The routes of all operations, by file.
 const AREAS: [&[Route]; 19] = [
@@ -102,17 +85,6 @@ pub(crate) fn routes() -> impl Iterator<Item = &'static Route> {
     AREAS.into_iter().flatten()
 }
 
-impl ApiVersion {
-    /// The name in metrics.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            ApiVersion::V1 => "v1",
-            ApiVersion::V2 => "v2",
-            ApiVersion::V3 => "v3",
-        }
-    }
-}
-
 /// The path prefixes of a route. Nacos serves its console on another port without a context path,
 /// so console paths are also served at the root.
 pub(crate) fn prefixes<'a>(route: &Route, context: &'a ContextPath) -> Vec<&'a str> {
@@ -135,95 +107,69 @@ pub(crate) fn is_enabled(route: &Route, settings: &HttpSettings) -> bool {
     settings.prometheus_discovery || !route.path.starts_with(prometheus::ROOT)
 }
 
-/// Runs a Nacos operation to its end, and converts its result or its error to the HTTP response of
-/// this API version. A denied request gets the same refusal in all versions, unless it is a login.
-pub(crate) async fn respond(
-    context: &Context,
-    route: &Route,
-    version: ApiVersion,
-    operation: &Operation,
-) -> Response {
-    match perform(NacosCall::new(context, route, version), operation).await {
-        Ok(answer) => answer.render(version),
-        Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => {
-            context.refusal(why)
-        }
-        Err(fault) => fault.render(version),
-    }
-}
-
-/// Runs a read operation with the rights of the node, in the newest API version that has it, and
-/// returns its JSON. The audit trail records states with it. `None` if the operation fails or does
-/// not answer with JSON at once.
-pub(crate) fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> Option<Bytes> {
-    let in_version = |wanted| {
-        routes().find_map(|route| match route.handler {
-            RouteHandler::Nacos(version, operation) if version == wanted && operation.id == id => {
-                Some((route, version, operation))
+impl VersionedHandler for Operation {
+    fn respond<'a>(
+        &'a self,
+        context: &'a Context,
+        route: &'a Route,
+        version: ApiVersion,
+    ) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            match perform(NacosCall::new(context, route, version), self).await {
+                Ok(answer) => answer.render(version),
+                // A denied request gets the same refusal in all versions, unless it is a login.
+                Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => {
+                    context.refusal(why)
+                }
+                Err(error) => error.render(version),
             }
-            _ => None,
         })
-    };
-    let (route, version, operation) = [ApiVersion::V3, ApiVersion::V2, ApiVersion::V1]
-        .into_iter()
-        .find_map(in_version)?;
-    let head = Request::new(()).into_parts().0;
-    let context = Context::new(
-        api.clone(),
-        id,
-        head,
-        CallerHeaders::default(),
-        params,
-        api.authorizer.node(),
-    );
-    match (operation.run)(&NacosCall::new(&context, route, version)) {
-        Ok(NextStep::Answer(NacosAnswer::Data(body) | NacosAnswer::Bare(body))) => Some(body),
-        _ => None,
+    }
+
+    fn read_json(&self, context: &Context, route: &Route, version: ApiVersion) -> Option<Bytes> {
+        match (self.run)(&NacosCall::new(context, route, version)) {
+            Ok(NextStep::Answer(NacosAnswer::Data(body) | NacosAnswer::Bare(body))) => Some(body),
+            _ => None,
+        }
+    }
+
+    fn error_statuses(&self) -> &'static [u16] {
+        self.faults
     }
 }
 
 /// Runs an operation's handler, and then the steps that it returns: authorizes and performs a write
 /// or a proposal, or awaits slow work. A strong read first catches up with the Raft leader.
 async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnswer, NacosError> {
-    let NacosCall {
-        api,
-        context,
-        params,
-        principal,
-        ..
-    } = call;
-    if operation
-        .params
-        .iter()
-        .any(|param| param.name == CONSISTENCY)
-    {
-        api.catch_up(
-            params
-                .text(CONSISTENCY)
-                .parse()
-                .map_err(NacosError::validation)?,
-        )
-        .await?;
+    let NacosCall { api, context, .. } = call;
+    if operation.has_param(CONSISTENCY) {
+        let consistency = call.params.text(CONSISTENCY).parse();
+        let consistency = consistency.map_err(NacosError::validation)?;
+        api.catch_up(consistency).await?;
     }
+
     // A page can have thousands of entries. If many callers ask for such pages at once, other
     // requests get their turn in between.
     let turn = if operation.is_paged() {
-        Some(Box::pin(api.pages.turn(principal.party())).await)
+        Some(Box::pin(api.pages.turn(call.principal.party())).await)
     } else {
         None
     };
     let mut step = (operation.run)(&call)?;
     drop(turn);
+
     loop {
         match step {
             NextStep::Answer(answer) => return Ok(answer),
-            NextStep::Write(input, then) => {
-                let write = Box::pin(api.write(context.authorize(*input)?));
-                return then(write.await?);
+            NextStep::Write(input, make_answer) => {
+                let input = context.authorize(*input)?;
+                let reply = Box::pin(api.write(input)).await?;
+                return make_answer(reply);
             }
-            NextStep::Propose(proposal, then) => {
-                let propose = Box::pin(context.propose(context.authorize(*proposal)?));
-                return then(propose.await?);
+            NextStep::Propose(proposal, make_answer) => {
+                let proposal = context.authorize(*proposal)?;
+                let reply = Box::pin(context.propose(proposal)).await?;
+                return make_answer(reply);
             }
             NextStep::Wait(next) => step = next.await?,
         }
@@ -281,13 +227,4 @@ fn no_such_api(method: &Method, uri: &Uri) -> Response {
         uri,
         &format!("no such api:{method}:{}", uri.path()),
     )
-}
-
-/// An error response in the default JSON form of Spring Boot, which Nacos sends outside of its
-/// handlers.
-pub(crate) fn error_object(status: StatusCode, uri: &Uri, message: &str) -> Response {
-    let error = status.canonical_reason().unwrap_or_default();
-    let body =
-        json!({"status": status.as_u16(), "error": error, "message": message, "path": uri.path()});
-    (status, json_response(&body)).into_response()
 }

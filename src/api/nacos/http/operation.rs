@@ -9,7 +9,10 @@ use roster_engine::{
 use roster_model::Proposal;
 
 use crate::{
-    http::route::Param,
+    http::{
+        ApiVersion,
+        route::{Method, Param, Route, RouteHandler},
+    },
     nacos::http::{NacosAnswer, NacosCall, NacosError},
 };
 
@@ -107,6 +110,27 @@ impl Operation {
     /// Whether the operation has the parameter `pageSize`. Such operations run one at a time, so
     /// that large pages do not starve other requests.
     pub(super) fn is_paged(&self) -> bool {
-        self.params.iter().any(|param| param.name == "pageSize")
+        self.has_param("pageSize")
+    }
+
+    /// Whether the operation declares this parameter, in any version of the API.
+    pub(super) fn has_param(&self, name: &str) -> bool {
+        self.params.iter().any(|param| param.name == name)
+    }
+}
+
+impl Route {
+    /// A route of the Nacos API.
+    pub(super) const fn nacos(
+        method: Method,
+        path: &'static str,
+        version: ApiVersion,
+        operation: &'static Operation,
+    ) -> Self {
+        let handler = RouteHandler::Nacos(version, operation);
+        Self {
+            params: operation.params,
+            ..Self::new(method, path, operation.id, handler)
+        }
     }
 }

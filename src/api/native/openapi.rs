@@ -16,13 +16,11 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     http::{
-        ApiResult,
+        ApiResult, ApiVersion,
         context::Context,
         json_bytes,
-        route::{Method, Param, ParamKind, Route, RouteHandler},
-        router::routes,
+        route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
     },
-    nacos::http::ApiVersion,
     native::{ROUTES, RawResponse},
 };
 
@@ -44,7 +42,7 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 pub(crate) async fn serve(context: &Context) -> ApiResult<RawResponse> {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| {
-        description(api.settings.context.prefix())
+        description(&api.routes, api.settings.context.prefix())
             .to_string()
             .into()
     });
@@ -81,7 +79,7 @@ fn merge_constants(schema: &mut Schema) {
 
 /// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos
 /// API.
-fn description(prefix: &str) -> Value {
+fn description(routes: &RouteTable, prefix: &str) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut generator = settings
@@ -89,11 +87,11 @@ fn description(prefix: &str) -> Value {
         .for_serialize()
         .into_generator();
     let mut paths = Map::new();
-    for route in routes() {
+    for route in routes.iter() {
         let (path, operation) = match route.handler {
             RouteHandler::Nacos(version, operation) => (
                 format!("{prefix}{}", route.path),
-                nacos_operation(route, version, operation.faults),
+                nacos_operation(route, version, operation.error_statuses()),
             ),
             RouteHandler::Native(_) => (
                 route.path.to_owned(),

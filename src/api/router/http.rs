@@ -6,105 +6,61 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Router,
     extract::Request,
-    handler::Handler,
-    http::{Method as HttpMethod, StatusCode, Uri},
+    http::{Method, StatusCode, Uri},
     response::Response,
-    routing::on,
 };
-use futures_util::future::BoxFuture;
 use roster_engine::acl::{Need, Scope};
+use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
 use roster_schema::ErrorCode;
 use tokio::time::timeout;
 
 use crate::{
     http::{
-        Api, ApiError, TIMED_OUT,
+        Api, ApiError, ApiVersion, BoxHandler, TIMED_OUT,
         context::{Context, language},
-        pages,
         params::BodyFormat,
-        route::{Method, Route, RouteHandler},
+        route::{Route, RouteHandler, RouteTable},
         timed_out,
     },
-    nacos::{http as nacos, http::ApiVersion},
-    native,
+    nacos::http as nacos,
+    native, pages,
 };
 
 /// Metrics label for paths that do not belong to a version of the Nacos API.
 const NO_GENERATION: &str = "none";
 
-/// The only handler type that axum gets. Its generic machinery would be compiled again for each
-/// other one.
-#[derive(Clone)]
-pub struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
-
-impl BoxHandler {
-    /// Wraps a function that answers requests.
-    pub fn new(
-        handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static,
-    ) -> Self {
-        Self(Arc::new(handler))
-    }
-
-    /// Makes `router` answer requests with this `method` and `path` with this handler.
-    pub fn mount(&self, router: Router, method: Method, path: &str) -> Router {
-        router.route(path, on(method.filter(), self.clone()))
-    }
-}
-
-impl Handler<(), ()> for BoxHandler {
-    type Future = BoxFuture<'static, Response>;
-
-    fn call(self, request: Request, (): ()) -> Self::Future {
-        self.0(request)
-    }
-}
-
-/// All routes of the HTTP API.
-pub(super) fn routes() -> impl Iterator<Item = &'static Route> {
-    nacos::routes().chain(native::ROUTES).chain(pages::ROUTES)
-}
-
 /// How long a read of configs waits for changes that other nodes have acknowledged.
 const LEADER_WAIT: Duration = Duration::from_millis(500);
 
+/// All routes of the HTTP API, for [`Api::new`].
+pub fn http_routes() -> RouteTable {
+    let mut routes: Vec<&Route> = nacos::routes().collect();
+    routes.extend(native::ROUTES);
+    routes.extend(pages::ROUTES);
+    RouteTable(routes)
+}
+
 /// The router of the HTTP API. Each request is counted in the metrics.
-pub fn router(api: &Arc<Api>) -> Router {
+pub fn http_router(api: &Arc<Api>) -> Router {
     let mut router = Router::new();
-    let context = &api.settings.context;
-    for route in routes().filter(|route| nacos::is_enabled(route, &api.settings)) {
-        let (name, version, prefixes) = match route.handler {
-            RouteHandler::Nacos(version, _) => (
-                route.operation.name(),
-                version.name(),
-                nacos::prefixes(route, context),
-            ),
-            RouteHandler::Native(_) => ("native", NO_GENERATION, vec![""]),
-            RouteHandler::Public(_) if route.path == pages::METRICS => {
-                ("metrics", NO_GENERATION, vec![""])
-            }
-            RouteHandler::Public(_) => ("page", NO_GENERATION, context.and_root().collect()),
-        };
+    for route in api.routes.iter() {
+        if !nacos::is_enabled(route, &api.settings) {
+            continue;
+        }
         let is_public = matches!(route.handler, RouteHandler::Public(_));
         assert!(
             !is_public || route.operation.need() == Need::Nothing,
             "{} checks no permission",
             route.path
         );
-        let handler = handler(api, route, name, version);
-        // Full paths are faster than a nested router, which splits and joins the path of each
-        // request.
-        for path in prefixes
-            .into_iter()
-            .map(|prefix| format!("{prefix}{}", route.path))
-        {
-            // Only these versions accept a slash at the end.
-            if let RouteHandler::Nacos(ApiVersion::V1 | ApiVersion::V2, _) = route.handler {
-                router = handler.mount(router, route.method, &format!("{path}/"));
-            }
+
+        let handler = handler(api, route);
+        for path in full_paths(route, &api.settings.context) {
             router = handler.mount(router, route.method, &path);
         }
     }
+
     // Without `with_state`, axum would turn the handler into a service for each request.
     router
         .fallback(fallback(api, nacos::unknown))
@@ -112,17 +68,39 @@ pub fn router(api: &Arc<Api>) -> Router {
         .with_state(())
 }
 
+/// The paths at which a route is served. Full paths are faster than a nested router, which splits
+/// and joins the path of each request.
+fn full_paths(route: &Route, context: &ContextPath) -> Vec<String> {
+    let prefixes = match route.handler {
+        RouteHandler::Nacos(..) => nacos::prefixes(route, context),
+        RouteHandler::Public(_) if route.path != pages::METRICS => context.and_root().collect(),
+        RouteHandler::Public(_) | RouteHandler::Native(_) => vec![""],
+    };
+
+    let mut paths = Vec::new();
+    for prefix in prefixes {
+        // Only these versions accept a slash at the end.
+        if let RouteHandler::Nacos(ApiVersion::V1 | ApiVersion::V2, _) = route.handler {
+            paths.push(format!("{prefix}{}/", route.path));
+        }
+        paths.push(format!("{prefix}{}", route.path));
+    }
+    paths
+}
+
 /// Wraps [`serve`] for one route with the guard of the Nacos API, the timeout and the request
-/// metrics. `name` and `version` are labels of these metrics.
-fn handler(
-    api: &Arc<Api>,
-    route: &'static Route,
-    name: &'static str,
-    version: &'static str,
-) -> BoxHandler {
+/// metrics.
+fn handler(api: &Arc<Api>, route: &'static Route) -> BoxHandler {
+    let (name, version) = match route.handler {
+        RouteHandler::Nacos(version, _) => (route.operation.name(), version.name()),
+        RouteHandler::Native(_) => ("native", NO_GENERATION),
+        RouteHandler::Public(_) if route.path == pages::METRICS => ("metrics", NO_GENERATION),
+        RouteHandler::Public(_) => ("page", NO_GENERATION),
+    };
     let counter = api.metrics.http(name, version, route.path);
-    let api = api.clone();
     let limit = api.settings.timeout.max(route.timeout);
+
+    let api = api.clone();
     BoxHandler::new(move |request| {
         let api = api.clone();
         let counter = counter.clone();
@@ -132,20 +110,27 @@ fn handler(
             {
                 return refusal;
             }
+
             let counting = counter.begin(request.method().as_str());
             let native_language = route.is_native().then(|| language(request.headers()));
             let response = timeout(limit, serve(api, route, request))
                 .await
-                .unwrap_or_else(|_| {
-                    let error =
-                        ApiError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::OutcomeUnknown)
-                            .because(TIMED_OUT);
-                    native_language.map_or_else(timed_out, |language| error.response(language))
-                });
+                .unwrap_or_else(|_| timeout_response(native_language));
             counting.answered(response.status().as_u16());
             response
         })
     })
+}
+
+/// The response to a request that took too long: an error of the native API in `native_language`,
+/// or plain text for the other APIs.
+fn timeout_response(native_language: Option<Language>) -> Response {
+    let Some(language) = native_language else {
+        return timed_out();
+    };
+    ApiError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::OutcomeUnknown)
+        .because(TIMED_OUT)
+        .response(language)
 }
 
 /// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail.
@@ -164,6 +149,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         Ok(context) => context,
         Err(refusal) => return refusal,
     };
+
     if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
         && context.api.group.has_leader()
     {
@@ -171,9 +157,10 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         // leader, this node answers alone.
         let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
     }
+
     let response = match route.handler {
         RouteHandler::Nacos(version, operation) => {
-            nacos::respond(&context, route, version, operation).await
+            operation.respond(&context, route, version).await
         }
         RouteHandler::Native(run) => {
             let result = match native::check_names(&context, route) {
@@ -189,7 +176,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
 
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the
 /// guard of the Nacos API refuses first, and counts the request.
-fn fallback(api: &Arc<Api>, respond: fn(&Api, &HttpMethod, &Uri) -> Response) -> BoxHandler {
+fn fallback(api: &Arc<Api>, respond: fn(&Api, &Method, &Uri) -> Response) -> BoxHandler {
     let counter = api.metrics.http("unknown", NO_GENERATION, UNKNOWN);
     let api = api.clone();
     BoxHandler::new(move |request| {

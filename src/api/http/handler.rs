@@ -1,0 +1,35 @@
+//! Mounts functions that answer requests in axum's router.
+
+use std::sync::Arc;
+
+use axum::{Router, extract::Request, handler::Handler, response::Response, routing::on};
+use futures_util::future::BoxFuture;
+
+use crate::http::route::Method;
+
+/// The only handler type that axum gets. Its generic machinery would be compiled again for each
+/// other one.
+#[derive(Clone)]
+pub struct BoxHandler(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
+
+impl BoxHandler {
+    /// Wraps a function that answers requests.
+    pub fn new(
+        handler: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(handler))
+    }
+
+    /// Makes `router` answer requests with this `method` and `path` with this handler.
+    pub fn mount(&self, router: Router, method: Method, path: &str) -> Router {
+        router.route(path, on(method.filter(), self.clone()))
+    }
+}
+
+impl Handler<(), ()> for BoxHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, (): ()) -> Self::Future {
+        self.0(request)
+    }
+}

@@ -1,0 +1,49 @@
+//! Authenticates the gRPC streams that watch services: xDS, and Roster's own watch.
+
+use std::sync::Arc;
+
+use axum::http::{Extensions, HeaderMap};
+use roster_auth::{AuthError, Authorizer, Credentials, Principal, oidc::OidcError};
+use roster_engine::acl::{AccessTarget, OperationId};
+use roster_runtime::connection::Connection;
+use tonic::Status;
+
+/// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and
+/// checks that it may watch.
+pub(crate) async fn authorize(
+    authorizer: &Arc<Authorizer>,
+    metadata: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Principal, Status> {
+    let connection = extensions
+        .get::<Arc<Connection>>()
+        .ok_or_else(|| Status::internal("no connection"))?;
+    let credentials = match token(metadata) {
+        Some(token) => Credentials::Token(token),
+        None => Credentials::None,
+    };
+    let principal = authorizer
+        .authenticate(credentials, connection.peer().ip())
+        .await;
+
+    match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
+        Ok(_) => Ok(principal),
+        Err(
+            why @ (AuthError::Node(_)
+            | AuthError::Group(_)
+            | AuthError::Oidc(OidcError::Unavailable(_))),
+        ) => Err(Status::unavailable(why.to_string())),
+        Err(why) => Err(Status::unauthenticated(why.to_string())),
+    }
+}
+
+/// The token in the metadata of a call: in `accesstoken`, or else as a bearer token.
+fn token(metadata: &HeaderMap) -> Option<&str> {
+    if let Some(value) = metadata.get("accesstoken")
+        && let Ok(token) = value.to_str()
+    {
+        return Some(token);
+    }
+    let authorization = metadata.get("authorization")?.to_str().ok()?;
+    authorization.strip_prefix("Bearer ")
+}
