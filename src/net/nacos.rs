@@ -10,7 +10,10 @@ use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use prost::Message;
-use roster_wire::envelope::{open, payload};
+use roster_wire::{
+    envelope::{open, payload},
+    proto::Payload,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -163,15 +166,20 @@ impl NacosChannel {
                 options.token,
             )
             .await?;
-        let this = self.clone();
+
+        let client = self.clone();
         let reader = tokio::spawn(async move {
-            let Err(error) = this.read_stream(&options.client_version, &on_request).await;
+            let Err(error) = client
+                .read_stream(&options.client_version, &on_request)
+                .await;
             on_end(error);
         });
         let stream = PushStream {
             connection_id: checked.connection_id,
             reader,
         };
+
+        // The server does not answer the set-up. It has arrived when a health check passes.
         let deadline = Instant::now() + self.timeout;
         loop {
             match self
@@ -225,17 +233,15 @@ impl NacosChannel {
                 .headers
                 .insert("accessToken".to_owned(), token);
         }
+
         let mut grpc = RequestClient::new(self.channel.clone())
             .max_decoding_message_size(self.max_message_bytes);
         if self.accepts_gzip {
             grpc = grpc.accept_compressed(CompressionEncoding::Gzip);
         }
         let response = timeout(self.timeout, grpc.request(request)).await;
-        Ok(open(
-            response
-                .map_err(|_| NacosClientError::Timeout(self.timeout))??
-                .into_inner(),
-        ))
+        let response = response.map_err(|_| NacosClientError::Timeout(self.timeout))??;
+        Ok(open(response.into_inner()))
     }
 
     /// Opens the stream for pushes and sends the set-up on it. Then acknowledges each known request
@@ -246,20 +252,15 @@ impl NacosChannel {
         client_version: &str,
         on_request: &(dyn Fn(ServerRequest) + Sync),
     ) -> Result<Infallible, NacosClientError> {
-        let (sender, outgoing) = mpsc::channel(ACKS_WAITING);
-        let send = |kind: &str, body: Value| {
-            let sent = timeout(ACK_DEADLINE, sender.send(payload(kind, body.to_string())));
-            async {
-                let sent = sent
-                    .await
-                    .map_err(|_| NacosClientError::Timeout(ACK_DEADLINE))?;
-                sent.map_err(|_| NacosClientError::StreamEnded)
-            }
-        };
         // Without an ability table the server sends no optional requests.
-        let labels = json!({"source": "sdk", "module": "naming"});
-        let setup = json!({"headers": {}, "clientVersion": client_version, "labels": labels, "module": "internal"});
-        send("ConnectionSetupRequest", setup).await?;
+        let setup = json!({
+            "headers": {},
+            "clientVersion": client_version,
+            "labels": {"source": "sdk", "module": "naming"},
+            "module": "internal",
+        });
+        let (sender, outgoing) = mpsc::channel(ACKS_WAITING);
+        send_on_stream(&sender, "ConnectionSetupRequest", &setup).await?;
 
         let mut grpc = BiRequestStreamClient::new(self.channel)
             .max_decoding_message_size(self.max_message_bytes);
@@ -272,6 +273,7 @@ impl NacosChannel {
             .request_bi_stream(ReceiverStream::new(outgoing))
             .await?
             .into_inner();
+
         while let Some(message) = incoming.message().await? {
             let arrived = Instant::now();
             let size = message.encoded_len();
@@ -279,11 +281,13 @@ impl NacosChannel {
             let Some(kind) = ACKNOWLEDGED.into_iter().find(|known| *known == kind) else {
                 continue;
             };
+
             let id = MessageHead::read(kind, &body)?.request_id;
             let id =
                 id.ok_or_else(|| NacosClientError::Malformed(format!("{kind} without requestId")))?;
             let ack = json!({"resultCode": 200, "errorCode": 0, "success": true, "requestId": id});
-            send(&kind.replace("Request", "Response"), ack).await?;
+            send_on_stream(&sender, &kind.replace("Request", "Response"), &ack).await?;
+
             on_request(ServerRequest {
                 arrived,
                 kind,
@@ -292,5 +296,18 @@ impl NacosChannel {
             });
         }
         Err(NacosClientError::StreamEnded)
+    }
+}
+
+/// Queues a message for the stream. Fails if the stream has ended, or the server does not read it.
+async fn send_on_stream(
+    sender: &mpsc::Sender<Payload>,
+    kind: &str,
+    body: &Value,
+) -> Result<(), NacosClientError> {
+    match timeout(ACK_DEADLINE, sender.send(payload(kind, body.to_string()))).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) => Err(NacosClientError::StreamEnded),
+        Err(_) => Err(NacosClientError::Timeout(ACK_DEADLINE)),
     }
 }

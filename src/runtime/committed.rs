@@ -58,22 +58,26 @@ fn parts(mut changes: Vec<CommittedChange>) -> Vec<Vec<CommittedChange>> {
     if changes.len() <= limits::COMMITTED_AT_ONCE {
         return vec![changes];
     }
+
     // The sort is stable, so the changes of one service keep their order.
     changes.sort_by(|a, b| a.service().cmp(&b.service()));
     let mut parts: Vec<Vec<CommittedChange>> = Vec::new();
     for change in changes {
         match parts.last_mut() {
-            Some(part)
-                if part.len() < limits::COMMITTED_AT_ONCE
-                    || (change.service().is_some()
-                        && part.last().and_then(CommittedChange::service) == change.service()) =>
-            {
-                part.push(change);
-            }
+            Some(part) if belongs_to(part, &change) => part.push(change),
             _ => parts.push(vec![change]),
         }
     }
     parts
+}
+
+/// Whether `change` is added to this batch: there is room, or the batch ends with the same service.
+fn belongs_to(part: &[CommittedChange], change: &CommittedChange) -> bool {
+    if part.len() < limits::COMMITTED_AT_ONCE {
+        return true;
+    }
+    let last_service = part.last().and_then(CommittedChange::service);
+    last_service.is_some() && last_service == change.service()
 }
 
 #[cfg(test)]

@@ -69,6 +69,7 @@ impl DataDir {
             path: path.to_owned(),
             cause,
         };
+
         create_only_private_files();
         fs::create_dir_all(path).map_err(unwritable)?;
         protect(path, &|entry| {
@@ -76,6 +77,7 @@ impl DataDir {
                 .iter()
                 .any(|name| entry.file_prefix() == Some(name.as_ref()))
         });
+
         let lock = File::create(path.join("lock")).map_err(unwritable)?;
         match lock.try_lock() {
             Ok(()) => Ok(Self {

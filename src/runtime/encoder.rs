@@ -82,9 +82,11 @@ impl Encoder {
     pub(super) async fn finished(&mut self) {
         // Collect a finished large task even if small results are ready. A steady flow of them
         // would starve it otherwise.
-        if !self.results.is_empty() && !self.running.as_ref().is_some_and(JoinHandle::is_finished) {
+        let is_large_task_done = self.running.as_ref().is_some_and(JoinHandle::is_finished);
+        if !self.results.is_empty() && !is_large_task_done {
             return;
         }
+
         let Some(running) = &mut self.running else {
             return std::future::pending().await;
         };
@@ -94,9 +96,10 @@ impl Encoder {
                 tracing::error!("a panic left a service without pushes; ending the process");
                 std::process::abort();
             }
-            // The process ends.
+            // The task was cancelled, because the process ends.
             Err(_) => {}
         }
+
         self.running = None;
         self.start_next();
     }

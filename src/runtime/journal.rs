@@ -111,43 +111,21 @@ impl PublicationsFile {
     /// publication that was not removed. Empty if there is no file. An incomplete record at the
     /// end, as a crash leaves it, is ignored; other damage is an error.
     fn load(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
-        let path = || self.path.clone();
         let mut file = match File::open(&self.path) {
             Ok(file) => BufReader::new(file),
             Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(Default::default()),
-            Err(cause) => {
-                return Err(PublicationsFileError::Io {
-                    path: path(),
-                    cause,
-                });
-            }
+            Err(cause) => return Err(self.io_error(cause)),
         };
-        let mut last = JournalTime::default();
+
+        let mut last_write = JournalTime::default();
         let mut states = BTreeMap::new();
-        loop {
-            let record = match read_record(&mut file) {
-                Ok(Some(record)) => record,
-                Ok(None) => break,
-                Err(cause) if cause.kind() == ErrorKind::UnexpectedEof => {
-                    tracing::warn!(path = %self.path.display(), "the last record of the publications file is incomplete and ignored");
-                    break;
-                }
-                Err(cause) if cause.kind() == ErrorKind::InvalidData => {
-                    return Err(PublicationsFileError::Damaged { path: path() });
-                }
-                Err(cause) => {
-                    return Err(PublicationsFileError::Io {
-                        path: path(),
-                        cause,
-                    });
-                }
-            };
+        while let Some(record) = self.next_record(&mut file)? {
             let (at, entries) =
                 decode_states(&record).map_err(|cause| PublicationsFileError::Unknown {
-                    path: path(),
+                    path: self.path.clone(),
                     cause,
                 })?;
-            last = at;
+            last_write = at;
             for (number, state) in entries {
                 match state {
                     Some(state) => states.insert(number, state),
@@ -155,7 +133,38 @@ impl PublicationsFile {
                 };
             }
         }
-        Ok((last, states.into_values().collect()))
+        Ok((last_write, states.into_values().collect()))
+    }
+
+    /// Reads the next record. `None` at the end of the file, or at an incomplete last record.
+    fn next_record(
+        &self,
+        file: &mut BufReader<File>,
+    ) -> Result<Option<Vec<u8>>, PublicationsFileError> {
+        match read_record(file) {
+            Ok(record) => Ok(record),
+            Err(cause) if cause.kind() == ErrorKind::UnexpectedEof => {
+                tracing::warn!(
+                    path = %self.path.display(),
+                    "the last record of the publications file is incomplete and ignored"
+                );
+                Ok(None)
+            }
+            Err(cause) if cause.kind() == ErrorKind::InvalidData => {
+                Err(PublicationsFileError::Damaged {
+                    path: self.path.clone(),
+                })
+            }
+            Err(cause) => Err(self.io_error(cause)),
+        }
+    }
+
+    /// Adds the path of the file to an error of the system.
+    fn io_error(&self, cause: io::Error) -> PublicationsFileError {
+        PublicationsFileError::Io {
+            path: self.path.clone(),
+            cause,
+        }
     }
 
     /// Writes the batches that `read` returns, until one says that no more follow, and syncs the
@@ -166,23 +175,28 @@ impl PublicationsFile {
         &self,
         mut read: impl FnMut(bool) -> Option<JournalBatch>,
     ) -> Result<(), PublicationsFileError> {
-        // After a failure the journal stays `None`.
+        // The journal is put back only after a success, so a failure leads to a rewrite.
         let mut open = self.journal.lock();
-        let current = open
+        let appendable = open
             .take()
             .filter(|journal| journal.bytes <= 2 * journal.live + TOLERATED_OUTDATED_BYTES);
-        let Some(first) = read(current.is_none()) else {
+
+        let needs_all = appendable.is_none();
+        let Some(first) = read(needs_all) else {
             return Ok(());
         };
-        let batches = iter::successors(Some(first), |batch| batch.more.then(|| read(false))?);
-        let stored = match current {
+        let batches = iter::successors(
+            Some(first),
+            |batch| {
+                if batch.more { read(false) } else { None }
+            },
+        );
+
+        let stored = match appendable {
             Some(mut journal) => journal.write(batches).map(|()| journal),
             None => self.store_anew(batches),
         };
-        *open = Some(stored.map_err(|cause| PublicationsFileError::Io {
-            path: self.path.clone(),
-            cause,
-        })?);
+        *open = Some(stored.map_err(|cause| self.io_error(cause))?);
         Ok(())
     }
 
@@ -219,26 +233,32 @@ impl JournalFile {
     fn append(&mut self, batch: &JournalBatch) -> io::Result<()> {
         let mut record = vec![0; HEADER_BYTES];
         begin_states(batch.at, &mut record);
+
         for (number, state) in &batch.entries {
             let number = *number as usize;
             if self.lengths.len() <= number {
                 self.lengths.resize(number + 1, 0);
             }
-            let before = std::mem::take(&mut self.lengths[number]);
-            if state.is_none() && before == 0 {
+            let old_length = std::mem::take(&mut self.lengths[number]);
+            // A publication that is not in the file needs no removal.
+            if state.is_none() && old_length == 0 {
                 continue;
             }
+
             let start = record.len();
             append_state(number as u32, state.as_ref(), &mut record);
             if state.is_some() {
                 self.lengths[number] = (record.len() - start) as u32;
             }
-            self.live = self.live - u64::from(before) + u64::from(self.lengths[number]);
+            self.live = self.live - u64::from(old_length) + u64::from(self.lengths[number]);
         }
+
+        // Now the header can be filled in.
         let length = (record.len() - HEADER_BYTES) as u32;
         record[..4].copy_from_slice(&length.to_be_bytes());
         let crc = crc32fast::hash(&record[HEADER_BYTES..]);
         record[4..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
+
         self.bytes += record.len() as u64;
         self.file.write_all(&record)
     }
@@ -250,6 +270,7 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     if file.fill_buf()?.is_empty() {
         return Ok(None);
     }
+
     let mut length = [0; 4];
     let mut crc = [0; 4];
     let mut record = Vec::new();
@@ -257,19 +278,20 @@ fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     file.read_exact(&mut crc)?;
     let length = u32::from_be_bytes(length);
     file.by_ref().take(length.into()).read_to_end(&mut record)?;
+
     if length > 0
         && record.len() == length as usize
         && crc32fast::hash(&record) == u32::from_be_bytes(crc)
     {
         return Ok(Some(record));
     }
+
     // After a power cut the file may end with zeros.
-    Err(if length == 0 || file.fill_buf()?.is_empty() {
-        ErrorKind::UnexpectedEof
-    } else {
-        ErrorKind::InvalidData
+    let is_last = length == 0 || file.fill_buf()?.is_empty();
+    if is_last {
+        return Err(ErrorKind::UnexpectedEof.into());
     }
-    .into())
+    Err(ErrorKind::InvalidData.into())
 }
 
 impl DataDir {
@@ -292,6 +314,7 @@ impl Runtime {
             .cluster_changes()
             .wait_for(|cluster| cluster.phase != Phase::Loading)
             .await;
+
         loop {
             let began = Instant::now();
             let mut pause = PERIOD;

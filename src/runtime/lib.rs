@@ -127,6 +127,7 @@ impl Runtime {
     ) -> Result<Arc<Self>, CeilingError> {
         let stored = clock_ceiling::load(&data.path)?;
         let node = Node::new(settings, membership, clock.now(), stored);
+
         let runtime = Arc::new(Self {
             reader: node.reader().clone(),
             cluster: watch::Sender::new(node.cluster().clone()),
@@ -142,6 +143,7 @@ impl Runtime {
             happened: Notify::new(),
             is_trace_announced: AtomicBool::new(false),
         });
+
         runtime.raise_ceiling(data)?;
         Ok(runtime)
     }
@@ -320,11 +322,13 @@ impl Runtime {
         tokio::pin!(shutdown);
         let mut outputs = Vec::new();
         let mut encoder = Encoder::new(self.reader.clone());
+
         loop {
             let deadline = self.poll(encoder.results(), &mut outputs);
             let now = self.clock.tick();
             self.polled.store(now.0, Ordering::Relaxed);
             let busy = !outputs.is_empty() || deadline.is_some_and(|deadline| deadline <= now);
+
             for output in outputs.drain(..) {
                 match output {
                     Output::Encode(task) => encoder.add(self.clock.tick(), task),
@@ -335,12 +339,16 @@ impl Runtime {
                 // When there is much to do, requests get their turn between the rounds.
                 tokio::task::yield_now().await;
             }
+
+            // Sleep until there is work, but not so long that the node seems to hang.
+            let idle_poll = now + IDLE_POLL_MILLIS;
+            let next_poll = deadline.unwrap_or(idle_poll).min(idle_poll);
             tokio::select! {
                 biased;
                 () = &mut shutdown => return,
                 () = encoder.finished() => {}
                 () = self.wake.notified() => {}
-                () = self.clock.sleep_until(deadline.into_iter().chain([now + IDLE_POLL_MILLIS]).min()) => {}
+                () = self.clock.sleep_until(Some(next_poll)) => {}
             }
         }
     }

@@ -99,28 +99,35 @@ impl Log {
 /// since the start. Silences the [`NOISY_CRATES`] unless the setting names them.
 fn parse(filter: &str, levels: &BTreeMap<&'static str, LevelFilter>) -> Result<Targets, LogError> {
     // An empty part would enable everything.
-    let given: Vec<&str> = filter
+    let directives: Vec<&str> = filter
         .split(',')
         .map(str::trim)
         .filter(|directive| !directive.is_empty())
         .collect();
-    let parsed: Targets = given
+    let parsed: Targets = directives
         .join(",")
         .parse()
         .map_err(|fault| LogError::Filter(filter.to_owned(), fault))?;
+
     // `roster::api` also names the crate `roster_api`, so a filter need not know how the code is
     // divided into crates.
-    let crates = parsed
-        .iter()
-        .map(|(target, level)| (target.replacen("roster::", "roster_", 1), level));
-    let parsed = parsed.clone().with_targets(crates);
+    let mut targets = parsed.clone();
+    for (target, level) in &parsed {
+        targets = targets.with_target(target.replacen("roster::", "roster_", 1), level);
+    }
+
     // The important messages of these crates reach the operator as errors of Roster. A filter that
     // names the crate shows all messages.
-    let quiet = NOISY_CRATES
-        .iter()
-        .filter(|noisy| !filter.contains(**noisy));
-    let parsed = parsed.with_targets(quiet.map(|noisy| (*noisy, LevelFilter::OFF)));
-    Ok(parsed.with_targets(levels.iter().map(|(part, level)| (*part, *level))))
+    for noisy in NOISY_CRATES {
+        if !filter.contains(noisy) {
+            targets = targets.with_target(noisy, LevelFilter::OFF);
+        }
+    }
+
+    for (module, level) in levels {
+        targets = targets.with_target(*module, *level);
+    }
+    Ok(targets)
 }
 
 #[cfg(test)]

@@ -40,7 +40,11 @@ impl ClusterEvent {
     fn log(&self) {
         match self {
             ClusterEvent::Suspect(peer) => {
-                tracing::warn!(%peer, "a node is suspect: no heartbeats arrive from it, or it gets none from this node");
+                tracing::warn!(
+                    %peer,
+                    "a node is suspect: no heartbeats arrive from it, or it gets none from this \
+                     node"
+                );
             }
             ClusterEvent::Down(peer) => tracing::warn!(%peer, "a node is down"),
             ClusterEvent::Up(peer) => tracing::warn!(%peer, "a node is up again"),
@@ -48,7 +52,10 @@ impl ClusterEvent {
                 tracing::warn!(%peer, "a node restarted or was replaced by another one")
             }
             ClusterEvent::ClockDiffers(peer) => {
-                tracing::warn!(%peer, "the clock of a node differs from the clock of this node; correct the wrong one");
+                tracing::warn!(
+                    %peer,
+                    "the clock of a node differs from the clock of this node; correct the wrong one"
+                );
             }
             ClusterEvent::ClockAgrees(peer) => {
                 tracing::warn!(%peer, "the clock of a node is right again")
@@ -119,47 +126,33 @@ impl ClusterLog {
     /// up before, so that a cluster's start is quiet.
     fn members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
-        let found = |among: &Cluster, one: &Peer| {
-            among
-                .peers
-                .iter()
-                .position(|peer| peer.listed_address == one.listed_address)
-        };
-        for gone in self
-            .cluster
-            .peers
-            .iter()
-            .filter(|before| found(&cluster, before).is_none())
-        {
-            self.known.remove(&gone.listed_address);
-            events.push(ClusterEvent::Removed(gone.address.clone()));
-        }
-        for now in &cluster.peers {
-            let peer = || now.address.clone();
-            let was_known = self.known.contains(&now.listed_address);
-            if now.state == MemberState::Up {
-                self.known.insert(now.listed_address.clone());
+        for before in &self.cluster.peers {
+            if find_peer(&cluster, before).is_none() {
+                self.known.remove(&before.listed_address);
+                events.push(ClusterEvent::Removed(before.address.clone()));
             }
-            let Some(before) = found(&self.cluster, now).map(|place| &self.cluster.peers[place])
-            else {
-                events.push(ClusterEvent::Added(peer()));
+        }
+
+        for peer in &cluster.peers {
+            let has_been_up = self.known.contains(&peer.listed_address);
+            if peer.state == MemberState::Up {
+                self.known.insert(peer.listed_address.clone());
+            }
+
+            let Some(before) = find_peer(&self.cluster, peer) else {
+                events.push(ClusterEvent::Added(peer.address.clone()));
                 continue;
             };
-            if was_known && before.incarnation != now.incarnation {
-                events.push(ClusterEvent::Restarted(peer()));
-            } else if was_known && before.state != now.state {
-                events.push(match now.state {
-                    MemberState::Suspect => ClusterEvent::Suspect(peer()),
-                    MemberState::Down => ClusterEvent::Down(peer()),
-                    MemberState::Up => ClusterEvent::Up(peer()),
-                });
+            if has_been_up {
+                events.extend(state_change(before, peer));
             }
-            match (before.skewed, now.skewed) {
-                (false, true) => events.push(ClusterEvent::ClockDiffers(peer())),
-                (true, false) => events.push(ClusterEvent::ClockAgrees(peer())),
-                _ => {}
+            if peer.skewed && !before.skewed {
+                events.push(ClusterEvent::ClockDiffers(peer.address.clone()));
+            } else if before.skewed && !peer.skewed {
+                events.push(ClusterEvent::ClockAgrees(peer.address.clone()));
             }
         }
+
         self.cluster = cluster;
         events
     }
@@ -177,6 +170,30 @@ impl ClusterLog {
     }
 }
 
+/// The member of `cluster` that is listed under the same address as `wanted`.
+fn find_peer<'a>(cluster: &'a Cluster, wanted: &Peer) -> Option<&'a Peer> {
+    cluster
+        .peers
+        .iter()
+        .find(|peer| peer.listed_address == wanted.listed_address)
+}
+
+/// The event for a member that has restarted or changed its state. `None` if it has done neither.
+fn state_change(before: &Peer, now: &Peer) -> Option<ClusterEvent> {
+    let address = now.address.clone();
+    if before.incarnation != now.incarnation {
+        return Some(ClusterEvent::Restarted(address));
+    }
+    if before.state == now.state {
+        return None;
+    }
+    Some(match now.state {
+        MemberState::Suspect => ClusterEvent::Suspect(address),
+        MemberState::Down => ClusterEvent::Down(address),
+        MemberState::Up => ClusterEvent::Up(address),
+    })
+}
+
 /// Logs changes of the members, and when self-preservation begins or ceases to delay expiries. The
 /// flight recorder also gets the changes of the members. Never completes.
 pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<FlightRecorder>>) {
@@ -185,6 +202,7 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
     // node's lock, which `stats` needs too.
     let cluster = changes.borrow_and_update().clone();
     let mut log = ClusterLog::new(cluster, runtime.stats().held_back);
+
     let mut checks = interval(CHECK_INTERVAL);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -194,6 +212,7 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
                 let Ok(()) = changed else { return };
                 let cluster = changes.borrow_and_update().clone();
                 let events = log.members(cluster);
+
                 for event in &events {
                     event.log();
                 }

@@ -98,6 +98,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
         let BufferedStream {
             stream, read_limit, ..
         } = &mut *self.0.lock();
+
         match read_limit {
             None => Pin::new(stream).poll_read(context, into),
             Some(0) => {
@@ -130,22 +131,27 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut this = self.0.lock();
-        if this.buffer.len() == BUFFER_BYTES {
-            ready!(this.poll_drain(context))?;
+        let mut stream = self.0.lock();
+        if stream.buffer.len() == BUFFER_BYTES {
+            ready!(stream.poll_drain(context))?;
         }
-        let before = this.buffer.len();
-        let end = BUFFER_BYTES.min(before + slices.iter().map(|slice| slice.len()).sum::<usize>());
-        // Grows in few steps, because each one copies.
-        let capacity = [1024, 8 * 1024]
-            .into_iter()
-            .find(|step| end <= *step)
-            .unwrap_or(BUFFER_BYTES);
-        this.buffer.reserve_exact(capacity - before);
+
+        let buffer = &mut stream.buffer;
+        let before = buffer.len();
+        let offered: usize = slices.iter().map(|slice| slice.len()).sum();
+        let end = BUFFER_BYTES.min(before + offered);
+
+        // The buffer grows in few steps, because each step copies it.
+        let capacity = match end {
+            0..=1_024 => 1_024,
+            1_025..=8_192 => 8_192,
+            _ => BUFFER_BYTES,
+        };
+        buffer.reserve_exact(capacity - before);
+
         for slice in slices {
-            let room = end - this.buffer.len();
-            this.buffer
-                .extend_from_slice(&slice[..room.min(slice.len())]);
+            let room = end - buffer.len();
+            buffer.extend_from_slice(&slice[..room.min(slice.len())]);
         }
         Poll::Ready(Ok(end - before))
     }

@@ -49,38 +49,29 @@ pub fn run(args: ServerArgs) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>
 /// turns out to be rolled back, restarts the process.
 async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     if args.short_help {
-        let all = ServerArgs::augment_args(clap::Command::new("roster server"));
-        let mut common = all.mut_args(|arg| {
-            if arg.get_help_heading().is_some() {
-                arg.hide(true)
-            } else {
-                arg
-            }
-        });
-        print(format_args!(
-            "{}",
-            common.render_help().to_string().trim_end()
-        ))?;
+        print(format_args!("{}", short_help().trim_end()))?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let settings = args.settings.load(args.config.as_deref())?;
-    let log = Arc::new(Log::install(
-        &settings.log,
-        settings.log_format == LogFormat::Json,
-    )?);
+    let is_json = settings.log_format == LogFormat::Json;
+    let log = Arc::new(Log::install(&settings.log, is_json)?);
+
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
     let mut signals = StopSignals::listen()?;
     let parent_ended = CancellationToken::new();
     if args.exit_with_parent {
         cancel_at_end_of_input(parent_ended.clone())?;
     }
-    let mut server = Server::start_with_log(&settings, Some(log)).await?;
     let mut asked_to_stop = pin!(async {
         tokio::select! {
             () = signals.received() => {}
             () = parent_ended.cancelled() => {}
         }
     });
+
+    // Serve until somebody stops the node, or it cannot go on.
+    let mut server = Server::start_with_log(&settings, Some(log)).await?;
     let ready = server.ready();
     let addresses = server.addresses();
     let serve = async {
@@ -93,28 +84,46 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
         () = &mut asked_to_stop => None,
         () = serve => None,
     };
+
     tracing::info!(
         "stopping: closing {} connections",
         server.connections().len()
     );
     server.stop().await;
+
     match cause {
         Some(StopCause::BinaryTooOld(error)) => {
-            return Err(error).context("cannot be a member of this cluster");
+            Err(error).context("cannot be a member of this cluster")
         }
-        Some(StopCause::StuckStore(error)) => return Err(error.into()),
-        Some(StopCause::TaskFailed(error)) => {
-            return Err(error).context(
-                "a background task has failed; restart the node, and please report this bug",
-            );
+        Some(StopCause::StuckStore(error)) => Err(error.into()),
+        Some(StopCause::TaskFailed(error)) => Err(error)
+            .context("a background task has failed; restart the node, and please report this bug"),
+        Some(StopCause::RolledBack) => {
+            // A signal may have arrived during the shutdown.
+            if asked_to_stop.now_or_never().is_some() {
+                return Ok(ExitCode::SUCCESS);
+            }
+            Err(restart()).context("cannot restart after a rollback; start the node again")
         }
-        Some(StopCause::RolledBack) if asked_to_stop.now_or_never().is_none() => {
-            return Err(restart()).context("cannot restart after a rollback; start the node again");
+        Some(StopCause::Removed) => {
+            tracing::warn!("this node was removed from the cluster");
+            Ok(ExitCode::SUCCESS)
         }
-        Some(StopCause::Removed) => tracing::warn!("this node was removed from the cluster"),
-        Some(StopCause::RolledBack) | None => {}
+        None => Ok(ExitCode::SUCCESS),
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+/// The help for `-h`. It has only the common settings, which are those without a heading.
+fn short_help() -> String {
+    let command = ServerArgs::augment_args(clap::Command::new("roster server"));
+    let mut command = command.mut_args(|arg| {
+        if arg.get_help_heading().is_some() {
+            arg.hide(true)
+        } else {
+            arg
+        }
+    });
+    command.render_help().to_string()
 }
 
 /// Starts a thread that cancels `ended` when standard input is closed. An error while reading

@@ -83,14 +83,19 @@ pub(super) async fn charge_after_turn<F: Future>(
     connection: &Connection,
     mut request: Pin<&mut F>,
 ) -> F::Output {
-    let mut is_in_turn = true;
+    let mut is_first_poll = true;
     poll_fn(|context| {
-        if std::mem::take(&mut is_in_turn) || !runtime.admission().is_saturated() {
+        // The first poll is part of the connection's turn, which is charged as a whole.
+        let is_in_turn = is_first_poll;
+        is_first_poll = false;
+        if is_in_turn || !runtime.admission().is_saturated() {
             return request.as_mut().poll(context);
         }
+
         let before = thread_cpu_time();
         let result = request.as_mut().poll(context);
         let cost = thread_cpu_time().saturating_sub(before);
+
         let class = connection.load().class;
         connection.load().charge(runtime.clock().tick(), cost);
         runtime
@@ -127,10 +132,12 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
             JobState::InTurn => unconstrained(self.serving.as_mut()).poll_unpin(context),
             JobState::Unrestricted | JobState::BetweenTurns => self.serving.as_mut().poll(context),
         };
+
         if self.state == JobState::BetweenTurns {
             self.state = JobState::Unrestricted;
             self.connection.load().end_backlog();
         }
+
         // After an error hyper does not shut the stream down. Its last message is sent if the
         // socket takes it now.
         let has_failed = matches!(self.stream.poll_send(context), Poll::Ready(Err(_)));

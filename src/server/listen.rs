@@ -57,31 +57,41 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
         return;
     };
     let Some(_socket) = app.sockets.take(Party::Address(peer.ip().into()), 1) else {
-        return tracing::debug!(%peer, "refused a connection: this address has its share of the limit for open files");
+        tracing::debug!(
+            %peer,
+            "refused a connection: this address has its share of the limit for open files"
+        );
+        return;
     };
+
     // Without this, a small response could wait for the TCP ack of the response before it.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
     }
+
     let stream = match tls {
         None => Some(ClientStream::Left(stream)),
-        Some(tls) => {
-            let accept = async {
-                let has_given_up = app.admission().is_saturated() && has_client_closed(&stream);
-                if has_given_up {
-                    None
-                } else {
-                    Box::pin(tls.accept(stream, peer)).await
-                }
-            };
-            Box::pin(
-                app.admission()
-                    .handshake(Party::Address(peer.ip().into()), accept),
-            )
-            .await
-        }
+        Some(tls) => Box::pin(accept_tls(&app, &tls, stream, peer)).await,
     };
     if let Some(stream) = stream {
         app.serve(stream, peer, local).await;
     }
+}
+
+/// Does the TLS handshake under admission control, if the client asks for one. `None` if the client
+/// is refused, or has given up while it waited for its turn.
+async fn accept_tls(
+    app: &App,
+    tls: &Arc<ClientTls>,
+    stream: TcpStream,
+    peer: SocketAddr,
+) -> Option<ClientStream> {
+    let handshake = async {
+        if app.admission().is_saturated() && has_client_closed(&stream) {
+            return None;
+        }
+        Box::pin(tls.accept(stream, peer)).await
+    };
+    let party = Party::Address(peer.ip().into());
+    app.admission().handshake(party, handshake).await
 }

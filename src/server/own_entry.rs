@@ -87,13 +87,14 @@ pub(super) async fn find(
             peers: Vec::new(),
         });
     }
-    let known = resolve(&cluster.peers).await;
-    let addresses = |entry: &HostPort| known.get(&entry.host).cloned().unwrap_or_default();
+
+    let resolved = resolve(&cluster.peers).await;
     let resolver = HostResolver {
-        addresses: &addresses,
+        addresses: &|entry| resolved.get(&entry.host).cloned().unwrap_or_default(),
         is_local: &is_local,
     };
     let own = choose(cluster, listening, &resolver)?;
+
     let peers = cluster.peers.iter().filter(|peer| *peer != own);
     Ok(OwnEntry {
         address: own.to_compact_string(),
@@ -111,42 +112,46 @@ fn choose<'a>(
 ) -> Result<&'a HostPort, OwnEntryError> {
     let host = listening.ip();
     let advertised = cluster.advertise.as_ref();
-    let others = cluster
-        .peers
-        .iter()
-        .filter(|peer| Some(*peer) != advertised);
-    if let Some(remote) = others
-        .clone()
-        .find(|peer| host.is_loopback() && !is_loopback(&(resolver.addresses)(peer)))
-    {
-        return Err(OwnEntryError::Loopback(remote.clone(), host));
+    if host.is_loopback() {
+        for peer in &cluster.peers {
+            if Some(peer) != advertised && !is_loopback(&(resolver.addresses)(peer)) {
+                return Err(OwnEntryError::Loopback(peer.clone(), host));
+            }
+        }
     }
+
     if let Some(own) = advertised {
         let entry = cluster.peers.iter().find(|peer| *peer == own);
         return entry.ok_or_else(|| OwnEntryError::NotAPeer(own.clone()));
     }
-    let is_own = |peer: &&HostPort| {
-        let here = |address: &IpAddr| {
-            if host.is_unspecified() {
-                (resolver.is_local)(*address)
-            } else {
-                *address == host
-            }
-        };
-        peer.port == listening.port() && (resolver.addresses)(peer).iter().any(here)
-    };
-    let mut own = others.filter(is_own);
-    match (own.next(), own.next()) {
-        (Some(own), None) => Ok(own),
-        (Some(one), Some(other)) => Err(OwnEntryError::Ambiguous(one.clone(), other.clone())),
-        (None, _) => {
-            let unknown = cluster
-                .peers
-                .iter()
-                .filter(|peer| (resolver.addresses)(peer).is_empty());
-            let unknown = unknown.map(|peer| peer.host.clone()).collect();
-            Err(OwnEntryError::NotFound(listening, UnresolvedHosts(unknown)))
+
+    let mut candidates = Vec::new();
+    let mut unresolved = Vec::new();
+    for peer in &cluster.peers {
+        let addresses = (resolver.addresses)(peer);
+        if addresses.is_empty() {
+            unresolved.push(peer.host.clone());
+        } else if peer.port == listening.port() && listens_on_any(host, &addresses, resolver) {
+            candidates.push(peer);
         }
+    }
+
+    match candidates[..] {
+        [] => Err(OwnEntryError::NotFound(
+            listening,
+            UnresolvedHosts(unresolved),
+        )),
+        [own] => Ok(own),
+        [first, second, ..] => Err(OwnEntryError::Ambiguous(first.clone(), second.clone())),
+    }
+}
+
+/// Whether a node that listens on `host`, which may be a wildcard, has one of these addresses.
+fn listens_on_any(host: IpAddr, addresses: &[IpAddr], resolver: &HostResolver<'_>) -> bool {
+    if host.is_unspecified() {
+        addresses.iter().copied().any(resolver.is_local)
+    } else {
+        addresses.contains(&host)
     }
 }
 
@@ -163,32 +168,36 @@ fn is_local(address: IpAddr) -> bool {
 
 /// The IP addresses of each host. Hosts that are not resolved in time are missing.
 async fn resolve(entries: &[HostPort]) -> HashMap<CompactString, Vec<IpAddr>> {
-    let mut known = HashMap::new();
-    let mut asked = JoinSet::new();
+    let mut resolved = HashMap::new();
+    let mut lookups = JoinSet::new();
     for entry in entries {
         if let Some(address) = entry.ip() {
-            known.insert(entry.host.clone(), vec![address]);
+            resolved.insert(entry.host.clone(), vec![address]);
             continue;
         }
+
         let HostPort { host, port } = entry.clone();
-        asked.spawn(async move {
-            let found = tokio::net::lookup_host((host.as_str(), port)).await;
-            let found = found.map(|all| all.map(|address| address.ip()).collect());
-            (host, found.unwrap_or_default())
+        lookups.spawn(async move {
+            let addresses = match tokio::net::lookup_host((host.as_str(), port)).await {
+                Ok(addresses) => addresses.map(|address| address.ip()).collect(),
+                Err(_) => Vec::new(),
+            };
+            (host, addresses)
         });
     }
+
     let gather = async {
         // A task that panicked has found nothing.
-        while let Some(found) = asked.join_next().await {
-            if let Ok((host, addresses)) = found {
-                known.insert(host, addresses);
+        while let Some(lookup) = lookups.join_next().await {
+            if let Ok((host, addresses)) = lookup {
+                resolved.insert(host, addresses);
             }
         }
     };
     if tokio::time::timeout(RESOLVE_TIMEOUT, gather).await.is_err() {
         tracing::warn!("not all names of peers were resolved in {RESOLVE_TIMEOUT:?}");
     }
-    known
+    resolved
 }
 
 #[cfg(test)]

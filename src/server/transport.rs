@@ -111,6 +111,33 @@ fn must_not_reuse_connection(headers: &HeaderMap) -> bool {
         && !headers.contains_key("x-forwarded-for")
 }
 
+/// The open files that clients may use. The store, other nodes and health checks need the rest.
+fn socket_quota() -> Arc<Quota> {
+    let files = match roster_platform::process::open_file_limit() {
+        Some(files) => files as usize,
+        None => usize::MAX,
+    };
+    let own_files = (files / 8).max(OWN_FILES).min(files / 2);
+    Quota::new(files - own_files)
+}
+
+/// The settings of hyper for both versions of HTTP.
+fn connection_builder() -> auto::Builder<EagerExecutor> {
+    let mut builder = auto::Builder::new(EagerExecutor);
+    // hyper's own timer would also run between requests, and would be created again for each request.
+    builder
+        .http1()
+        .header_read_timeout(None)
+        .max_buf_size(HEAD_BYTES);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
+        .max_header_list_size(HEADER_BYTES);
+    builder
+}
+
 impl App {
     /// Configures the HTTP server for clients, and derives their quota of sockets from the
     /// process's limit for open files.
@@ -121,39 +148,19 @@ impl App {
         http: Router,
         settings: &ServerSettings,
     ) -> Self {
-        let cors = http::cors(&settings.http.browsers.origins);
-        let trusted_proxies = settings.trusted_proxies.clone();
-        let timeouts = HttpTimeouts {
-            request: settings.http.timeout,
-            idle: settings.http_idle,
-        };
-        let files =
-            roster_platform::process::open_file_limit().map_or(usize::MAX, |files| files as usize);
-        // The store, other nodes and health checks need the rest.
-        let sockets = Quota::new(files - (files / 8).max(OWN_FILES).min(files / 2));
-        let mut builder = auto::Builder::new(EagerExecutor);
-        // hyper's own timer would also run between requests, and would be created again for each
-        // request.
-        builder
-            .http1()
-            .header_read_timeout(None)
-            .max_buf_size(HEAD_BYTES);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .auto_date_header(false)
-            .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
-            .max_header_list_size(HEADER_BYTES);
         Self {
             connections,
             bridges,
             grpc,
             http,
-            cors,
-            timeouts,
-            trusted_proxies,
-            sockets,
-            builder,
+            cors: http::cors(&settings.http.browsers.origins),
+            timeouts: HttpTimeouts {
+                request: settings.http.timeout,
+                idle: settings.http_idle,
+            },
+            trusted_proxies: settings.trusted_proxies.clone(),
+            sockets: socket_quota(),
+            builder: connection_builder(),
         }
     }
 
@@ -173,23 +180,10 @@ impl App {
             until: AtomicU64::new(0),
             unsent: Arc::default(),
         });
+
         let app = self.clone();
         let context = shared.clone();
-        let service = service_fn(move |request: Request<Incoming>| {
-            let app = app.clone();
-            let shared = context.clone();
-            // hyper moves the future several times.
-            Box::pin(async move {
-                let is_http2 = request.version() == Version::HTTP_2;
-                let answer = pin!(app.answer(request, &shared));
-                let response = if is_http2 {
-                    charge_after_turn(app.connections.runtime(), &shared.connection, answer).await
-                } else {
-                    answer.await
-                };
-                Ok::<_, Infallible>(app.account_response(response, &shared))
-            })
-        });
+        let service = service_fn(move |request| app.clone().respond(request, context.clone()));
         let stream = CoalescingStream::new(stream);
         let serving = pin!(
             self.builder
@@ -197,6 +191,9 @@ impl App {
         );
         let clock = self.connections.runtime().clock();
         let mut job = ConnectionJob::new(serving, stream, connection, clock);
+
+        // The deadline is first that of the set-up, then the idle timeout of plain HTTP, and at last
+        // the end of the time in which a closed connection lingers.
         let mut deadline: Option<Tick> = Some(self.connections.setup_deadline(connection));
         let mut closing = false;
         loop {
@@ -208,20 +205,50 @@ impl App {
                     deadline = Some(clock.tick() + LINGER.as_millis() as u64);
                 }
                 () = clock.sleep_until(deadline) => {
-                    let until = Tick(shared.until.load(Relaxed));
-                    deadline = None;
                     if closing {
                         return;
-                    } else if !connection.is_plain_http() {
-                        self.expect_set_up(connection);
-                    } else if until <= clock.tick() {
-                        return;
-                    } else {
-                        deadline = Some(until.min(clock.tick() + self.timeouts.idle.as_millis() as u64));
                     }
+                    if !connection.is_plain_http() {
+                        self.expect_set_up(connection);
+                        deadline = None;
+                        continue;
+                    }
+                    let Some(next_check) = self.next_idle_check(&shared) else {
+                        return;
+                    };
+                    deadline = Some(next_check);
                 }
             }
         }
+    }
+
+    /// When to check again whether a plain HTTP connection is idle. `None` if its time is over.
+    fn next_idle_check(&self, shared: &ConnectionContext) -> Option<Tick> {
+        let until = Tick(shared.until.load(Relaxed));
+        let now = self.connections.runtime().clock().tick();
+        if until <= now {
+            return None;
+        }
+        Some(until.min(now + self.timeouts.idle.as_millis() as u64))
+    }
+
+    /// Answers one request of any protocol, and charges its connection for it.
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        shared: Arc<ConnectionContext>,
+    ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send {
+        // Boxed, because hyper moves the future several times.
+        Box::pin(async move {
+            let is_http2 = request.version() == Version::HTTP_2;
+            let answer = pin!(self.answer(request, &shared));
+            let response = if is_http2 {
+                charge_after_turn(self.connections.runtime(), &shared.connection, answer).await
+            } else {
+                answer.await
+            };
+            Ok(self.account_response(response, &shared))
+        })
     }
 
     pub(super) fn admission(&self) -> &Admission {
@@ -264,13 +291,13 @@ impl App {
         mut request: Request<Incoming>,
         shared: &Arc<ConnectionContext>,
     ) -> Response<Body> {
-        let idle = self.timeouts.idle;
-        let is_plain = request.version() < Version::HTTP_2;
-        if is_plain {
+        let is_http1 = request.version() < Version::HTTP_2;
+        if is_http1 {
             shared.connection.set_plain_http();
         }
-        // The route has the timeout.
+        // The idle timeout rests during the request, because the route has its own timeout.
         shared.until.store(u64::MAX, Relaxed);
+
         let address = ClientAddress::resolve(
             shared.connection.peer().ip(),
             request.headers(),
@@ -278,31 +305,44 @@ impl App {
         );
         request.extensions_mut().insert(address);
         request.extensions_mut().insert(shared.connection.clone());
-        let closes = is_plain && must_not_reuse_connection(request.headers());
-        let request = if is_plain {
+        let must_close = is_http1 && must_not_reuse_connection(request.headers());
+        let request = if is_http1 {
             ReadToEnd::wrap(request).map(Body::new)
         } else {
             request.map(Body::new)
         };
-        let answer =
-            |request| async { Ok(self.answer_http(request, address, &shared.connection).await) };
-        let response = match &self.cors {
-            None => answer(request).await,
+
+        let service = tower_fn(|request| async {
+            let response = self.answer_http(request, address, &shared.connection).await;
+            Ok::<_, Infallible>(response)
+        });
+        let Ok(mut response) = match &self.cors {
+            None => service.oneshot(request).await,
             // The CORS layer also adds its headers to errors. Otherwise a web page could not read
             // them.
-            Some(cors) => cors.layer(tower_fn(answer)).oneshot(request).await,
+            Some(cors) => cors.layer(service).oneshot(request).await,
         };
-        let mut response = response.unwrap_or_else(|never: Infallible| match never {});
-        if closes {
+
+        if must_close {
             response
                 .headers_mut()
                 .insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
+        self.keep_open_while_read(response, shared)
+    }
+
+    /// Restarts the idle timeout of the connection now, and with each frame of a streamed response.
+    fn keep_open_while_read(
+        self: &Arc<Self>,
+        response: Response<Body>,
+        shared: &Arc<ConnectionContext>,
+    ) -> Response<Body> {
+        let idle = self.timeouts.idle;
         self.keep_open(shared, idle);
         if response.body().size_hint().exact().is_some() {
             return response;
         }
-        // The connection stays open as long as the client reads.
+
         let app = self.clone();
         let shared = shared.clone();
         response.map(|body| {
@@ -322,28 +362,24 @@ impl App {
         from: ClientAddress,
         connection: &Connection,
     ) -> Response<Body> {
-        let response = self
-            .http
-            .clone()
-            .oneshot(request)
-            .await
-            .unwrap_or_else(|never| match never {});
+        let Ok(response) = self.http.clone().oneshot(request).await;
+
         // A response without a known length is created while it is sent, so it needs no
         // reservation.
         let length = response.body().size_hint().exact().unwrap_or_default();
-        let party = || {
-            response
-                .extensions()
-                .get()
-                .cloned()
-                .unwrap_or(Party::Anonymous(from.0.into()))
-        };
-        let mut room = Reservation::default();
-        match self
-            .connections
-            .reserve(&mut room, connection, party, length as usize)
-        {
-            Ok(()) => room.hold(response),
+        let mut reservation = Reservation::default();
+        let reserved = self.connections.reserve(
+            &mut reservation,
+            connection,
+            || match response.extensions().get::<Party>() {
+                Some(party) => party.clone(),
+                None => Party::Anonymous(from.0.into()),
+            },
+            length as usize,
+        );
+
+        match reserved {
+            Ok(()) => reservation.hold(response),
             Err(full) => http::overloaded(full),
         }
     }
@@ -354,23 +390,24 @@ impl App {
     fn account_response(
         &self,
         response: Response<Body>,
-        ConnectionContext {
-            connection, unsent, ..
-        }: &ConnectionContext,
+        shared: &ConnectionContext,
     ) -> Response<Body> {
-        let is_trusted = matches!(
-            response.extensions().get(),
-            Some(Party::User(_) | Party::Address(_))
-        );
-        if is_trusted {
-            connection.load().party = response.extensions().get().cloned();
-        }
-        if is_trusted || connection.is_plain_http() || connection.is_discovery() {
+        let ConnectionContext {
+            connection, unsent, ..
+        } = shared;
+        if let Some(party @ (Party::User(_) | Party::Address(_))) = response.extensions().get() {
+            connection.load().party = Some(party.clone());
             return response;
         }
+        if connection.is_plain_http() || connection.is_discovery() {
+            return response;
+        }
+
         if Arc::strong_count(unsent) > MAX_UNSENT_RESPONSES {
             self.connections.close(connection, CloseReason::TooSlow);
         }
+
+        // The closure changes nothing. It makes the body own a clone of `unsent` until it is sent.
         let unsent = unsent.clone();
         let hold = move |error| {
             let _counted = &unsent;

@@ -96,25 +96,25 @@ impl EncodedAnswer {
     /// SRV records, as the query asks. If that gives no records, the answer is negative with the
     /// code NOERROR, because the name exists.
     pub(super) fn of(query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) -> Self {
-        let is_wanted = |ip: &IpAddr| match query.rtype {
-            Rtype::A => ip.is_ipv4(),
-            Rtype::AAAA => ip.is_ipv6(),
-            _ => false,
-        };
         let mut answer = Self::error(Rcode::NOERROR);
         if query.rtype == Rtype::SRV {
             answer.push_srv(query, zone, endpoints);
         } else {
             let mut ips: Vec<IpAddr> = endpoints
                 .iter()
-                .filter_map(|one| one.host.ip())
-                .filter(is_wanted)
+                .filter_map(|endpoint| endpoint.host.ip())
+                .filter(|ip| match query.rtype {
+                    Rtype::A => ip.is_ipv4(),
+                    Rtype::AAAA => ip.is_ipv6(),
+                    _ => false,
+                })
                 .collect();
             ips.dedup();
             answer.push_all(query, &ips, |records, ip| {
                 push_address(records, &ASKED, zone.ttl, *ip)
             });
         }
+
         if answer.ends.is_empty() {
             Self::negative(query, zone, Rcode::NOERROR)
         } else {
@@ -150,25 +150,31 @@ impl EncodedAnswer {
 
     /// Adds SRV records, and the addresses of their targets if there is room for all of them.
     fn push_srv(&mut self, query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) {
-        self.push_all(query, endpoints, |records, one| {
-            let data = Srv::new(0, one.weight, one.port, target(one, zone));
+        self.push_all(query, endpoints, |records, endpoint| {
+            let data = Srv::new(0, endpoint.weight, endpoint.port, target(endpoint, zone));
             push(records, &ASKED, zone.ttl, &data);
         });
-        let begin = self.records.len();
-        let mut start = 0;
-        for (one, end) in endpoints.iter().zip(&self.ends) {
-            let at = query.start() + start + BEFORE_TARGET;
-            start = usize::from(*end);
-            let Some(ip) = one.host.ip() else { continue };
-            let owner = if at < POINTED {
-                pointer(at).to_vec()
+
+        let answers_end = self.records.len();
+        let mut record_start = 0;
+        for (endpoint, record_end) in endpoints.iter().zip(&self.ends) {
+            let target_offset = query.start() + record_start + BEFORE_TARGET;
+            record_start = usize::from(*record_end);
+            let Some(ip) = endpoint.host.ip() else {
+                continue;
+            };
+
+            // The name of the address is a pointer to the target of its SRV record, if one reaches it.
+            let owner = if target_offset < POINTED {
+                pointer(target_offset).to_vec()
             } else {
-                self.far_owner(query, one, ip)
+                self.far_owner(query, endpoint, ip)
             };
             push_address(&mut self.records, &owner, zone.ttl, ip);
             self.additional += 1;
+
             if query.start() + self.records.len() + OPT > TCP_BYTES {
-                self.records.truncate(begin);
+                self.records.truncate(answers_end);
                 self.additional = 0;
                 return;
             }
@@ -190,32 +196,29 @@ impl EncodedAnswer {
     /// cut.
     pub(super) fn write(&self, query: &DnsQuery<'_>, rng: &mut Rng, out: &mut Vec<u8>) -> bool {
         let room = query.max_bytes.saturating_sub(query.start());
-        let all = self.ends.last().copied().unwrap_or_default();
         let mut answers = self.ends.len();
         let mut end = self.records.len();
         let mut additional = self.additional;
+
+        // If the response is too long, drop the additional section first, and then answers.
         if end > room && additional > 0 {
-            end = all.into();
+            end = self.length_of(answers);
             additional = 0;
         }
         if end > room {
             answers = self.ends.partition_point(|end| usize::from(*end) <= room);
-            end = answers
-                .checked_sub(1)
-                .map_or(0, |last| self.ends[last].into());
+            end = self.length_of(answers);
         }
         let is_cut = answers < self.ends.len();
+
         let mut header = query.reply();
         header.set_aa(self.rcode == Rcode::NOERROR || self.rcode == Rcode::NXDOMAIN);
         header.set_tc(is_cut);
         header.set_rcode(self.rcode);
+        let questions = u16::from(!query.bytes.is_empty());
         let with_opt = additional + u16::from(query.edns != Edns::None);
-        let counts = [
-            u16::from(!query.bytes.is_empty()),
-            answers as u16,
-            self.authority,
-            with_opt,
-        ];
+        let counts = [questions, answers as u16, self.authority, with_opt];
+
         out.clear();
         out.extend_from_slice(header.as_slice());
         for count in &counts {
@@ -223,6 +226,7 @@ impl EncodedAnswer {
         }
         out.extend_from_slice(query.bytes);
         out.extend_from_slice(&self.records[..end]);
+
         // Only the order changes. If the answer is cut, the same addresses remain each time.
         let answered = &mut out[query.start()..];
         match query.rtype {
@@ -230,8 +234,17 @@ impl EncodedAnswer {
             Rtype::AAAA => shuffle::<AAAA_BYTES>(answered, answers, rng),
             _ => {}
         }
+
         push_opt(query, out);
         is_cut
+    }
+
+    /// The bytes that the first `answers` records take.
+    fn length_of(&self, answers: usize) -> usize {
+        match answers {
+            0 => 0,
+            _ => self.ends[answers - 1].into(),
+        }
     }
 
     /// Whether there are records of the wanted type.
@@ -276,26 +289,29 @@ fn push_opt(query: &DnsQuery<'_>, out: &mut Vec<u8>) {
 
 /// The target of an instance's SRV record: its host name, or a name in the zone such as
 /// `10-0-0-1-8080.i.nacos`.
-fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
+fn target(endpoint: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
     let mut name = Vec::with_capacity(64);
-    let mut push = |label: &str| {
-        name.push(label.len() as u8);
-        name.extend_from_slice(label.as_bytes());
-    };
-    match &one.host {
+    match &endpoint.host {
         EndpointHost::Name(host) => {
             for label in host.split('.') {
-                push(label);
+                push_label(&mut name, label);
             }
+            // The empty label of the root.
+            name.push(0);
         }
         EndpointHost::Ip(ip) => {
-            push(&instance_label(*ip, one.port));
-            push(INSTANCE);
-            name.extend_from_slice(&zone.name.as_slice()[..zone.name.len() - 1]);
+            push_label(&mut name, &instance_label(*ip, endpoint.port));
+            push_label(&mut name, INSTANCE);
+            name.extend_from_slice(zone.name.as_slice());
         }
     }
-    name.push(0);
     Name::from_octets(name).expect("the labels are short")
+}
+
+/// Appends a label with its length to an encoded name.
+fn push_label(name: &mut Vec<u8>, label: &str) {
+    name.push(label.len() as u8);
+    name.extend_from_slice(label.as_bytes());
 }
 
 /// Puts the first `count` records in a random order. Each takes `BYTES`.

@@ -1,6 +1,9 @@
 //! The instances of a service as DNS shows them.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use roster_engine::registry::ServiceView;
 
@@ -70,24 +73,28 @@ fn is_host_name(name: &str) -> bool {
 /// address and port only the heaviest stays, because many consumers would send that address twice
 /// the requests.
 pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEndpoint> {
-    let callable = view.callable();
-    let wanted = callable
-        .iter()
-        .filter(|one| cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&one.cluster)));
-    let mut all: Vec<(EndpointHost, u16, f64)> = wanted
-        .filter_map(|one| Some((EndpointHost::of(&one.ip)?, one.port, one.weight)))
-        .collect();
-    all.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)).then(b.2.total_cmp(&a.2)));
-    all.dedup_by(|a, b| (&a.0, a.1) == (&b.0, b.1));
-    let largest = all.iter().map(|(_, _, weight)| *weight).fold(0.0, f64::max);
+    let mut weights: BTreeMap<(EndpointHost, u16), f64> = BTreeMap::new();
+    for instance in &view.callable() {
+        let is_wanted =
+            cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&instance.cluster));
+        if is_wanted && let Some(host) = EndpointHost::of(&instance.ip) {
+            let heaviest = weights.entry((host, instance.port)).or_default();
+            *heaviest = heaviest.max(instance.weight);
+        }
+    }
+
+    // The weight of an SRV record is a whole number of 16 bits.
+    let largest = weights.values().copied().fold(0.0, f64::max);
     let scale = if largest > LARGEST {
         f64::from(u16::MAX) / largest
     } else {
         SCALE
     };
-    let shown = |(host, port, weight): (EndpointHost, u16, f64)| {
+
+    let mut endpoints = Vec::with_capacity(weights.len());
+    for ((host, port), weight) in weights {
         let weight = (weight * scale).round().clamp(1.0, u16::MAX.into()) as u16;
-        DnsEndpoint { host, port, weight }
-    };
-    all.into_iter().map(shown).collect()
+        endpoints.push(DnsEndpoint { host, port, weight });
+    }
+    endpoints
 }

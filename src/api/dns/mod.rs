@@ -146,11 +146,14 @@ async fn serve(
         sockets.spawn(socket.serve(responder.clone(), ended.clone()));
     }
     listener.spawn(tcp::accept(tcp, responder));
+
     tokio::select! {
         () = stop => {}
         Some(task) = sockets.join_next() => propagate_panic(task),
         Some(task) = listener.join_next() => propagate_panic(task),
     }
+
+    // The UDP sockets still answer the queries that have arrived.
     ended.cancel();
     while sockets.join_next().await.is_some() {}
 }

@@ -2,10 +2,10 @@
 //!
 //! | Name, without the zone | Meaning |
 //! |---|---|
-//! | `orders.service`, `orders.any` | a service; with `any`, one instance of it. The name of the service may contain dots |
+//! | `orders.service`, `orders.any` | a service, whose name may have dots; `any`: one instance |
 //! | `….HZ.cluster.pay.group.dev.ns` | may follow, each part is optional |
 //! | `_orders._tcp`, `_orders._tcp.service` | the same as `orders.service` |
-//! | `orders`, `orders.pay` | short forms: a service of the default group, and one of the group `pay` |
+//! | `orders`, `orders.pay` | short forms: a service of the default group, or of the group `pay` |
 //! | `10-0-0-1-8080.i` | one address and port |
 
 use std::{
@@ -97,59 +97,70 @@ fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a 
     }
 }
 
+/// Whether this label ends the name of a service.
+fn ends_service(label: &str) -> bool {
+    [SERVICE, ANY].contains(&label) || PROTOCOLS.contains(&label)
+}
+
+/// Splits `NAMESPACE.ns` off the end of a name, if it is there. The namespace may contain dots, and
+/// its last label may be any word. `None` if no keyword shows where it begins.
+fn take_namespace<'a, 'b>(labels: &'b [&'a str]) -> Option<(&'b [&'a str], Option<String>)> {
+    let [before @ .., _, NAMESPACE] = labels else {
+        return Some((labels, None));
+    };
+    let keyword = before
+        .iter()
+        .rposition(|label| ends_service(label) || [CLUSTER, GROUP].contains(label))?;
+    let namespace = labels[keyword + 1..labels.len() - 1].join(".");
+    Some((&labels[..=keyword], Some(namespace)))
+}
+
+/// Splits `GROUP.group` off the end of a name, if it is there. The group may contain dots. `None` if
+/// no keyword shows where it begins.
+fn take_group<'a, 'b>(labels: &'b [&'a str]) -> Option<(&'b [&'a str], Option<String>)> {
+    let [before @ .., GROUP] = labels else {
+        return Some((labels, None));
+    };
+    let keyword = before
+        .iter()
+        .rposition(|label| ends_service(label) || *label == CLUSTER)?;
+    let (rest, group) = before.split_at(keyword + 1);
+    let group = Some(group.join(".")).filter(|group| !group.is_empty());
+    Some((rest, group))
+}
+
+/// Joins labels to the name of a service. `_orders._tcp` becomes `orders`.
+fn service_name(labels: &[&str]) -> String {
+    if let [first, middle @ .., protocol] = labels
+        && PROTOCOLS.contains(protocol)
+        && let Some(first) = first.strip_prefix('_')
+    {
+        return [&[first], middle].concat().join(".");
+    }
+    labels.join(".")
+}
+
 /// Parses a name with `service`, `any` or a protocol after the service, such as
 /// `orders.service.pay.group`. `None` if the name does not have this form.
 fn long_form(labels: &[&str]) -> Option<QueryTarget> {
-    let is_end = |label: &&str| [SERVICE, ANY].contains(label) || PROTOCOLS.contains(label);
-    let (rest, namespace) = match labels {
-        // A namespace may contain dots. Its last label may be any word.
-        [before @ .., _, last] if *last == NAMESPACE => {
-            let end = before
-                .iter()
-                .rposition(|label| is_end(label) || [CLUSTER, GROUP].contains(label))?;
-            (
-                &labels[..=end],
-                Some(labels[end + 1..labels.len() - 1].join(".")),
-            )
-        }
-        _ => (labels, None),
-    };
-    let (rest, group) = match rest {
-        // The name of a group may contain dots, too.
-        [before @ .., last] if *last == GROUP => {
-            let end = before
-                .iter()
-                .rposition(|label| is_end(label) || *label == CLUSTER)?;
-            let (rest, group) = before.split_at(end + 1);
-            (
-                rest,
-                Some(group.join(".")).filter(|group| !group.is_empty()),
-            )
-        }
-        _ => (rest, None),
-    };
+    // The optional parts are taken from the end.
+    let (rest, namespace) = take_namespace(labels)?;
+    let (rest, group) = take_group(rest)?;
     let (rest, cluster) = take(rest, CLUSTER);
-    let end = rest.last().filter(|label| is_end(label))?;
-    let name = if PROTOCOLS.contains(end) {
-        rest
-    } else {
-        &rest[..rest.len() - 1]
-    };
-    let name = match name {
-        [first, middle @ .., protocol]
-            if PROTOCOLS.contains(protocol) && first.starts_with('_') =>
-        {
-            [&[&first[1..]], middle].concat().join(".")
-        }
-        _ => name.join("."),
+
+    let name = match rest {
+        [name @ .., SERVICE | ANY] => service_name(name),
+        [.., protocol] if PROTOCOLS.contains(protocol) => service_name(rest),
+        _ => return None,
     };
     if name.is_empty() || PROTOCOLS.contains(&name.as_str()) {
-        return if labels.len() == 1 {
-            None
-        } else {
-            Some(QueryTarget::Parent)
-        };
+        // A keyword alone may be the short name of a service.
+        if labels.len() == 1 {
+            return None;
+        }
+        return Some(QueryTarget::Parent);
     }
+
     let (group, name) = grouped(group, name);
     let cluster = cluster.map(str::to_owned);
     Some(QueryTarget::Service(ServiceLookup {
@@ -157,43 +168,34 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
         group,
         namespace,
         cluster,
-        one: *end == ANY,
+        one: rest.last() == Some(&ANY),
         ..ServiceLookup::default()
     }))
 }
 
 /// Parses the short forms `orders`, `orders.pay` and `pay@@orders`, where `pay` is the group.
 fn short_form(labels: &[&str]) -> QueryTarget {
-    let parents = [SERVICE, ANY, INSTANCE, NAMESPACE, GROUP, CLUSTER]
-        .into_iter()
-        .chain(PROTOCOLS);
-    let is_parent = parents
-        .into_iter()
-        .any(|parent| labels.last() == Some(&parent));
-    let all = labels.join(".");
-    let wanted = match labels {
-        [name @ .., group] if !name.is_empty() && !all.contains(GROUPED) => {
-            let name = name.join(".");
-            let group = Some((*group).to_owned());
-            ServiceLookup {
-                name,
-                group,
-                otherwise: Some(all),
-                is_parent,
-                ..ServiceLookup::default()
-            }
-        }
-        _ => {
-            let (group, name) = grouped(None, all);
-            ServiceLookup {
-                name,
-                group,
-                is_parent,
-                ..ServiceLookup::default()
-            }
-        }
+    let is_parent = labels.last().is_some_and(|last| {
+        ends_service(last) || [INSTANCE, NAMESPACE, GROUP, CLUSTER].contains(last)
+    });
+    let mut lookup = ServiceLookup {
+        is_parent,
+        ..ServiceLookup::default()
     };
-    QueryTarget::Service(wanted)
+
+    let whole_name = labels.join(".");
+    if let [name @ .., group] = labels
+        && !name.is_empty()
+        && !whole_name.contains(GROUPED)
+    {
+        // The last label may be a group, or a part of the service's name.
+        lookup.name = name.join(".");
+        lookup.group = Some((*group).to_owned());
+        lookup.otherwise = Some(whole_name);
+    } else {
+        (lookup.group, lookup.name) = grouped(None, whole_name);
+    }
+    QueryTarget::Service(lookup)
 }
 
 /// Returns the group and the service name. A `name` of the form `GROUP@@NAME` is split, and

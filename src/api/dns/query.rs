@@ -63,6 +63,8 @@ impl<'a> DnsQuery<'a> {
             // An answer to an answer could go on forever.
             return None;
         }
+
+        // The query counts as malformed until its question has been read.
         let mut query = Self {
             header,
             bytes: &[],
@@ -72,14 +74,14 @@ impl<'a> DnsQuery<'a> {
             fault: Some(Rcode::FORMERR),
         };
         if header.opcode() != Opcode::QUERY {
-            return Some(Self {
-                fault: Some(Rcode::NOTIMP),
-                ..query
-            });
+            query.fault = Some(Rcode::NOTIMP);
+            return Some(query);
         }
+
         let Ok(asked) = message.sole_question() else {
             return Some(query);
         };
+        // The name is followed by two bytes each for the type and the class.
         let end = HEADER + usize::from(asked.qname().compose_len()) + 4;
         // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer
         // does not count as compressed.
@@ -90,26 +92,35 @@ impl<'a> DnsQuery<'a> {
         if !is_in_place || end > bytes.len() {
             return Some(query);
         }
+
         query.bytes = &bytes[HEADER..end];
         query.rtype = asked.qtype();
-        query.fault = (!matches!(asked.qclass(), Class::IN | Class::ANY)).then_some(Rcode::REFUSED);
-        let opt = message.opt();
-        let size = opt
-            .as_ref()
-            .map_or(PLAIN_BYTES, |opt| opt.udp_payload_size().into());
-        query.edns = match opt {
-            None => Edns::None,
-            Some(opt) if opt.version() == 0 => Edns::Version0,
-            Some(_) => Edns::Newer,
+        query.fault = match asked.qclass() {
+            Class::IN | Class::ANY => None,
+            _ => Some(Rcode::REFUSED),
         };
-        query.max_bytes = match transport {
-            DnsTransport::Udp => size.clamp(PLAIN_BYTES, UDP_BYTES),
+        query.read_size_limit(message, transport);
+        Some(query)
+    }
+
+    /// Reads the version of EDNS, and works out how long the answer may be.
+    fn read_size_limit(&mut self, message: &Message<[u8]>, transport: DnsTransport) {
+        let mut announced = PLAIN_BYTES;
+        if let Some(opt) = message.opt() {
+            announced = opt.udp_payload_size().into();
+            self.edns = match opt.version() {
+                0 => Edns::Version0,
+                _ => Edns::Newer,
+            };
+        }
+
+        self.max_bytes = match transport {
+            DnsTransport::Udp => announced.clamp(PLAIN_BYTES, UDP_BYTES),
             DnsTransport::Tcp => TCP_BYTES,
         };
-        if query.edns != Edns::None {
-            query.max_bytes -= OPT;
+        if self.edns != Edns::None {
+            self.max_bytes -= OPT;
         }
-        Some(query)
     }
 
     /// The queried name as it was sent: in the encoding of DNS, and in its original case. Empty if

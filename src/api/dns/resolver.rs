@@ -128,6 +128,36 @@ impl CachedService {
     }
 }
 
+/// What a name resolves to.
+enum Resolution {
+    Service(Arc<CachedService>),
+    /// A finished answer: an error, a negative answer, the SOA record, or the record of one instance.
+    Answer(QueryOutcome, EncodedAnswer),
+}
+
+impl QueryOutcome {
+    /// The outcome of a query for a name that exists.
+    fn of(answer: &EncodedAnswer) -> Self {
+        if answer.has_records() {
+            Self::Answered
+        } else {
+            Self::Empty
+        }
+    }
+}
+
+/// Writes an answer into `out`. Returns its outcome, and whether records were cut.
+fn write(
+    query: &DnsQuery<'_>,
+    outcome: QueryOutcome,
+    answer: &EncodedAnswer,
+    rng: &mut Rng,
+    out: &mut Vec<u8>,
+) -> (QueryOutcome, bool) {
+    let is_cut = answer.write(query, rng, out) || answer.is_cut;
+    (outcome, is_cut)
+}
+
 impl Resolver {
     /// A resolver for the zone and the namespaces in the settings, with an empty cache.
     pub fn new(settings: &DnsSettings) -> Self {
@@ -153,66 +183,65 @@ impl Resolver {
         out: &mut Vec<u8>,
     ) -> Option<(QueryOutcome, bool)> {
         let query = &DnsQuery::read(message, transport)?;
-        let mut write = |outcome, answer: &EncodedAnswer| {
-            let is_cut = answer.write(query, rng, out) || answer.is_cut;
-            Some((outcome, is_cut))
-        };
         if let Some(fault) = query.fault {
             let outcome = if fault == Rcode::REFUSED {
                 QueryOutcome::Refused
             } else {
                 QueryOutcome::Invalid
             };
-            return write(outcome, &EncodedAnswer::error(fault));
+            return Some(write(
+                query,
+                outcome,
+                &EncodedAnswer::error(fault),
+                rng,
+                out,
+            ));
         }
         if query.edns == Edns::Newer {
-            return write(QueryOutcome::Invalid, &EncodedAnswer::error(Rcode::NOERROR));
+            // The OPT record of the answer has the error code.
+            let answer = EncodedAnswer::error(Rcode::NOERROR);
+            return Some(write(query, QueryOutcome::Invalid, &answer, rng, out));
         }
+
         let name = LowercaseName::of(query);
-        let known = match self.cached(context, &name) {
-            Some(known) => known,
-            None => match self.find(context, query, &name) {
-                Ok(known) => known,
-                Err((outcome, answer)) => return write(outcome, &answer),
-            },
-        };
-        self.answer_cached(query, &known, rng, out)
+        if let Some(service) = self.cached(context, &name) {
+            return Some(self.answer_cached(query, &service, rng, out));
+        }
+        Some(match self.resolve(context, query, &name) {
+            Resolution::Service(service) => self.answer_cached(query, &service, rng, out),
+            Resolution::Answer(outcome, answer) => write(query, outcome, &answer, rng, out),
+        })
     }
 
     /// Writes the answer for a resolved service into `out`, reusing its encoded records unless one
-    /// random instance is asked for. Returns the outcome, and whether records were cut. Never
-    /// `None`.
+    /// random instance is asked for. Returns the outcome, and whether records were cut.
     fn answer_cached(
         &self,
         query: &DnsQuery<'_>,
-        known: &CachedService,
+        service: &CachedService,
         rng: &mut Rng,
         out: &mut Vec<u8>,
-    ) -> Option<(QueryOutcome, bool)> {
-        let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV]
-            .into_iter()
-            .position(|rtype| rtype == query.rtype);
-        let made;
-        let answer = match kind {
-            Some(kind) if !known.one => known.answers[kind]
-                .get_or_init(|| EncodedAnswer::of(query, &self.zone, &known.endpoints)),
-            Some(_) => {
-                let drawn = known.pick_weighted(query.rtype, rng);
-                made =
-                    EncodedAnswer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
-                &made
-            }
-            None => {
-                made = EncodedAnswer::negative(query, &self.zone, Rcode::NOERROR);
-                &made
+    ) -> (QueryOutcome, bool) {
+        let slot = match query.rtype {
+            Rtype::A => &service.answers[0],
+            Rtype::AAAA => &service.answers[1],
+            Rtype::SRV => &service.answers[2],
+            _ => {
+                let answer = EncodedAnswer::negative(query, &self.zone, Rcode::NOERROR);
+                return write(query, QueryOutcome::of(&answer), &answer, rng, out);
             }
         };
-        let outcome = if answer.has_records() {
-            QueryOutcome::Answered
+
+        let answer = if service.one {
+            let endpoints = match service.pick_weighted(query.rtype, rng) {
+                Some(drawn) => std::slice::from_ref(drawn),
+                None => &[],
+            };
+            &EncodedAnswer::of(query, &self.zone, endpoints)
         } else {
-            QueryOutcome::Empty
+            slot.get_or_init(|| EncodedAnswer::of(query, &self.zone, &service.endpoints))
         };
-        Some((outcome, answer.write(query, rng, out) || answer.is_cut))
+        write(query, QueryOutcome::of(answer), answer, rng, out)
     }
 
     /// When the TTL of an answer given now ends. A drain waits until then, because clients may
@@ -232,68 +261,71 @@ impl Resolver {
         if context.phase == Phase::Loading {
             return None;
         }
-        let known = self
+        let entry = self
             .cache
             .lock()
             .get(name.as_bytes(), CachedService::bytes)?;
-        known.service.note_read(self.expiry(context.now));
-        let view = known.service.view();
+        entry.service.note_read(self.expiry(context.now));
+
+        let view = entry.service.view();
         let is_certain = context.reader.check_certain(Some(&view)).is_ok();
-        let age = context
-            .now
-            .0
-            .saturating_sub(known.found.load(Ordering::Relaxed));
-        (is_certain && age < MEANING_MILLIS && known.is_current(&view)).then_some(known)
+        let resolved_at = entry.found.load(Ordering::Relaxed);
+        let is_fresh = context.now.0.saturating_sub(resolved_at) < MEANING_MILLIS;
+        (is_certain && is_fresh && entry.is_current(&view)).then_some(entry)
     }
 
-    /// Resolves a name in the registry, and caches its service. If the name resolves to no service,
-    /// `Err` has the finished answer: an error, a negative answer, the SOA record, or the record of
-    /// a single instance.
-    fn find(
+    /// Resolves a name in the registry, and caches its service if it names one.
+    fn resolve(
         &self,
         context: ResolveContext<'_>,
         query: &DnsQuery<'_>,
         name: &LowercaseName,
-    ) -> Result<Arc<CachedService>, (QueryOutcome, EncodedAnswer)> {
-        let none = |outcome, rcode| (outcome, EncodedAnswer::negative(query, &self.zone, rcode));
+    ) -> Resolution {
         let Some(labels) = name.labels_in(self.zone.name.as_slice()) else {
-            return Err((QueryOutcome::Refused, EncodedAnswer::error(Rcode::REFUSED)));
+            return Resolution::Answer(QueryOutcome::Refused, EncodedAnswer::error(Rcode::REFUSED));
         };
-        let wanted = match QueryTarget::of(&labels) {
+
+        let lookup = match QueryTarget::of(&labels) {
+            QueryTarget::Service(lookup) => lookup,
             QueryTarget::Parent if labels.is_empty() && query.rtype == Rtype::SOA => {
-                return Err((
-                    QueryOutcome::Answered,
-                    EncodedAnswer::soa(query, &self.zone),
-                ));
+                let answer = EncodedAnswer::soa(query, &self.zone);
+                return Resolution::Answer(QueryOutcome::Answered, answer);
             }
-            QueryTarget::Parent => return Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
-            QueryTarget::Nothing => return Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
+            QueryTarget::Parent => return self.no_records(query),
+            QueryTarget::Nothing => return self.no_such_name(query),
             QueryTarget::Instance(address) => {
                 let answer = EncodedAnswer::of(query, &self.zone, &[DnsEndpoint::at(address)]);
-                return Err((
-                    if answer.has_records() {
-                        QueryOutcome::Answered
-                    } else {
-                        QueryOutcome::Empty
-                    },
-                    answer,
-                ));
+                return Resolution::Answer(QueryOutcome::of(&answer), answer);
             }
-            QueryTarget::Service(wanted) => wanted,
         };
-        let found = match context.phase {
+
+        let service = match context.phase {
             Phase::Loading => Err(NodeError::Recovering),
-            Phase::Serving | Phase::Leaving => self.service(context.reader, &wanted),
+            Phase::Serving | Phase::Leaving => self.service(context.reader, &lookup),
         };
-        match found {
-            Ok(Some(service)) => Ok(self.cache_service(context.now, name, service, &wanted)),
-            Ok(None) if wanted.is_parent => Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
-            Ok(None) => Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
-            Err(_) => Err((
+        match service {
+            Ok(Some(service)) => {
+                Resolution::Service(self.cache_service(context.now, name, service, &lookup))
+            }
+            Ok(None) if lookup.is_parent => self.no_records(query),
+            Ok(None) => self.no_such_name(query),
+            Err(_) => Resolution::Answer(
                 QueryOutcome::Unavailable,
                 EncodedAnswer::error(Rcode::SERVFAIL),
-            )),
+            ),
         }
+    }
+
+    /// The answer for a name that exists, but has no records.
+    fn no_records(&self, query: &DnsQuery<'_>) -> Resolution {
+        let answer = EncodedAnswer::negative(query, &self.zone, Rcode::NOERROR);
+        Resolution::Answer(QueryOutcome::Empty, answer)
+    }
+
+    /// The answer for a name that does not exist.
+    fn no_such_name(&self, query: &DnsQuery<'_>) -> Resolution {
+        let answer = EncodedAnswer::negative(query, &self.zone, Rcode::NXDOMAIN);
+        Resolution::Answer(QueryOutcome::UnknownName, answer)
     }
 
     /// Looks up a service in the namespaces that DNS exposes, ignoring case. If the group of a
@@ -314,16 +346,20 @@ impl Resolver {
         let Some(namespace) = namespace else {
             return Ok(None);
         };
+
         let group = wanted.group.as_deref().unwrap_or(DEFAULT_GROUP);
-        let mut found = reader.service_in_any_case(namespace, group, &wanted.name)?;
-        if let (CaseInsensitiveMatch::NoGroup, Some(name)) = (&found, &wanted.otherwise) {
-            found = reader.service_in_any_case(namespace, DEFAULT_GROUP, name)?;
+        let mut matched = reader.service_in_any_case(namespace, group, &wanted.name)?;
+        if let CaseInsensitiveMatch::NoGroup = matched
+            && let Some(whole_name) = &wanted.otherwise
+        {
+            matched = reader.service_in_any_case(namespace, DEFAULT_GROUP, whole_name)?;
         }
-        let CaseInsensitiveMatch::Service(service, other) = found else {
+
+        let CaseInsensitiveMatch::Service(service, hidden) = matched else {
             return Ok(None);
         };
-        if let Some(other) = other {
-            self.warn_hidden(&service, &other);
+        if let Some(hidden) = hidden {
+            self.warn_hidden(&service, &hidden);
         }
         Ok(Some(service))
     }
@@ -351,14 +387,16 @@ impl Resolver {
     ) -> Arc<CachedService> {
         service.note_read(self.expiry(now));
         let view = service.view();
-        if let Some(known) = self.cache.lock().get(name.as_bytes(), CachedService::bytes)
-            && Arc::ptr_eq(&known.service, &service)
-            && known.is_current(&view)
+
+        if let Some(entry) = self.cache.lock().get(name.as_bytes(), CachedService::bytes)
+            && Arc::ptr_eq(&entry.service, &service)
+            && entry.is_current(&view)
         {
-            known.found.store(now.0, Ordering::Relaxed);
-            return known;
+            entry.found.store(now.0, Ordering::Relaxed);
+            return entry;
         }
-        let known = Arc::new(CachedService {
+
+        let entry = Arc::new(CachedService {
             revision: view.revision,
             found: AtomicU64::new(now.0),
             one: wanted.one,
@@ -368,7 +406,7 @@ impl Resolver {
         });
         self.cache
             .lock()
-            .insert(name.as_bytes().into(), known.clone(), known.bytes());
-        known
+            .insert(name.as_bytes().into(), entry.clone(), entry.bytes());
+        entry
     }
 }

@@ -78,22 +78,19 @@ async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> 
     let mut query = Vec::new();
     let mut answer = Vec::new();
     let mut message = Vec::new();
+
     loop {
         timeout(IDLE_TIMEOUT, read(&mut stream, &mut query)).await??;
-        if responder.answer(
-            responder.context(),
-            &query,
-            DnsTransport::Tcp,
-            &mut rng,
-            &mut answer,
-        ) {
-            // The length and the answer in one write, because some clients expect them in one
-            // packet.
-            message.clear();
-            message.extend_from_slice(&(answer.len() as u16).to_be_bytes());
-            message.extend_from_slice(&answer);
-            timeout(WRITE_TIMEOUT, stream.write_all(&message)).await??;
+        let context = responder.context();
+        if !responder.answer(context, &query, DnsTransport::Tcp, &mut rng, &mut answer) {
+            continue;
         }
+
+        // The length and the answer in one write, because some clients expect them in one packet.
+        message.clear();
+        message.extend_from_slice(&(answer.len() as u16).to_be_bytes());
+        message.extend_from_slice(&answer);
+        timeout(WRITE_TIMEOUT, stream.write_all(&message)).await??;
     }
 }
 

@@ -100,25 +100,29 @@ impl UdpSocket {
         let mut space = vec![0; BATCH * DATAGRAM_BYTES];
         let mut answer = Vec::new();
         let mut read = [RecvMeta::default(); BATCH];
+
         loop {
-            match self.read(&mut space, &mut read, &ended).await {
-                Ok(count) => {
-                    let context = responder.context();
-                    for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
-                        for query in datagrams[..meta.len].chunks(meta.stride.max(1)) {
-                            self.answer(&responder, context, query, meta, &mut answer)
-                                .await;
-                        }
-                    }
-                    // Other tasks get their turn between two batches.
-                    yield_now().await;
-                }
+            let count = match self.read(&mut space, &mut read, &ended).await {
+                Ok(count) => count,
                 Err(_) if ended.is_cancelled() => return,
                 Err(error) => {
                     tracing::debug!(%error, "cannot read DNS queries");
                     sleep(READ_PAUSE).await;
+                    continue;
+                }
+            };
+
+            let context = responder.context();
+            for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
+                // The system may join several datagrams of one sender, each `stride` bytes long.
+                for query in datagrams[..meta.len].chunks(meta.stride.max(1)) {
+                    self.answer(&responder, context, query, meta, &mut answer)
+                        .await;
                 }
             }
+
+            // Other tasks get their turn between two batches.
+            yield_now().await;
         }
     }
 
@@ -132,22 +136,28 @@ impl UdpSocket {
         ended: &CancellationToken,
     ) -> io::Result<usize> {
         loop {
-            let mut receive = || {
-                let mut spaces = space.chunks_mut(DATAGRAM_BYTES);
-                let mut spaces: [_; BATCH] =
-                    array::from_fn(|_| IoSliceMut::new(spaces.next().unwrap_or_default()));
-                self.state.recv((&self.socket).into(), &mut spaces, read)
-            };
             let Some(ready) = ended.run_until_cancelled(self.socket.readable()).await else {
                 self.close().await?;
-                return receive();
+                return self.receive(space, read);
             };
             ready?;
-            match self.socket.try_io(Interest::READABLE, receive) {
+
+            match self
+                .socket
+                .try_io(Interest::READABLE, || self.receive(space, read))
+            {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 other => return other,
             }
         }
+    }
+
+    /// Receives the datagrams that have arrived, each into its part of `space`, without waiting.
+    fn receive(&self, space: &mut [u8], read: &mut [RecvMeta; BATCH]) -> io::Result<usize> {
+        let mut parts = space.chunks_mut(DATAGRAM_BYTES);
+        let mut buffers: [_; BATCH] =
+            array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
+        self.state.recv((&self.socket).into(), &mut buffers, read)
     }
 
     /// Makes the socket refuse new datagrams, so that a stopping server can empty its receive
@@ -182,15 +192,13 @@ impl UdpSocket {
         if !responder.answer(context, query, DnsTransport::Udp, &mut self.rng, answer) {
             return;
         }
-        let sent = match self.send(meta, answer) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                match timeout(SEND_TIMEOUT, self.socket.writable()).await {
-                    Ok(Ok(())) => self.send(meta, answer),
-                    _ => Err(error),
-                }
-            }
-            sent => sent,
-        };
+
+        // If the socket's buffer is full, wait briefly and try once more.
+        let mut sent = self.send(meta, answer);
+        let is_full = matches!(&sent, Err(error) if error.kind() == io::ErrorKind::WouldBlock);
+        if is_full && let Ok(Ok(())) = timeout(SEND_TIMEOUT, self.socket.writable()).await {
+            sent = self.send(meta, answer);
+        }
         if let Err(error) = sent {
             tracing::debug!(to = %meta.addr, %error, "cannot send a DNS answer");
         }

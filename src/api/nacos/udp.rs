@@ -63,24 +63,21 @@ impl UdpPusher {
         runtime: Arc<Runtime>,
         metrics: Arc<Metrics>,
     ) -> io::Result<Arc<Self>> {
-        let both = host
-            .is_unspecified()
-            .then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
-        let socket = match both {
-            Some(Ok(socket)) => socket,
-            // The machine has no IPv6.
-            Some(Err(_)) | None => bind(host)?,
+        let socket = if host.is_unspecified() {
+            // The machine may have no IPv6.
+            bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(host))?
+        } else {
+            bind(host)?
         };
+
         let mapped = socket.local_addr()?.ip() == Ipv6Addr::UNSPECIFIED;
-        let waiting = Mutex::default();
-        let added = Notify::new();
         Ok(Arc::new(Self {
             runtime,
             metrics,
             socket,
             mapped,
-            waiting,
-            added,
+            waiting: Mutex::default(),
+            added: Notify::new(),
         }))
     }
 
@@ -122,6 +119,7 @@ impl UdpPusher {
         let Some((address, info)) = push.client.udp_address().zip(push.info()) else {
             return "failed";
         };
+
         let datagram = match wire::udp_push(push.number.0, &info) {
             Ok(datagram) => datagram,
             Err(too_large) => {
@@ -134,12 +132,9 @@ impl UdpPusher {
                 return "too_large";
             }
         };
-        match tokio::time::timeout(
-            SEND_TIMEOUT,
-            self.socket.send_to(&datagram, self.reachable(address)),
-        )
-        .await
-        {
+
+        let sending = self.socket.send_to(&datagram, self.reachable(address));
+        match tokio::time::timeout(SEND_TIMEOUT, sending).await {
             Ok(Ok(_)) => "sent",
             Ok(Err(error)) => {
                 tracing::debug!(%address, %error, "a datagram cannot be sent");
@@ -166,7 +161,7 @@ impl UdpPusher {
         let mut buffer = vec![0; READ_BYTES];
         loop {
             match self.socket.recv_from(&mut buffer).await {
-                Ok((length, from)) => self.take(&buffer[..length], from.ip().to_canonical()),
+                Ok((length, from)) => self.handle_ack(&buffer[..length], from.ip().to_canonical()),
                 Err(error) => {
                     tracing::debug!(%error, "cannot read datagrams");
                     tokio::time::sleep(READ_PAUSE).await;
@@ -177,15 +172,14 @@ impl UdpPusher {
 
     /// Passes a received ack to the engine, and records the delay of its push. Other datagrams are
     /// counted as ignored.
-    fn take(&self, datagram: &[u8], from: IpAddr) {
-        let acked = wire::decode_udp_ack(datagram).map(|number| {
-            self.runtime.handle(Input::AckedByUdp {
-                from,
-                push: PushNo(number),
-            })
-        });
-        match acked {
-            Some(Ok(Reply::Acked(Some(delay)))) => self.metrics.push_delay(delay),
+    fn handle_ack(&self, datagram: &[u8], from: IpAddr) {
+        let Some(number) = wire::decode_udp_ack(datagram) else {
+            return count("ignored");
+        };
+
+        let push = PushNo(number);
+        match self.runtime.handle(Input::AckedByUdp { from, push }) {
+            Ok(Reply::Acked(Some(delay))) => self.metrics.push_delay(delay),
             _ => count("ignored"),
         }
     }

@@ -87,24 +87,32 @@ impl XdsClient {
     /// read, and fails if these are too many.
     pub(super) fn follow(&mut self, kind: ResourceType) -> Result<(), TooManyNamesError> {
         let moved = self.subscription(kind).take_moved();
-        let everything = self.subscription(kind).everything;
-        if kind == ResourceType::Cluster && everything && !self.has_everything {
-            self.has_everything = true;
-            // First watches and then reads, so that no service is missed.
-            self.watch.add_everything();
-            let all: Vec<ServiceKey> = self
-                .source
-                .services()
-                .filter(|service| self.principal.may_read(service))
-                .collect();
-            for service in all {
-                self.subscription(kind)
-                    .add(name::of(&service).into(), None, false)?;
+        match kind {
+            ResourceType::Endpoints => {
+                for (name, is_there) in moved {
+                    self.watch_endpoints(name, is_there);
+                }
             }
+            ResourceType::Cluster => {
+                if self.subscription(kind).everything && !self.has_everything {
+                    self.subscribe_to_all_clusters()?;
+                }
+            }
+            ResourceType::Listener => {}
         }
-        if kind == ResourceType::Endpoints {
-            for (name, is_there) in moved {
-                self.watch_endpoints(name, is_there);
+        Ok(())
+    }
+
+    /// Subscribes to the cluster of each service that the client may read, now and in the future.
+    fn subscribe_to_all_clusters(&mut self) -> Result<(), TooManyNamesError> {
+        self.has_everything = true;
+        // First watch and then read, so that no service is missed.
+        self.watch.add_everything();
+
+        let clusters = &mut self.subscriptions[ResourceType::Cluster as usize];
+        for service in self.source.services() {
+            if self.principal.may_read(&service) {
+                clusters.add(name::of(&service).into(), None, false)?;
             }
         }
         Ok(())
@@ -134,21 +142,19 @@ impl XdsClient {
     /// endpoints as due. A wildcard subscription also gets the clusters of new services.
     pub(super) async fn changed(&mut self) {
         sleep_until(self.quiet_until).await;
+
         for service in self.watch.changed().await {
             for name in self.names.get(&service).into_iter().flatten() {
                 self.subscriptions[ResourceType::Endpoints as usize].changed(name);
             }
-            let clusters = &self.subscriptions[ResourceType::Cluster as usize];
+
+            let clusters = &mut self.subscriptions[ResourceType::Cluster as usize];
             if clusters.everything
                 && self.source.is_listed(&service)
                 && self.principal.may_read(&service)
             {
                 // A client with too many names gets no more.
-                let _ = self.subscription(ResourceType::Cluster).add(
-                    name::of(&service).into(),
-                    None,
-                    false,
-                );
+                let _ = clusters.add(name::of(&service).into(), None, false);
             }
         }
         self.quiet_until = Instant::now() + PAUSE;
@@ -161,41 +167,18 @@ impl XdsClient {
             if !self.subscriptions[kind as usize].is_due() {
                 continue;
             }
+
             let mut resources = Vec::new();
             let mut bytes = 0;
             while bytes < RESPONSE_BYTES
-                && let Some((name, known)) = self.subscription(kind).take_due()
+                && let Some((name, client_version)) = self.subscription(kind).take_due()
             {
-                // First the revision and then the endpoints, so that the endpoints are never older.
-                let revision = if kind == ResourceType::Endpoints {
-                    self.revision(&name)
-                } else {
-                    None
-                };
-                let (content, version) = self.resource(kind, &name);
-                match revision {
-                    Some((service, revision)) if known == Some(version) => {
-                        self.reader.unchanged(&service, revision)
-                    }
-                    Some((service, revision)) => {
-                        self.reader.sent(&service, self.last + 1, revision)
-                    }
-                    None => {}
-                }
-                if known != Some(version) {
-                    bytes += content.value.len();
-                    self.subscription(kind).sent(&name, version);
-                    let is_emptied = kind == ResourceType::Endpoints
-                        && known.is_some()
-                        && version == xxh3_64(&[]);
-                    resources.push(VersionedResource {
-                        name,
-                        version,
-                        content,
-                        is_emptied,
-                    });
+                if let Some(resource) = self.take_if_changed(kind, name, client_version) {
+                    bytes += resource.content.value.len();
+                    resources.push(resource);
                 }
             }
+
             let must_answer = std::mem::take(&mut self.subscription(kind).unanswered);
             if must_answer || !resources.is_empty() {
                 self.last += 1;
@@ -204,6 +187,42 @@ impl XdsClient {
             }
         }
         None
+    }
+
+    /// Builds a resource for the next response, and records it as sent. `None` if the client has this
+    /// version already.
+    fn take_if_changed(
+        &mut self,
+        kind: ResourceType,
+        name: CompactString,
+        client_version: Option<u64>,
+    ) -> Option<VersionedResource> {
+        // First the revision and then the endpoints, so that the endpoints are never older.
+        let revision = match kind {
+            ResourceType::Endpoints => self.revision(&name),
+            _ => None,
+        };
+        let (content, version) = self.resource(kind, &name);
+
+        if client_version == Some(version) {
+            if let Some((service, revision)) = revision {
+                self.reader.unchanged(&service, revision);
+            }
+            return None;
+        }
+
+        if let Some((service, revision)) = revision {
+            self.reader.sent(&service, self.last + 1, revision);
+        }
+        self.subscription(kind).sent(&name, version);
+
+        let has_no_endpoints = kind == ResourceType::Endpoints && version == xxh3_64(&[]);
+        Some(VersionedResource {
+            name,
+            version,
+            content,
+            is_emptied: has_no_endpoints && client_version.is_some(),
+        })
     }
 
     /// Records the ack of endpoints in a request, for which drains wait. A refusal (NACK) is only

@@ -27,6 +27,8 @@ impl XdsVariant for DeltaState {
         );
         let Some(kind) = kind else { return Ok(()) };
         let subscription = self.0.subscription(kind);
+
+        // A first request without names is a wildcard subscription.
         let is_first = subscription.last == 0 && request.response_nonce.is_empty();
         let names_nothing = request.resource_names_subscribe.is_empty()
             && request.resource_names_unsubscribe.is_empty();
@@ -36,9 +38,11 @@ impl XdsVariant for DeltaState {
             // An empty response tells the client that there is nothing else.
             subscription.unanswered = everything;
             for (name, version) in request.initial_resource_versions {
-                subscription.add(name.into(), u64::from_str_radix(&version, 16).ok(), false)?;
+                let version = u64::from_str_radix(&version, 16).ok();
+                subscription.add(name.into(), version, false)?;
             }
         }
+
         for name in request.resource_names_subscribe {
             if name == "*" {
                 subscription.everything = kind != ResourceType::Endpoints;
@@ -50,6 +54,7 @@ impl XdsVariant for DeltaState {
         for name in &request.resource_names_unsubscribe {
             subscription.remove(name);
         }
+
         self.0.follow(kind)
     }
 

@@ -82,6 +82,7 @@ fn cluster_of(asked: &str) -> String {
 /// Builds the xDS listener with exactly the name `asked`. It routes all calls to the cluster of the
 /// service with that name.
 pub fn listener(asked: &str) -> Any {
+    // One route takes all paths of all hosts.
     let path = route_match::PathSpecifier::Prefix(String::new());
     let route = Route {
         r#match: Some(RouteMatch {
@@ -96,6 +97,7 @@ pub fn listener(asked: &str) -> Any {
         domains: vec!["*".into()],
         routes: vec![route],
     };
+
     let router = Any {
         type_url: ROUTER.into(),
         value: Bytes::new(),
@@ -110,6 +112,7 @@ pub fn listener(asked: &str) -> Any {
             typed_config: Some(router),
         }],
     };
+
     let api_listener = Some(ApiListener {
         api_listener: Some(any(CONNECTION_MANAGER, &manager)),
     });
@@ -130,6 +133,7 @@ pub fn cluster(asked: &str) -> Any {
         config_source_specifier: Some(specifier),
         resource_api_version: 2,
     };
+
     let http2 = ExplicitHttpConfig {
         http2_protocol_options: Some(Http2ProtocolOptions {}),
     };
@@ -139,6 +143,7 @@ pub fn cluster(asked: &str) -> Any {
             explicit_http_config: Some(http2),
         },
     );
+
     let cluster = Cluster {
         name: asked.into(),
         cluster_discovery_type: Some(cluster::ClusterDiscoveryType::Type(
@@ -163,7 +168,7 @@ pub fn cluster(asked: &str) -> Any {
 /// each weight. Leaves out host names and repeated addresses, which clients refuse, and all beyond
 /// `limits::XDS_ENDPOINTS`.
 pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> Bytes {
-    let mut known = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     let mut by_weight: BTreeMap<u32, Vec<(IpAddr, u16)>> = BTreeMap::new();
     for instance in instances {
         // gRPC clients and Envoy refuse host names and repeated addresses. Envoy then refuses all
@@ -171,7 +176,10 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
         let Ok(ip) = instance.ip.parse::<IpAddr>() else {
             continue;
         };
-        if known.len() < limits::XDS_ENDPOINTS && known.insert((ip, instance.port)) {
+        if addresses.len() >= limits::XDS_ENDPOINTS {
+            break;
+        }
+        if addresses.insert((ip, instance.port)) {
             let weight = (instance.weight * 100.0).ceil().clamp(1.0, 1e6) as u32;
             by_weight
                 .entry(weight)
@@ -179,15 +187,17 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
                 .push((ip, instance.port));
         }
     }
+
     // The sum of all weights must fit into 32 bits.
     let total: u64 = by_weight
         .iter()
-        .map(|(weight, all)| u64::from(*weight) * all.len() as u64)
+        .map(|(weight, endpoints)| u64::from(*weight) * endpoints.len() as u64)
         .sum();
-    let shrink = u32::try_from(total / u64::from(u32::MAX / 2) + 1).unwrap_or(u32::MAX);
+    let divisor = u32::try_from(total / u64::from(u32::MAX / 2) + 1).unwrap_or(u32::MAX);
+
     let localities = by_weight
         .into_iter()
-        .map(|(weight, all)| locality((weight / shrink).max(1), weight, all));
+        .map(|(weight, endpoints)| locality((weight / divisor).max(1), weight, endpoints));
     ClusterLoadAssignment {
         cluster_name: String::new(),
         endpoints: localities.collect(),
@@ -202,29 +212,35 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
 fn locality(weight: u32, name: u32, mut endpoints: Vec<(IpAddr, u16)>) -> LocalityLbEndpoints {
     endpoints.sort_unstable();
     let together = weight.saturating_mul(u32::try_from(endpoints.len()).unwrap_or(u32::MAX));
-    let endpoint = |(ip, port): (IpAddr, u16)| {
-        let port = socket_address::PortSpecifier::PortValue(port.into());
-        let address = SocketAddress {
-            address: ip.to_string(),
-            port_specifier: Some(port),
-        };
-        let address = Address {
-            address: Some(address::Address::SocketAddress(address)),
-        };
-        let endpoint = lb_endpoint::HostIdentifier::Endpoint(Endpoint {
-            address: Some(address),
-        });
-        LbEndpoint {
-            host_identifier: Some(endpoint),
-            load_balancing_weight: Some(UInt32Value { value: weight }),
-        }
-    };
+    let endpoints = endpoints
+        .into_iter()
+        .map(|(ip, port)| weighted_endpoint(ip, port, weight));
+
     LocalityLbEndpoints {
         locality: Some(Locality {
             sub_zone: format!("weight-{name}"),
         }),
-        lb_endpoints: endpoints.into_iter().map(endpoint).collect(),
+        lb_endpoints: endpoints.collect(),
         load_balancing_weight: Some(UInt32Value { value: together }),
+    }
+}
+
+/// Builds the xDS endpoint of one instance.
+fn weighted_endpoint(ip: IpAddr, port: u16, weight: u32) -> LbEndpoint {
+    let port = socket_address::PortSpecifier::PortValue(port.into());
+    let address = SocketAddress {
+        address: ip.to_string(),
+        port_specifier: Some(port),
+    };
+    let address = Address {
+        address: Some(address::Address::SocketAddress(address)),
+    };
+    let endpoint = lb_endpoint::HostIdentifier::Endpoint(Endpoint {
+        address: Some(address),
+    });
+    LbEndpoint {
+        host_identifier: Some(endpoint),
+        load_balancing_weight: Some(UInt32Value { value: weight }),
     }
 }
 

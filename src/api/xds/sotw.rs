@@ -4,7 +4,10 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
-use roster_wire::proto::xds::{DiscoveryRequest, DiscoveryResponse};
+use roster_wire::proto::{
+    google::protobuf::Any,
+    xds::{DiscoveryRequest, DiscoveryResponse},
+};
 
 use crate::xds::{
     client::{VersionedResource, XdsClient},
@@ -61,28 +64,14 @@ impl XdsVariant for SotwState {
                 .map(|resource| resource.content)
                 .collect()
         } else {
-            // Whatever is missing counts as deleted.
-            let hidden = if kind == ResourceType::Cluster {
-                std::mem::take(&mut self.hidden)
-            } else {
-                BTreeSet::new()
-            };
-            let subscription = self.client.subscription(kind);
-            subscription.answer_all();
-            subscription.unanswered = !hidden.is_empty();
-            let names: Vec<CompactString> = subscription.names().cloned().collect();
-            let shown = names.iter().filter(|name| !hidden.contains(*name));
-            shown
-                .map(|name| self.client.resource(kind, name).0)
-                .collect()
+            self.all_resources(kind)
         };
-        let version_info = number.to_string();
-        let type_url = kind.type_url().to_owned();
+
         Some(DiscoveryResponse {
-            nonce: version_info.clone(),
-            version_info,
+            nonce: number.to_string(),
+            version_info: number.to_string(),
             resources,
-            type_url,
+            type_url: kind.type_url().to_owned(),
         })
     }
 }
@@ -94,6 +83,24 @@ impl SotwState {
             forgets_slowly: false,
             hidden: BTreeSet::new(),
         }
+    }
+
+    /// All subscribed listeners or clusters, because the client deletes those that a response lacks.
+    /// Hidden clusters are left out once, and another response becomes due that has them again.
+    fn all_resources(&mut self, kind: ResourceType) -> Vec<Any> {
+        let hidden = match kind {
+            ResourceType::Cluster => std::mem::take(&mut self.hidden),
+            _ => BTreeSet::new(),
+        };
+        let subscription = self.client.subscription(kind);
+        subscription.answer_all();
+        subscription.unanswered = !hidden.is_empty();
+
+        let names: Vec<CompactString> = subscription.names().cloned().collect();
+        let shown = names.iter().filter(|name| !hidden.contains(*name));
+        shown
+            .map(|name| self.client.resource(kind, name).0)
+            .collect()
     }
 
     /// For grpc-java only: makes a cluster response due that leaves out the services that just lost

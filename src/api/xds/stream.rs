@@ -44,7 +44,9 @@ pub(super) fn respond<F: XdsVariant>(
             let principal = variant.client().principal.clone();
             let response = tokio::select! {
                 biased;
-                () = principal.revoked() => Err(Status::unauthenticated("the login has ended; log in again")),
+                () = principal.revoked() => {
+                    Err(Status::unauthenticated("the login has ended; log in again"))
+                }
                 response = next(&mut variant, &mut requests) => response?,
             };
             Some((response, (variant, requests, open)))

@@ -29,7 +29,11 @@ pub struct XdsSubscription {
 
 /// The client asks for too many names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one stream may have {count} names of {bytes} bytes in all", count = limits::XDS_NAMES, bytes = limits::XDS_NAME_BYTES)]
+#[error(
+    "one stream may have {count} names of {bytes} bytes in all",
+    count = limits::XDS_NAMES,
+    bytes = limits::XDS_NAME_BYTES
+)]
 pub struct TooManyNamesError;
 
 impl XdsSubscription {
@@ -45,28 +49,28 @@ impl XdsSubscription {
     ) -> Result<(), TooManyNamesError> {
         let is_first = nonce.is_empty();
         if !is_first && nonce != self.last.to_string() {
-            // It crossed a newer response, and the client will answer that one, too.
+            // The request crossed a newer response, which the client will answer too.
             return Ok(());
         }
         self.everything |= is_first && names.is_empty() && kind != ResourceType::Endpoints;
-        let names: BTreeSet<CompactString> = names.into_iter().map(CompactString::from).collect();
-        let is_same = names.len() == self.names.len()
-            && names.iter().all(|name| self.names.contains_key(name));
-        if is_same && !is_first {
+
+        // A request with the same names is only an ack.
+        let mut requested = BTreeSet::new();
+        requested.extend(names.into_iter().map(CompactString::from));
+        if !is_first && requested.iter().eq(self.names.keys()) {
             return Ok(());
         }
+
         // The node has added the names of a wildcard subscription, so the client does not repeat
         // them.
-        let gone: Vec<CompactString> = self
-            .names
-            .keys()
-            .filter(|name| !self.everything && !names.contains(*name))
-            .cloned()
-            .collect();
-        for name in &gone {
-            self.remove(name);
+        if !self.everything {
+            let dropped = self.names.keys().filter(|name| !requested.contains(*name));
+            for name in dropped.cloned().collect::<Vec<_>>() {
+                self.remove(&name);
+            }
         }
-        for name in names {
+
+        for name in requested {
             self.add(name, None, is_first)?;
         }
         self.unanswered |= is_first;
@@ -83,18 +87,21 @@ impl XdsSubscription {
         again: bool,
     ) -> Result<(), TooManyNamesError> {
         let is_new = !self.names.contains_key(&name);
-        if is_new || again {
-            let is_full = self.names.len() >= limits::XDS_NAMES
-                || self.name_bytes + name.len() > limits::XDS_NAME_BYTES;
-            if is_new && is_full {
+        if !is_new && !again {
+            return Ok(());
+        }
+
+        if is_new {
+            let name_bytes = self.name_bytes + name.len();
+            if self.names.len() >= limits::XDS_NAMES || name_bytes > limits::XDS_NAME_BYTES {
                 return Err(TooManyNamesError);
             }
-            if self.names.insert(name.clone(), version).is_none() {
-                self.name_bytes += name.len();
-            }
-            self.moved.insert(name.clone(), true);
-            self.due.insert(name);
+            self.name_bytes = name_bytes;
         }
+
+        self.names.insert(name.clone(), version);
+        self.moved.insert(name.clone(), true);
+        self.due.insert(name);
         Ok(())
     }
 

@@ -66,22 +66,22 @@ impl TlsCredentials {
     pub fn server(&self, required: bool) -> Result<ServerConfig, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
+
         let builder = match &self.client_ca {
             None => builder.with_no_client_auth(),
             Some(roots) => {
-                let verifier =
+                let mut verifier =
                     WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-                let verifier = if required {
-                    verifier
-                } else {
-                    verifier.allow_unauthenticated()
-                };
+                if !required {
+                    verifier = verifier.allow_unauthenticated();
+                }
                 let verifier = verifier
                     .build()
                     .map_err(|error| rustls::Error::General(error.to_string()))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };
+
         let mut config =
             builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(self.certified.clone())));
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
@@ -116,10 +116,12 @@ impl TlsCredentials {
         if !is_node(certificate) {
             return Err(NodeCertificateError::NotForNodes);
         }
+
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
         let verifier = verifier
             .build()
             .map_err(|error| rustls::Error::General(error.to_string()))?;
+
         let issuers = self.certified.cert.get(1..).unwrap_or_default();
         match verifier.verify_client_cert(certificate, issuers, UnixTime::now()) {
             Err(rustls::Error::InvalidCertificate(

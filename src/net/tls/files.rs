@@ -195,26 +195,14 @@ impl Renewal {
     /// Often one file is replaced after the other. So an error is only returned when two checks in
     /// a row find it, and only once.
     pub fn check(&mut self) -> Result<Option<TlsCredentials>, TlsError> {
-        let found = match self.files.read() {
-            // After a reported error, the former files count as a renewal, so that the caller
-            // learns of the repair.
-            Ok(content) if content == self.used && self.failed_checks < 2 => Ok(None),
-            Ok(content) => self
-                .files
-                .parse(&content)
-                .map(|credentials| Some((content, credentials))),
-            Err(error) => Err(error),
-        };
-        let error = match found {
+        let error = match self.reload() {
             Ok(renewed) => {
                 self.failed_checks = 0;
-                return Ok(renewed.map(|(content, credentials)| {
-                    self.used = content;
-                    credentials
-                }));
+                return Ok(renewed);
             }
             Err(error) => error,
         };
+
         let text = error.to_string();
         if self.failure != text {
             self.failure = text;
@@ -226,6 +214,20 @@ impl Renewal {
         } else {
             Ok(None)
         }
+    }
+
+    /// Reads the files, and returns their credentials unless they are in use already.
+    fn reload(&mut self) -> Result<Option<TlsCredentials>, TlsError> {
+        let content = self.files.read()?;
+        // After a reported error, the former files count as a renewal, so that the caller learns of
+        // the repair.
+        if content == self.used && self.failed_checks < 2 {
+            return Ok(None);
+        }
+
+        let credentials = self.files.parse(&content)?;
+        self.used = content;
+        Ok(Some(credentials))
     }
 }
 

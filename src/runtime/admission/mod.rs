@@ -224,8 +224,10 @@ impl Admission {
             let request = job.enqueue();
             let class = request.class;
             let permit = self.scheduler.acquire(request).await;
+
             let before = thread_cpu_time();
             job.begin_turn(class);
+            // Forget earlier wake-ups, because this poll serves them.
             woken.0.notified().now_or_never();
             let mut result = job.poll(&mut Context::from_waker(&waker));
             // A connection wakes itself to send its responses. That must not take another turn.
@@ -234,13 +236,16 @@ impl Admission {
             }
             let cost = thread_cpu_time().saturating_sub(before);
             job.end_turn(cost);
+
+            let must_yield = permit.charge(cost);
             if let Poll::Ready(output) = result {
-                permit.charge(cost);
                 return Some(output);
             }
-            if permit.charge(cost) {
+            if must_yield {
                 yield_now().await;
             }
+
+            // The job asks for its next turn only when it has work again.
             drop(permit);
             woken.0.notified().await;
         }
@@ -253,28 +258,44 @@ impl Admission {
     /// Connections call this themselves, because a separate task would wait behind them in the run
     /// queue.
     fn detect_saturation(&self) -> bool {
-        let now = self.start.elapsed().as_millis() as u64;
-        let due = self.next_sample.load(Relaxed);
-        if now >= due
-            && self
-                .next_sample
-                .compare_exchange(due, now + BUSY_MILLIS, Relaxed, Relaxed)
-                .is_ok()
-        {
-            let workers = Handle::current().metrics();
-            // The count of a worker is odd while it sleeps.
-            let mut counts =
-                (0..workers.num_workers()).map(|worker| workers.worker_park_unpark_count(worker));
-            let parks = counts.clone().sum();
-            if self.parks.swap(parks, Relaxed) == parks
-                && counts.all(|count| count % 2 == 0)
-                && (workers.global_queue_depth() >= OVERFLOW_TASKS || self.is_run_queue_slow())
-                && !self.is_saturated.swap(true, Relaxed)
-            {
+        if self.claim_sample() && self.are_workers_behind() {
+            let was_saturated = self.is_saturated.swap(true, Relaxed);
+            if !was_saturated {
                 self.became_saturated.notify_one();
             }
         }
         self.is_saturated()
+    }
+
+    /// Whether a sample is due. Only one of several concurrent callers gets `true`.
+    fn claim_sample(&self) -> bool {
+        let now = self.start.elapsed().as_millis() as u64;
+        let due = self.next_sample.load(Relaxed);
+        if now < due {
+            return false;
+        }
+        self.next_sample
+            .compare_exchange(due, now + BUSY_MILLIS, Relaxed, Relaxed)
+            .is_ok()
+    }
+
+    /// Takes a sample: whether no worker has slept since the last one, and tasks wait for the workers.
+    fn are_workers_behind(&self) -> bool {
+        let workers = Handle::current().metrics();
+        let mut parks = 0;
+        let mut is_any_asleep = false;
+        for worker in 0..workers.num_workers() {
+            // The count of a worker is odd while it sleeps.
+            let count = workers.worker_park_unpark_count(worker);
+            parks += count;
+            is_any_asleep |= count % 2 == 1;
+        }
+
+        let parks_before = self.parks.swap(parks, Relaxed);
+        if parks != parks_before || is_any_asleep {
+            return false;
+        }
+        workers.global_queue_depth() >= OVERFLOW_TASKS || self.is_run_queue_slow()
     }
 
     /// Whether the marker task of an earlier sample still waits in its run queue. If not, starts a
@@ -299,28 +320,28 @@ impl Runtime {
     /// While the node is saturated, reports to the engine and the metrics how long callers wait,
     /// and ends the saturation when the waits are short again. Never completes.
     pub async fn monitor_saturation(self: Arc<Self>) {
-        let publish = |delay: Duration| {
-            metrics::gauge!(names::QUEUE_DELAY).set(delay.as_secs_f64());
-            // The long wait of a flood must not keep the dead instances of others listed.
-            let heartbeat_delay = self
-                .admission
-                .scheduler
-                .small_request_delay()
-                .max(BULK_DELAY_LIMIT)
-                .min(delay);
-            let reply = self.handle(Input::QueueDelay(heartbeat_delay.as_millis() as u64));
-            debug_assert!(reply.is_ok(), "the node never refuses `Input::QueueDelay`");
-        };
         loop {
-            publish(Duration::ZERO);
+            self.publish_queue_delay(Duration::ZERO);
             self.admission.became_saturated.notified().await;
+
             let mut delay = SHORT_DELAY;
             while delay >= SHORT_DELAY {
-                publish(delay);
+                self.publish_queue_delay(delay);
                 sleep(REVIEW_PERIOD).await;
                 delay = self.admission.scheduler.review();
             }
             self.admission.is_saturated.store(false, Relaxed);
         }
+    }
+
+    /// Tells the metrics how long callers wait, and the engine how late heartbeats may therefore be.
+    fn publish_queue_delay(&self, delay: Duration) {
+        metrics::gauge!(names::QUEUE_DELAY).set(delay.as_secs_f64());
+
+        // The long wait of a flood must not keep the dead instances of others listed.
+        let small_request_delay = self.admission.scheduler.small_request_delay();
+        let heartbeat_delay = small_request_delay.max(BULK_DELAY_LIMIT).min(delay);
+        let reply = self.handle(Input::QueueDelay(heartbeat_delay.as_millis() as u64));
+        debug_assert!(reply.is_ok(), "the node never refuses `Input::QueueDelay`");
     }
 }

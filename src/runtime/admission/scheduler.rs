@@ -78,6 +78,8 @@ impl Scheduler {
         }: TurnRequest,
     ) -> WorkerPermit<'_> {
         let granted = self.0.lock().enqueue(class, &party, penalty);
+
+        // The permit exists before the wait, so that its `Drop` also runs if the wait is cancelled.
         let mut permit = WorkerPermit {
             scheduler: self,
             class,
@@ -100,14 +102,19 @@ impl Scheduler {
     /// longest wait for a permit since the last call, including waits that have not ended yet.
     pub(super) fn review(&self) -> Duration {
         let state = &mut *self.0.lock();
+
+        // The longest wait of each class of traffic.
         let mut waits = std::mem::take(&mut state.longest_waits);
         for (wait, queue) in waits.iter_mut().zip(&mut state.parties) {
-            let oldest = queue.prune().map(|waiter| waiter.since).min();
-            *wait = oldest.map_or(*wait, |since| since.elapsed().max(*wait));
+            if let Some(oldest) = queue.prune().map(|waiter| waiter.since).min() {
+                *wait = oldest.elapsed().max(*wait);
+            }
         }
-        let of_bulk = std::mem::take(&mut waits[TrafficClass::Bulk as usize]);
+        let bulk_delay = std::mem::take(&mut waits[TrafficClass::Bulk as usize]);
         state.small_request_delay = waits.into_iter().max().unwrap_or_default();
-        state.delay = state.small_request_delay.max(of_bulk);
+        state.delay = state.small_request_delay.max(bulk_delay);
+
+        // Long waits count towards an overload, moderate ones against it, and short ones end it.
         if state.delay >= NOTICEABLE_DELAY {
             state.overloaded_reviews = (state.overloaded_reviews + 1).min(2 * OVERLOADED_REVIEWS);
         } else if state.delay >= SHORT_DELAY {
@@ -116,6 +123,8 @@ impl Scheduler {
             state.overloaded_reviews = 0;
             state.usage = HashMap::default();
         }
+
+        // The CPU time of each party decays, so that reports name those who are busy now.
         state.usage.retain(|_, used| {
             *used -= *used / 16;
             used.as_micros() > 0
@@ -160,6 +169,7 @@ impl SchedulerState {
             self.permits_in_use += 1;
             return None;
         }
+
         let (grant, granted) = oneshot::channel();
         self.classes.push(class, Duration::ZERO, class);
         self.parties[class as usize].push(

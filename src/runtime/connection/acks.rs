@@ -60,21 +60,21 @@ impl AckQueue {
         if self.waiting.lock().is_empty() {
             return;
         }
+
         let delays = self.runtime.with_node(|node, now| {
             // Taken under the node's lock. Otherwise a disconnect could overtake acks that another
             // thread has taken.
             let batch = std::mem::take(&mut *self.waiting.lock());
-            let delays =
-                batch
-                    .into_iter()
-                    .filter_map(|(arrived, ack)| match node.handle(now, ack) {
-                        Ok(Reply::Acked(Some(delay))) => {
-                            Some(delay.saturating_sub(now.tick.since(arrived)))
-                        }
-                        _ => None,
-                    });
-            delays.collect::<Vec<_>>()
+            let mut delays = Vec::with_capacity(batch.len());
+            for (arrived, ack) in batch {
+                if let Ok(Reply::Acked(Some(delay))) = node.handle(now, ack) {
+                    // The time in this queue is no part of the delay of the push.
+                    delays.push(delay.saturating_sub(now.tick.since(arrived)));
+                }
+            }
+            delays
         });
+
         for delay in delays {
             self.metrics.push_delay(delay);
         }

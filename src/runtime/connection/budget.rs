@@ -115,35 +115,46 @@ impl Budget {
         if bytes <= SHORT_MESSAGE_BYTES {
             return Ok(());
         }
-        let refused = |budget, full| {
-            ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => budget).increment(1);
-            Err(full)
+
+        // After an error `reserved` is dropped, which gives all its bytes back.
+        let mut reserved = match reservation.0.take() {
+            Some(reserved) => reserved,
+            None => self.begin(connection, party()),
         };
-        let mut reserved = reservation.0.take().unwrap_or_else(|| {
-            let party = party();
-            let quota = if matches!(party, Party::Anonymous(_)) {
-                &self.anonymous
-            } else {
-                &self.trusted
-            };
-            let share = quota.take(party, 0).expect("nothing is always available");
-            ReservedBytes {
-                share,
-                limit: quota.limit(0),
-                connection: connection.clone(),
-                bytes: 0,
-            }
-        });
+
         let more = bytes.min(self.connection).saturating_sub(reserved.bytes);
         reserved.bytes += more;
         if connection.fetch_add(more, Relaxed) + more > self.connection {
-            return refused("connection", BudgetError::Connection(self.connection));
+            Self::count_refusal("connection");
+            return Err(BudgetError::Connection(self.connection));
         }
+
         if !reserved.share.resize(bytes.min(reserved.limit)) {
-            return refused("node", BudgetError::Node(self.node));
+            Self::count_refusal("node");
+            return Err(BudgetError::Node(self.node));
         }
+
         reservation.0 = Some(reserved);
         Ok(())
+    }
+
+    /// Begins a reservation of zero bytes, in the quota that applies to `party`.
+    fn begin(&self, connection: &Arc<AtomicUsize>, party: Party) -> ReservedBytes {
+        let quota = match party {
+            Party::Anonymous(_) => &self.anonymous,
+            _ => &self.trusted,
+        };
+        ReservedBytes {
+            share: quota.take(party, 0).expect("zero bytes always fit"),
+            limit: quota.limit(0),
+            connection: connection.clone(),
+            bytes: 0,
+        }
+    }
+
+    /// Counts a message for which this budget had no room.
+    fn count_refusal(budget: &'static str) {
+        ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => budget).increment(1);
     }
 }
 

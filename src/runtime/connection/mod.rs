@@ -134,19 +134,23 @@ impl Connection {
             return seen;
         };
         self.touch(now);
+
         if now.0 < self.reset_until.load(Ordering::Relaxed) {
-            CloseReason::Moved
-        } else if self.load().was_late(now)
-            || (self.activity.has_stalled(now) && client.sdk() != Sdk::Other)
-        {
-            CloseReason::Stalled
-        } else if seen == CloseReason::TransportBroke
+            return CloseReason::Moved;
+        }
+
+        let was_node_late = self.load().was_late(now);
+        let has_network_stalled = self.activity.has_stalled(now) && client.sdk() != Sdk::Other;
+        if was_node_late || has_network_stalled {
+            return CloseReason::Stalled;
+        }
+
+        if seen == CloseReason::TransportBroke
             && !route::is_direct(self.peer, self.local, dialed, &client.host)
         {
-            CloseReason::ProxiedTransportBroke
-        } else {
-            seen
+            return CloseReason::ProxiedTransportBroke;
         }
+        seen
     }
 
     /// What the client said about itself in its set-up, such as its SDK and address. `None` before
@@ -261,16 +265,16 @@ impl Connection {
     /// arrived. Nacos answers such a request with error 301. After that, the Rust SDK waits a third
     /// of a second, and the C# SDK stays unhealthy forever.
     pub async fn wait_registered(&self, now: Tick, timeout: Duration) -> bool {
-        let expected = || {
-            let young = now.since(self.accepted) < timeout.as_millis() as u64;
-            self.stream_seen.load(Ordering::Relaxed) || young
-        };
         if self.is_registered() {
             return true;
         }
-        if !expected() {
+
+        let is_young = now.since(self.accepted) < timeout.as_millis() as u64;
+        let expects_set_up = is_young || self.stream_seen.load(Ordering::Relaxed);
+        if !expects_set_up {
             return false;
         }
+
         let settled = async {
             loop {
                 let changed = self.changed.notified();

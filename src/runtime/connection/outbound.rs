@@ -103,50 +103,57 @@ impl Outbound {
     /// its JSON. If nothing waits, returns `None` and wakes the task later.
     fn next(&self, context: &Context<'_>) -> Option<(&'static str, BodyParts)> {
         let mut slots = self.slots.lock();
-        let whole = |(kind, body): (_, Body)| Some((kind, body.into()));
-        if let Some(message) = slots.control.pop_front() {
-            return whole(message);
+        if let Some((kind, body)) = slots.control.pop_front() {
+            return Some((kind, body.into()));
         }
         let Some(push) = slots.pushes.take() else {
             slots.waker = Some(context.waker().clone());
             return None;
         };
         drop(slots);
-        let id = request_id::of_push(push.number);
-        whole(match &push.content {
-            PushContent::List {
+
+        Some(encode(&push))
+    }
+}
+
+/// The type and the JSON of the message for a push.
+fn encode(push: &Push) -> (&'static str, BodyParts) {
+    let id = request_id::of_push(push.number);
+    let (kind, body) = match &push.content {
+        PushContent::List {
+            service,
+            clusters,
+            list,
+        } => {
+            let info = wire::ServiceInfo {
                 service,
                 clusters,
                 list,
-            } => {
-                let info = wire::ServiceInfo {
-                    service,
-                    clusters,
-                    list,
-                };
-                return Some((
-                    "NotifySubscriberRequest",
-                    wire::notify_subscriber(id, &info),
-                ));
-            }
-            PushContent::Config { key, namespace } => (
-                "ConfigChangeNotifyRequest",
-                wire::notify_listener(id, key, namespace),
-            ),
-            PushContent::Names(FuzzyUpdate::Exist {
-                pattern,
-                names,
-                initial,
-                batch,
-            }) => wire::notify_names(id, pattern, names, *initial, *batch),
-            PushContent::Names(FuzzyUpdate::Complete(pattern)) => {
-                wire::notify_names(id, pattern, &[], true, (1, 1))
-            }
-            PushContent::Names(FuzzyUpdate::Changed { name, exists }) => {
-                wire::notify_name_changed(id, name, *exists)
-            }
-        })
-    }
+            };
+            // Only a list is in several parts, because all its subscribers share its instances.
+            return (
+                "NotifySubscriberRequest",
+                wire::notify_subscriber(id, &info),
+            );
+        }
+        PushContent::Config { key, namespace } => (
+            "ConfigChangeNotifyRequest",
+            wire::notify_listener(id, key, namespace),
+        ),
+        PushContent::Names(FuzzyUpdate::Exist {
+            pattern,
+            names,
+            initial,
+            batch,
+        }) => wire::notify_names(id, pattern, names, *initial, *batch),
+        PushContent::Names(FuzzyUpdate::Complete(pattern)) => {
+            wire::notify_names(id, pattern, &[], true, (1, 1))
+        }
+        PushContent::Names(FuzzyUpdate::Changed { name, exists }) => {
+            wire::notify_name_changed(id, name, *exists)
+        }
+    };
+    (kind, body.into())
 }
 
 impl OutboundSlots {
@@ -214,6 +221,8 @@ impl hyper::body::Body for OutboundBody {
         if !data.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
+
+        // No message waits. If the stream must end, send its trailers once.
         let mut slots = self.outbound.slots.lock();
         if slots.ended {
             return Poll::Ready(None);
@@ -222,6 +231,7 @@ impl hyper::body::Body for OutboundBody {
             return Poll::Pending;
         };
         slots.ended = true;
+
         let mut trailers = HeaderMap::new();
         status
             .unwrap_or_else(|| Status::ok(""))

@@ -17,18 +17,28 @@ pub(super) fn is_direct(
 ) -> bool {
     let peer_ip = peer.ip().to_canonical();
     let local_ip = local.ip().to_canonical();
-    let is_ip = |text: &str, ip: IpAddr| text.trim_matches(['[', ']']).parse() == Ok(ip);
-    let is_this_host =
-        |host: &str| is_ip(host, local_ip) || (host == "localhost" && local_ip.is_loopback());
-    if dialed.is_some_and(|dialed| {
-        is_this_host(dialed.host()) && dialed.port_u16() == Some(local.port())
-    }) {
+
+    if let Some(dialed) = dialed
+        && dialed.port_u16() == Some(local.port())
+        && is_host_of(dialed.host(), local_ip)
+    {
         // The sidecar of a service mesh connects from a loopback address.
         return local_ip.is_loopback() || !peer_ip.is_loopback();
     }
+
     // A name or a virtual address says nothing. On the node's own machine, a proxy has the same
     // address as its clients.
     is_ip(own_ip, peer_ip) && peer_ip != local_ip && !peer_ip.is_loopback()
+}
+
+/// Whether `host` names this IP address without a lookup.
+fn is_host_of(host: &str, ip: IpAddr) -> bool {
+    is_ip(host, ip) || (host == "localhost" && ip.is_loopback())
+}
+
+/// Whether `text` is this IP address, with or without the brackets of IPv6.
+fn is_ip(text: &str, ip: IpAddr) -> bool {
+    text.trim_matches(['[', ']']).parse() == Ok(ip)
 }
 
 #[cfg(test)]

@@ -100,7 +100,6 @@ pub struct Connections {
     /// Budget for requests and responses in progress on all connections.
     budget: Budget,
     config_watches: Arc<KeyWatches<ConfigKey>>,
-
     service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
 }
@@ -153,7 +152,6 @@ impl Connections {
             detection_of_all: Mutex::default(),
             budget,
             config_watches: Arc::default(),
-
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
         })
@@ -224,6 +222,7 @@ impl Connections {
             reserved: Arc::default(),
             reading: Default::default(),
         };
+
         TransportGuard {
             connections: self.clone(),
             connection: Arc::new(connection),
@@ -255,12 +254,14 @@ impl Connections {
         tag: &str,
         outbound: &Arc<Outbound>,
     ) -> Result<(), SetupError> {
+        // The lock is held throughout, so that the engine never learns of a close before the set-up.
         let mut phase = connection.phase.lock();
         match *phase {
             ConnectionPhase::New => {}
             ConnectionPhase::Registered { .. } => return Ok(()),
             ConnectionPhase::Closed(_) => return Err(SetupError::Closed),
         }
+
         self.table
             .write()
             .accept(connection, &self.settings.limits)?;
@@ -270,6 +271,7 @@ impl Connections {
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
         tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
+
         *phase = ConnectionPhase::Registered {
             outbound: outbound.clone(),
             client,
@@ -306,12 +308,13 @@ impl Connections {
             }
             std::mem::replace(&mut *phase, ConnectionPhase::Closed(reason))
         };
-        if matches!(before, ConnectionPhase::Registered { .. })
-            || reason != CloseReason::TransportEnded
-        {
-            // Plain HTTP connections are not counted.
+
+        // Plain HTTP connections are not counted.
+        let was_set_up = matches!(before, ConnectionPhase::Registered { .. });
+        if was_set_up || reason != CloseReason::TransportEnded {
             ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
         }
+
         if let ConnectionPhase::Registered {
             outbound, client, ..
         } = before
@@ -323,10 +326,14 @@ impl Connections {
                 .runtime
                 .handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
+
             // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends
             // without an error, and the C# SDK fails after an error.
-            let orderly = client.sdk() == Sdk::CSharp;
-            outbound.end((!orderly).then(|| Status::unavailable("connection closed by server")));
+            let error = match client.sdk() {
+                Sdk::CSharp => None,
+                _ => Some(Status::unavailable("connection closed by server")),
+            };
+            outbound.end(error);
             tracing::debug!(connection = %connection.id, reason = reason.name(), "disconnected");
         }
         connection.changed.notify_waiters();
@@ -340,15 +347,22 @@ impl Connections {
         let Some(outbound) = connection.outbound() else {
             return;
         };
+
+        // The first push starts the time within which the client must acknowledge one.
         if connection.first_ack_due.load(Ordering::Relaxed) == 0 {
             connection.first_ack_due.fetch_max(
                 (self.runtime.clock().tick() + FIRST_ACK_MILLIS).0,
                 Ordering::Relaxed,
             );
         }
+
         if outbound.push(push).is_err() {
-            tracing::warn!(connection = %connection.id, budget = self.settings.push_budget,
-                "disconnected a client that is too slow: more pushes wait for it than `push_connection_bytes` allows");
+            tracing::warn!(
+                connection = %connection.id,
+                budget = self.settings.push_budget,
+                "disconnected a client that is too slow: more pushes wait for it than \
+                 `push_connection_bytes` allows"
+            );
             self.close(&connection, CloseReason::TooSlow);
         }
     }
@@ -358,34 +372,16 @@ impl Connections {
     /// taken for the ack of a push. `success` is false if the client reports an error.
     pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) {
         let now = self.runtime.clock().tick();
-        if request_id.is_some_and(|id| request_id::push_of(id).is_none()) {
+        let push = request_id.and_then(request_id::push_of);
+        if let Some(id) = request_id
+            && push.is_none()
+        {
             connection.activity.record_detection_response(now);
-        } else {
-            connection.touch(now);
+            self.pass_detection_answer(connection, id);
+            return;
         }
-        let push = match request_id {
-            None => None,
-            Some(id) => match request_id::push_of(id) {
-                Some(number) => Some(number),
-                None => {
-                    let detection = self
-                        .detection_of_all
-                        .lock()
-                        .filter(|(detection, _)| *detection == id);
-                    let Some((_, sent)) = detection else { return };
-                    let reply = self.runtime.handle(Input::DetectionAnswered {
-                        client: connection.id.clone(),
-                        sent,
-                    });
-                    debug_assert!(
-                        reply.is_ok(),
-                        "the node never refuses the answer to a detection request"
-                    );
-                    connection.changed.notify_waiters();
-                    return;
-                }
-            },
-        };
+
+        connection.touch(now);
         if success {
             connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
         }
@@ -397,6 +393,27 @@ impl Connections {
                 success,
             },
         );
+    }
+
+    /// If `request_id` is that of the last [`Self::detect_all`], tells the engine that the client is
+    /// still there, and wakes the writes that wait for this.
+    fn pass_detection_answer(&self, connection: &Connection, request_id: u64) {
+        let Some((detection_id, sent)) = *self.detection_of_all.lock() else {
+            return;
+        };
+        if detection_id != request_id {
+            return;
+        }
+
+        let client = connection.id.clone();
+        let reply = self
+            .runtime
+            .handle(Input::DetectionAnswered { client, sent });
+        debug_assert!(
+            reply.is_ok(),
+            "the node never refuses the answer to a detection request"
+        );
+        connection.changed.notify_waiters();
     }
 
     /// Passes the acks of pushes to the engine, in batches. Never completes.
@@ -505,30 +522,45 @@ impl Connections {
     /// theirs, unless this node is behind with reading from them. Returns the earliest tick at
     /// which a pending request times out, if there is one.
     fn scan(&self, now: Tick) -> Option<Tick> {
-        let mut next: Option<Tick> = None;
+        let mut earliest: Option<Tick> = None;
         for connection in self.all() {
-            let last_active = connection.activity.last_message();
-            let detected = Some(Tick(connection.detected.load(Ordering::Relaxed)))
-                .filter(|detected| *detected > Tick(0));
-            match idle_action(now, last_active, detected, &self.settings.liveness) {
-                IdleAction::Alive => {}
-                IdleAction::Wait(until) => next = Some(next.map_or(until, |next| next.min(until))),
-                IdleAction::Detect => {
-                    connection.detected.store(now.0.max(1), Ordering::Relaxed);
-                    let until = now + self.settings.liveness.detection_timeout;
-                    next = Some(next.map_or(until, |next| next.min(until)));
-                    self.send_detection(&connection, self.next_request_id());
-                }
-                // The answer may be waiting in the socket.
-                IdleAction::Close
-                    if connection.load().has_backlog() || connection.load().was_late(now) => {}
-                IdleAction::Close => {
-                    tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
-                    self.close(&connection, CloseReason::Silent);
-                }
+            if let Some(timeout) = self.check_idle(&connection, now) {
+                earliest = Some(earliest.unwrap_or(timeout).min(timeout));
             }
         }
-        next
+        earliest
+    }
+
+    /// The part of [`Self::scan`] for one connection. Returns when its detection request times out, if
+    /// one is pending.
+    fn check_idle(&self, connection: &Connection, now: Tick) -> Option<Tick> {
+        let last_active = connection.activity.last_message();
+        let detected = match connection.detected.load(Ordering::Relaxed) {
+            0 => None,
+            tick => Some(Tick(tick)),
+        };
+
+        match idle_action(now, last_active, detected, &self.settings.liveness) {
+            IdleAction::Alive => None,
+            IdleAction::Wait(timeout) => Some(timeout),
+            IdleAction::Detect => {
+                connection.detected.store(now.0.max(1), Ordering::Relaxed);
+                self.send_detection(connection, self.next_request_id());
+                Some(now + self.settings.liveness.detection_timeout)
+            }
+            IdleAction::Close => {
+                // The answer may be waiting in the socket.
+                if connection.load().has_backlog() || connection.load().was_late(now) {
+                    return None;
+                }
+                tracing::info!(
+                    connection = %connection.id,
+                    "disconnected a silent client that did not respond to a probe"
+                );
+                self.close(connection, CloseReason::Silent);
+                None
+            }
+        }
     }
 
     /// Sends a detection request to all clients, to find out which are still there after a pause of

@@ -9,7 +9,14 @@ use crate::metrics::names;
 
 /// Copies the engine's numbers about members and Distro into the metrics recorder, before a scrape.
 pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
+    publish_members(cluster);
+    publish_distro(stats);
+}
+
+/// Publishes the phase of this node, and how it sees the other members.
+fn publish_members(cluster: &Cluster) {
     gauge!(names::START_TIME).set(cluster.this.since as f64 / 1_000.0);
+
     let phases = [
         ("loading", Phase::Loading),
         ("serving", Phase::Serving),
@@ -18,6 +25,7 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     for (name, phase) in phases {
         gauge!(names::PHASE, "phase" => name).set(f64::from(u8::from(cluster.phase == phase)));
     }
+
     for (name, state) in [
         ("up", MemberState::Up),
         ("suspect", MemberState::Suspect),
@@ -30,12 +38,15 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
             .count();
         gauge!(names::MEMBERS, "state" => name).set(count as f64);
     }
+
+    let skewed = cluster.peers.iter().filter(|peer| peer.skewed).count();
+    gauge!(names::MEMBERS_SKEWED).set(skewed as f64);
+}
+
+/// Publishes the numbers about the replication of ephemeral instances.
+fn publish_distro(stats: &Stats) {
     let distro = stats.distro;
     let gauges = [
-        (
-            names::MEMBERS_SKEWED,
-            cluster.peers.iter().filter(|peer| peer.skewed).count(),
-        ),
         (names::DISTRO_RECORDS, distro.records),
         (names::DISTRO_ORPHANS, distro.orphans),
         (names::DISTRO_TOMBSTONES, distro.tombstones),
@@ -44,6 +55,7 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     for (name, value) in gauges {
         gauge!(name).set(value as f64);
     }
+
     for (result, value) in [
         ("sent", distro.sent),
         ("taken", distro.taken),
@@ -51,6 +63,7 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     ] {
         counter!(names::DISTRO_STATES, "result" => result).absolute(value);
     }
+
     let counters = [
         (names::DISTRO_TIMEOUTS, distro.timeouts),
         (names::DISTRO_DIFFERENCES, distro.differences),

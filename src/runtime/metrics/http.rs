@@ -105,15 +105,22 @@ impl Drop for RequestGuard<'_> {
             classes,
             exchanges,
         } = self.series;
-        let class = usize::from(self.status / 100)
-            .checked_sub(2)
-            .unwrap_or(NONE)
-            .min(NONE);
+
+        // The classes begin with 2xx. A request without a response has the last one.
+        let class = match self.status {
+            0..200 => NONE,
+            status => usize::from(status / 100 - 2).min(NONE),
+        };
         let counter = classes[class].get_or_init(|| {
-            let status = CLASSES[class];
-            counter!(names::HTTP_REQUESTS, "operation" => *operation, "generation" => *generation, "status" => status)
+            counter!(
+                names::HTTP_REQUESTS,
+                "operation" => *operation,
+                "generation" => *generation,
+                "status" => CLASSES[class],
+            )
         });
         counter.increment(1);
+
         let now = Instant::now();
         let exchange = Exchange {
             path,

@@ -86,51 +86,25 @@ impl Metrics {
     /// Installs the global Prometheus recorder of this process, and creates the `Metrics` of one
     /// node. Later calls reuse the recorder, so that tests can start several nodes in one process.
     pub fn install() -> Result<Arc<Self>, BuildError> {
-        static INSTALLED: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
-        let mut installed = INSTALLED.lock();
-        let prometheus = match &*installed {
-            Some(handle) => handle.clone(),
-            None => {
-                let handle = PrometheusBuilder::new()
-                    .set_buckets_for_metric(
-                        Matcher::Full(names::PUSH_DELAY.into()),
-                        &PUSH_DELAY_BUCKETS,
-                    )?
-                    .set_buckets_for_metric(
-                        Matcher::Full(names::PROBE_DELAY.into()),
-                        &PROBE_DELAY_BUCKETS,
-                    )?
-                    .set_buckets_for_metric(
-                        Matcher::Full(names::PROPOSAL_DELAY.into()),
-                        &PROPOSAL_BUCKETS,
-                    )?
-                    .install_recorder()?;
-                describe();
-                installed.insert(handle).clone()
-            }
-        };
-        let series = |kind: &'static str| {
-            ["ok", "refused", "error"]
-                .map(|result| counter!(names::REQUESTS, "type" => kind, "result" => result))
-        };
-        let requests = TYPES
-            .iter()
-            .map(|kind| series(kind.name()))
-            .chain([series("other")])
-            .collect();
+        let prometheus = install_recorder()?;
+
+        let mut requests = Vec::new();
+        let mut calls = BTreeMap::new();
+        for kind in TYPES {
+            requests.push(request_counters(kind.name()));
+            // The timers start at zero, because a dashboard that adds them to HTTP requests would show
+            // nothing without them.
+            calls.insert((kind.name(), 0), Timer::new(Instant::now()));
+        }
+        requests.push(request_counters("other"));
+
         Ok(Arc::new(Self {
             prometheus,
             push_delay: histogram!(names::PUSH_DELAY),
             requests,
             machine: Machine::new(),
             exchanges: Exchanges::default(),
-            // These start at zero, because a dashboard that adds them to HTTP requests would show
-            // nothing without them.
-            calls: Mutex::new(
-                TYPES
-                    .map(|kind| ((kind.name(), 0), Timer::new(Instant::now())))
-                    .into(),
-            ),
+            calls: Mutex::new(calls),
             pushes: Mutex::new(Timer::new(Instant::now())),
         }))
     }
@@ -239,6 +213,36 @@ fn describe() {
     }
 }
 
+/// Installs the global Prometheus recorder at the first call, and returns its handle.
+fn install_recorder() -> Result<PrometheusHandle, BuildError> {
+    static INSTALLED: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
+    let mut installed = INSTALLED.lock();
+    if let Some(handle) = &*installed {
+        return Ok(handle.clone());
+    }
+
+    let histograms: [(&str, &[f64]); 3] = [
+        (names::PUSH_DELAY, &PUSH_DELAY_BUCKETS),
+        (names::PROBE_DELAY, &PROBE_DELAY_BUCKETS),
+        (names::PROPOSAL_DELAY, &PROPOSAL_BUCKETS),
+    ];
+    let mut builder = PrometheusBuilder::new();
+    for (name, buckets) in histograms {
+        builder = builder.set_buckets_for_metric(Matcher::Full(name.into()), buckets)?;
+    }
+
+    let handle = builder.install_recorder()?;
+    describe();
+    *installed = Some(handle.clone());
+    Ok(handle)
+}
+
+/// The counters for one type of gRPC request, in the order of [`RequestResult`].
+fn request_counters(kind: &'static str) -> [Counter; 3] {
+    ["ok", "refused", "error"]
+        .map(|result| counter!(names::REQUESTS, "type" => kind, "result" => result))
+}
+
 /// Copies the engine's numbers about the registry, pushes and health into the metrics recorder,
 /// before a scrape.
 fn publish(stats: &Stats, connections: usize) {
@@ -263,6 +267,16 @@ fn publish(stats: &Stats, connections: usize) {
     }
     gauge!(names::LOCK_HOLD).set(stats.longest_hold);
     gauge!(names::LOCK_HELD).set(stats.total_hold);
+
+    for (kind, value) in Change::VARIANTS.iter().copied().zip(stats.changes) {
+        counter!(names::CHANGES, "change" => kind).absolute(value);
+    }
+    publish_pushes(stats);
+    publish_health(stats);
+}
+
+/// Publishes the number of pushes by their result.
+fn publish_pushes(stats: &Stats) {
     let pushes = stats.pushes;
     let results = [
         ("sent", pushes.sent),
@@ -275,6 +289,10 @@ fn publish(stats: &Stats, connections: usize) {
     for (result, value) in results {
         counter!(names::PUSHES, "result" => result).absolute(value);
     }
+}
+
+/// Publishes the results of probes, and how often probes and missed heartbeats changed an instance.
+fn publish_health(stats: &Stats) {
     let probes = stats.probes;
     let results = [
         ("passed", probes.passed),
@@ -286,19 +304,18 @@ fn publish(stats: &Stats, connections: usize) {
     for (result, value) in results {
         counter!(names::PROBES, "result" => result).absolute(value);
     }
+
     for (to, value) in [
         ("unhealthy", probes.unhealthy),
         ("healthy", probes.recovered),
     ] {
         counter!(names::PROBE_CHANGES, "to" => to).absolute(value);
     }
+
     for (to, value) in [
         ("unhealthy", stats.health.unhealthy),
         ("removed", stats.health.removed),
     ] {
         counter!(names::EXPIRED, "to" => to).absolute(value);
-    }
-    for (kind, value) in Change::VARIANTS.iter().copied().zip(stats.changes) {
-        counter!(names::CHANGES, "change" => kind).absolute(value);
     }
 }

@@ -63,6 +63,7 @@ pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool)
             value,
         );
     }
+
     let http = metrics
         .exchanges
         .lock()
@@ -74,6 +75,7 @@ pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool)
         "HTTP requests by path below the context path",
         http,
     );
+
     let grpc = metrics
         .calls
         .lock()
@@ -85,6 +87,7 @@ pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool)
         "Unary gRPC requests by class",
         grpc,
     );
+
     let usage = metrics.usage();
     page.metric(
         "system_cpu_usage",
@@ -110,32 +113,26 @@ fn monitor(
 ) -> [(&'static str, &'static str, f64); 12] {
     let size = stats.size;
     let pushes = stats.pushes;
-    let acked = metrics.pushes.lock().lately(Instant::now());
+    let failed = pushes.refused + pushes.timed_out + pushes.oversized;
+
     // Nacos uses -1 if there were no pushes lately.
-    let millis = |seconds: f64| {
-        if acked.count == 0 {
-            -1.0
-        } else {
-            seconds * 1_000.0
-        }
-    };
+    let mut average_millis = -1.0;
+    let mut longest_millis = -1.0;
+    let acked = metrics.pushes.lock().lately(Instant::now());
+    if acked.count > 0 {
+        average_millis = acked.total.as_secs_f64() / acked.count as f64 * 1_000.0;
+        longest_millis = acked.longest.as_secs_f64() * 1_000.0;
+    }
+
     [
         ("naming", "serviceCount", size.services as f64),
         ("naming", "ipCount", size.instances as f64),
         ("naming", "subscriberCount", size.subscribers as f64),
         ("naming", "totalPush", pushes.sent as f64),
-        (
-            "naming",
-            "failedPush",
-            (pushes.refused + pushes.timed_out + pushes.oversized) as f64,
-        ),
+        ("naming", "failedPush", failed as f64),
         ("naming", "emptyPush", pushes.empty as f64),
-        (
-            "naming",
-            "avgPushCost",
-            millis(acked.total.as_secs_f64() / acked.count as f64),
-        ),
-        ("naming", "maxPushCost", millis(acked.longest.as_secs_f64())),
+        ("naming", "avgPushCost", average_millis),
+        ("naming", "maxPushCost", longest_millis),
         (
             "naming",
             "pushPendingTaskCount",
@@ -167,6 +164,7 @@ fn http_labels(exchange: &Exchange) -> String {
     } else {
         path
     };
+
     format!(
         "exception=\"None\",method=\"{method}\",outcome=\"{outcome}\",status=\"{status}\",uri=\"\
          {path}\""

@@ -35,6 +35,7 @@ pub(super) async fn addresses(
     if let Some(ip) = ip(host) {
         return Ok(Some(vec![SocketAddr::new(ip, port)]));
     }
+
     let Ok(Ok(permit)) = timeout_at(deadline, lookups.acquire_owned()).await else {
         return Err(ProbeError::Node(
             "too many host names are looked up".to_owned(),
@@ -46,12 +47,13 @@ pub(super) async fn addresses(
         let _permit = permit;
         (name.as_str(), port).to_socket_addrs().map(Vec::from_iter)
     });
-    match timeout_at(deadline, lookup).await {
-        Err(_) => Ok(None),
-        Ok(Err(panic)) => Err(ProbeError::Node(panic.to_string())),
-        Ok(Ok(Ok(addresses))) => Ok(Some(addresses)),
-        Ok(Ok(Err(error))) => Err(lookup_error(&error)),
-    }
+
+    let Ok(joined) = timeout_at(deadline, lookup).await else {
+        return Ok(None);
+    };
+    let resolved = joined.map_err(|panic| ProbeError::Node(panic.to_string()))?;
+    let addresses = resolved.map_err(|error| lookup_error(&error))?;
+    Ok(Some(addresses))
 }
 
 /// Classifies a failed lookup: an unknown name is the fault of the instance, an unavailable

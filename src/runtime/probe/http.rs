@@ -36,19 +36,20 @@ pub(super) fn request(
     path: &str,
     headers: &str,
 ) -> Result<Request<Empty<Bytes>>, ProbeError> {
-    let illegal = |_| ProbeError::Node(format!("{path} is no path of a URL"));
     let encoded = utf8_percent_encode(path, ILLEGAL).to_string();
     let host = if probe.ip.contains(':') {
         format_compact!("[{}]", probe.ip.trim_matches(['[', ']']))
     } else {
         probe.ip.clone()
     };
+
     let mut request = Request::get(if path.is_empty() { "/" } else { &encoded })
         .header(HOST, format!("{host}:{}", probe.port))
         .header(USER_AGENT, concat!("roster/", env!("CARGO_PKG_VERSION")))
         .header(CONNECTION, "close")
         .body(Empty::new())
-        .map_err(illegal)?;
+        .map_err(|_| ProbeError::Node(format!("{path} is no path of a URL")))?;
+
     // The API of Nacos takes any text. What is no header is left out.
     for (name, value) in headers.split('|').filter_map(parse_header) {
         request.headers_mut().insert(name, value);
@@ -73,34 +74,36 @@ pub(super) async fn exchange(
     request: Request<Empty<Bytes>>,
     expected: u16,
 ) -> Result<(), ProbeError> {
-    let what = format_compact!("GET {}", request.uri());
-    let failed = |error: hyper::Error| {
-        if error.is_parse() {
-            ProbeError::certain(format_compact!("{what}: no HTTP response"))
-        } else {
-            ProbeError::soft(format_compact!("{what}: connection closed"))
-        }
-    };
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(&failed)?;
-    let answer = sender.send_request(request);
-    tokio::pin!(answer, connection);
-    let mut is_open = true;
-    let response = loop {
-        tokio::select! {
-            biased;
-            response = &mut answer => break response.map_err(&failed)?,
-            // The response may be there although the connection has ended.
-            _ = &mut connection, if is_open => is_open = false,
-        }
-    };
-    match response.status().as_u16() {
-        status if status == expected => Ok(()),
+    let step = format_compact!("GET {}", request.uri());
+    match fetch_status(stream, request).await {
+        Ok(status) if status == expected => Ok(()),
         // As in Nacos, an instance that is busy or redirects may work the next time.
-        status @ (302 | 503) => Err(ProbeError::soft(format_compact!("{what}: status {status}"))),
-        status => Err(ProbeError::certain(format_compact!(
-            "{what}: status {status}"
+        Ok(status @ (302 | 503)) => {
+            Err(ProbeError::soft(format_compact!("{step}: status {status}")))
+        }
+        Ok(status) => Err(ProbeError::certain(format_compact!(
+            "{step}: status {status}"
+        ))),
+        Err(error) if error.is_parse() => Err(ProbeError::certain(format_compact!(
+            "{step}: no HTTP response"
+        ))),
+        Err(_) => Err(ProbeError::soft(format_compact!(
+            "{step}: connection closed"
         ))),
     }
+}
+
+/// Sends the request, and drives the connection until the status of the response is known.
+async fn fetch_status(stream: TcpStream, request: Request<Empty<Bytes>>) -> hyper::Result<u16> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let answer = sender.send_request(request);
+    tokio::pin!(answer, connection);
+
+    let response = tokio::select! {
+        biased;
+        response = &mut answer => response?,
+        // The response may be there although the connection has ended.
+        _ = &mut connection => answer.await?,
+    };
+    Ok(response.status().as_u16())
 }

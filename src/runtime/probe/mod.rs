@@ -12,7 +12,11 @@ mod mysql;
 mod probe_test;
 mod targets;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use compact_str::format_compact;
 pub use http::parse_header;
@@ -105,34 +109,13 @@ async fn attempt(
     targets: ProbeTargets,
     lookups: Arc<Semaphore>,
 ) -> Result<(), ProbeError> {
-    let timeout = Duration::from_millis(probe.timeout);
-    let deadline = Instant::now() + timeout;
-    let late = |what: &str| {
-        ProbeError::soft(format_compact!(
-            "{what}: timeout after {}",
-            humantime::format_duration(timeout)
-        ))
-    };
-    let refused =
-        || ProbeError::Node("the setting probe_targets does not allow this address".to_owned());
-    if targets == ProbeTargets::Loopback && connect::ip(&probe.ip).is_none() {
-        return Err(refused());
-    }
-    let found = connect::addresses(&probe.ip, probe.port, lookups, deadline).await?;
-    let mut addresses = found.ok_or_else(|| late("lookup"))?;
-    addresses.retain(|address| targets.allows(address.ip()));
-    if addresses.is_empty() && targets == ProbeTargets::Remote {
-        static WARNING: std::sync::Once = std::sync::Once::new();
-        let what = "instances at local addresses are not checked, and keep their health; see the \
-                    setting probe_targets";
-        WARNING.call_once(|| tracing::warn!(instance = %probe.ip, "{what}"));
-    }
-    if addresses.is_empty() {
-        return Err(refused());
-    }
+    let deadline = Instant::now() + Duration::from_millis(probe.timeout);
+    let addresses = allowed_addresses(probe, targets, lookups, deadline).await?;
+
     let is_bare = probe.checker == HealthChecker::Tcp;
     let connected = timeout_at(deadline, connect::first(&addresses, is_bare)).await;
-    let stream = connected.map_err(|_| late("connect"))??;
+    let stream = connected.map_err(|_| timed_out(probe, "connect"))??;
+
     match &probe.checker {
         HealthChecker::Tcp | HealthChecker::None => Ok(()),
         HealthChecker::Http {
@@ -141,13 +124,11 @@ async fn attempt(
             expected_response_code,
         } => {
             let request = http::request(probe, path, headers)?;
-            let what = format_compact!("GET {}", request.uri());
-            timeout_at(
-                deadline,
-                http::exchange(stream, request, *expected_response_code),
-            )
-            .await
-            .unwrap_or_else(|_| Err(late(&what)))
+            let step = format_compact!("GET {}", request.uri());
+            let exchange = http::exchange(stream, request, *expected_response_code);
+            timeout_at(deadline, exchange)
+                .await
+                .map_err(|_| timed_out(probe, &step))?
         }
         HealthChecker::Mysql {
             user,
@@ -162,7 +143,48 @@ async fn attempt(
             });
             timeout_at(deadline, mysql::greet(stream, login))
                 .await
-                .unwrap_or_else(|_| Err(late("MySQL")))
+                .map_err(|_| timed_out(probe, "MySQL"))?
         }
     }
+}
+
+/// Resolves the host of the instance, and returns those of its addresses that `targets` allows.
+/// Fails if there are none.
+async fn allowed_addresses(
+    probe: &Probe,
+    targets: ProbeTargets,
+    lookups: Arc<Semaphore>,
+    deadline: Instant,
+) -> Result<Vec<SocketAddr>, ProbeError> {
+    const NOT_ALLOWED: &str = "the setting probe_targets does not allow this address";
+    static WARNING: Once = Once::new();
+
+    let is_host_name = connect::ip(&probe.ip).is_none();
+    if targets == ProbeTargets::Loopback && is_host_name {
+        return Err(ProbeError::Node(NOT_ALLOWED.to_owned()));
+    }
+
+    let resolved = connect::addresses(&probe.ip, probe.port, lookups, deadline).await?;
+    let mut addresses = resolved.ok_or_else(|| timed_out(probe, "lookup"))?;
+    addresses.retain(|address| targets.allows(address.ip()));
+    if !addresses.is_empty() {
+        return Ok(addresses);
+    }
+
+    if targets == ProbeTargets::Remote {
+        WARNING.call_once(|| {
+            tracing::warn!(
+                instance = %probe.ip,
+                "instances at local addresses are not checked, and keep their health; see the \
+                 setting probe_targets"
+            );
+        });
+    }
+    Err(ProbeError::Node(NOT_ALLOWED.to_owned()))
+}
+
+/// The failure of a probe whose time ran out during `step`.
+fn timed_out(probe: &Probe, step: &str) -> ProbeError {
+    let timeout = humantime::format_duration(Duration::from_millis(probe.timeout));
+    ProbeError::soft(format_compact!("{step}: timeout after {timeout}"))
 }

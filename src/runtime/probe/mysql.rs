@@ -74,20 +74,16 @@ fn refused(packet: &[u8], greeted: bool) -> ProbeError {
     } else {
         CapabilityFlags::empty()
     };
-    let Ok(error) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else {
+    let Ok(ErrPacket::Error(error)) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else {
         return unreadable(());
     };
-    match &error {
-        ErrPacket::Error(error) => {
-            let text = format_compact!("MySQL: {} ({})", error.message_str(), error.error_code());
-            // A server with too many connections may accept the next one.
-            if greeted {
-                ProbeError::certain(text)
-            } else {
-                ProbeError::soft(text)
-            }
-        }
-        ErrPacket::Progress(_) => unreadable(()),
+
+    let text = format_compact!("MySQL: {} ({})", error.message_str(), error.error_code());
+    // A server with too many connections may accept the next one.
+    if greeted {
+        ProbeError::certain(text)
+    } else {
+        ProbeError::soft(text)
     }
 }
 
@@ -146,6 +142,7 @@ pub(super) async fn greet(
     }
     let greeting =
         HandshakePacket::deserialize((), &mut ParseBuf(&greeting)).map_err(unreadable)?;
+
     let Some(login) = login else {
         let nobody = MysqlLogin {
             user: NOBODY,
@@ -153,15 +150,17 @@ pub(super) async fn greet(
             command: "",
         };
         return match log_in(&mut server, &greeting, &nobody).await {
-            // The login method is missing here.
+            // `ProbeError::Node` means that probes lack the login method, which is no fault of the server.
             Ok(()) | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Node(_))) => Ok(()),
             Err(LoginError::Other(error)) => Err(error),
         };
     };
+
     log_in(&mut server, &greeting, &login).await?;
     if !login.command.trim().is_empty() {
         query(&mut server, login.command).await?;
     }
+
     // Whether the server reads this does not matter any more.
     let _ = server.command(QUIT, "").await;
     Ok(())
@@ -232,6 +231,78 @@ impl From<LoginError> for ProbeError {
     }
 }
 
+/// The client's side of one authentication plugin.
+struct Authenticator<'a> {
+    plugin: AuthPlugin<'static>,
+    method: AuthProc,
+    /// The random bytes of the server that the password is mixed with.
+    scramble: Vec<u8>,
+    password: &'a str,
+}
+
+impl<'a> Authenticator<'a> {
+    /// Starts the plugin. Fails if probes cannot use it.
+    fn new(
+        plugin: AuthPlugin<'_>,
+        scramble: Vec<u8>,
+        password: &'a str,
+    ) -> Result<Self, ProbeError> {
+        Ok(Self {
+            method: method(&plugin)?,
+            plugin: plugin.into_owned(),
+            scramble,
+            password,
+        })
+    }
+
+    /// The answer to the scramble. The server waits for it even if it is empty, as without a password.
+    fn first_answer(&mut self) -> Result<Vec<u8>, ProbeError> {
+        let scramble = self.scramble.clone();
+        Ok(self.answer(&scramble)?.unwrap_or_default())
+    }
+
+    /// The answer to a challenge of the server. `None` if it needs none.
+    fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, ProbeError> {
+        let data = MysqlAuthData {
+            password: self.password,
+            scramble: &self.scramble,
+        };
+        match self.method.run(data, challenge) {
+            Ok(answer) => Ok(answer.data().map(<[u8]>::to_vec)),
+            Err(_) => Err(unsupported(&self.plugin)),
+        }
+    }
+
+    /// Encodes the packet that answers the greeting: the user, and the proof of the password.
+    fn answer_greeting(
+        &mut self,
+        greeting: &HandshakePacket<'_>,
+        user: &str,
+    ) -> Result<Vec<u8>, ProbeError> {
+        let proof = self.first_answer()?;
+        let version = greeting.server_version_parsed().unwrap_or((8, 0, 0));
+        let database = None::<&[u8]>;
+        let own_capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
+            | CapabilityFlags::CLIENT_SECURE_CONNECTION
+            | CapabilityFlags::CLIENT_PLUGIN_AUTH;
+        let max_packet_bytes = 1 << 24;
+        let response = HandshakeResponse::new(
+            Some(proof),
+            version,
+            Some(user.as_bytes()),
+            database,
+            Some(self.plugin.borrow()),
+            greeting.capabilities() & own_capabilities,
+            None,
+            max_packet_bytes,
+        );
+
+        let mut bytes = Vec::new();
+        response.serialize(&mut bytes);
+        Ok(bytes)
+    }
+}
+
 /// Answers the greeting and the further challenges of the server, until the server accepts or
 /// denies the user.
 async fn log_in(
@@ -239,71 +310,36 @@ async fn log_in(
     greeting: &HandshakePacket<'_>,
     login: &MysqlLogin<'_>,
 ) -> Result<(), LoginError> {
-    let mut plugin = greeting
+    let plugin = greeting
         .auth_plugin()
-        .unwrap_or(AuthPlugin::MysqlNativePassword)
-        .into_owned();
-    let mut scramble = greeting.nonce();
-    let mut method = method(&plugin)?;
-    let answer =
-        |method: &mut AuthProc, plugin: &AuthPlugin<'_>, scramble: &[u8], challenge: &[u8]| {
-            let answered = method.run(
-                MysqlAuthData {
-                    password: login.password,
-                    scramble,
-                },
-                challenge,
-            );
-            answered
-                .map(|answer| answer.data().map(<[u8]>::to_vec))
-                .map_err(|_| unsupported(plugin))
-        };
-    let proof = answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default();
-    let flags = greeting.capabilities()
-        & (CapabilityFlags::CLIENT_PROTOCOL_41
-            | CapabilityFlags::CLIENT_SECURE_CONNECTION
-            | CapabilityFlags::CLIENT_PLUGIN_AUTH);
-    let version = greeting.server_version_parsed().unwrap_or((8, 0, 0));
-    let user = Some(login.user.as_bytes());
-    let database = None::<&[u8]>;
-    let response = HandshakeResponse::new(
-        Some(proof),
-        version,
-        user,
-        database,
-        Some(plugin.borrow()),
-        flags,
-        None,
-        1 << 24,
-    );
-    let mut bytes = Vec::new();
-    response.serialize(&mut bytes);
-    server.write(&bytes).await?;
+        .unwrap_or(AuthPlugin::MysqlNativePassword);
+    let mut authenticator = Authenticator::new(plugin, greeting.nonce(), login.password)?;
+    let response = authenticator.answer_greeting(greeting, login.user)?;
+    server.write(&response).await?;
+
     for _ in 0..LOGIN_STEPS {
         let packet = server.read().await?;
-        let next = match &packet[..] {
+        match &packet[..] {
             [OK, ..] => return Ok(()),
             // The class 28 of SQL states is for logins.
             [ERROR, _, _, b'#', b'2', b'8', ..] => {
                 return Err(LoginError::Denied(refused(&packet, true)));
             }
             [ERROR, ..] => return Err(refused(&packet, true).into()),
+            // The server asks for another plugin.
             [END, ..] => {
-                let other = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
+                let switch = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
                     .map_err(unreadable)?;
-                plugin = other.auth_plugin().into_owned();
-                scramble = other.plugin_data().to_vec();
-                method = self::method(&plugin)?;
-                // The server waits for a packet, even if there is no password.
-                Some(answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default())
+                let scramble = switch.plugin_data().to_vec();
+                authenticator = Authenticator::new(switch.auth_plugin(), scramble, login.password)?;
+                server.write(&authenticator.first_answer()?).await?;
             }
             [MORE, challenge @ ..] if challenge.len() <= CHALLENGE_BYTES => {
-                answer(&mut method, &plugin, &scramble, challenge)?
+                if let Some(answer) = authenticator.answer(challenge)? {
+                    server.write(&answer).await?;
+                }
             }
             _ => return Err(unreadable(()).into()),
-        };
-        if let Some(next) = next {
-            server.write(&next).await?;
         }
     }
     Err(unreadable(()).into())
@@ -320,24 +356,27 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
         ERROR => return Err(refused(&first, true)),
         _ => {}
     }
-    let mut ends = 0;
+
+    // The result has the columns and then the rows, each followed by an end packet.
+    let mut is_in_rows = false;
     let asks_read_only = command.to_ascii_lowercase().contains("read_only");
     for _ in 0..PACKETS {
         let packet = server.read().await?;
-        match packet[0] {
-            ERROR => return Err(refused(&packet, true)),
-            // One behind the names of the columns, and one behind the rows.
-            END if packet.len() < 9 => ends += 1,
-            _ if ends == 1
-                && asks_read_only
-                && (packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011")) =>
-            {
-                return Err(ProbeError::certain("MySQL: the server is read-only"));
-            }
-            _ => {}
+        if packet[0] == ERROR {
+            return Err(refused(&packet, true));
         }
-        if ends == 2 {
-            return Ok(());
+        if packet[0] == END && packet.len() < 9 {
+            if is_in_rows {
+                break;
+            }
+            is_in_rows = true;
+            continue;
+        }
+
+        // Each value has its length in front.
+        let is_on = packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011");
+        if is_in_rows && asks_read_only && is_on {
+            return Err(ProbeError::certain("MySQL: the server is read-only"));
         }
     }
     Ok(())

@@ -32,18 +32,19 @@ impl NodeFiles {
                 keys.push(path);
             }
         }
-        match <[PathBuf; 1]>::try_from(keys) {
-            Ok([key]) => Ok(Self {
+
+        match keys.as_slice() {
+            [key] => Ok(Self {
                 certificate: key.with_extension("pem"),
-                key,
+                key: key.clone(),
                 ca: dir.join("ca.pem"),
             }),
-            Err(none) if none.is_empty() => Err(format!(
+            [] => Err(format!(
                 "{} has no key of a node; `roster cert` creates NAME.key, NAME.pem and ca.pem, \
                  which belong there",
                 dir.display()
             )),
-            Err(_) => Err(format!(
+            _ => Err(format!(
                 "{} has the keys of several nodes; leave only the files of this node and ca.pem \
                  there",
                 dir.display()
@@ -54,37 +55,36 @@ impl NodeFiles {
 
 /// Combines `peer_certificate`, `peer_key` and `peer_ca`. `None` if none is set. If only some are,
 /// the error has the name of one that is set, and says which is missing.
-pub(super) fn peer_files(given: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
-    let needs = |setting, missing: &str| {
-        Err((
-            setting,
-            format!("needs {missing}; `roster cert` creates all files"),
-        ))
-    };
-    match (given.certificate, given.key, given.client_ca) {
-        (None, None, None) => Ok(None),
-        (Some(certificate), Some(key), Some(ca)) => Ok(Some(TlsFiles {
-            certificate,
-            key,
-            client_ca: Some(ca),
-        })),
-        (Some(_), None, _) => needs(
+pub(super) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
+    let (setting, missing) = match (files.certificate, files.key, files.client_ca) {
+        (None, None, None) => return Ok(None),
+        (Some(certificate), Some(key), Some(ca)) => {
+            return Ok(Some(TlsFiles {
+                certificate,
+                key,
+                client_ca: Some(ca),
+            }));
+        }
+        (Some(_), None, _) => (
             "peer_certificate",
             "peer_key, the file with its private key",
         ),
-        (Some(_), _, None) => needs(
+        (Some(_), _, None) => (
             "peer_certificate",
             "peer_ca, the file with the CA of all nodes",
         ),
-        (None, Some(_), _) => needs(
+        (None, Some(_), _) => (
             "peer_key",
             "peer_certificate, the file with the certificate",
         ),
-        (None, None, Some(_)) => needs(
+        (None, None, Some(_)) => (
             "peer_ca",
             "peer_certificate and peer_key, the certificate of this node",
         ),
-    }
+    };
+
+    let problem = format!("needs {missing}; `roster cert` creates all files");
+    Err((setting, problem))
 }
 
 #[cfg(test)]

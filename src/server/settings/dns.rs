@@ -29,26 +29,27 @@ impl RawDnsSettings {
             check_param(ParamName::Namespace, namespace)
                 .map_err(|problem| ("dns_namespaces", problem.to_string()))?;
         }
-        let ttl = self.ttl.0;
+
         // Longer times are not useful for addresses that change, and some resolvers do not accept
         // them.
-        let ttl = u32::try_from(ttl.as_secs())
-            .ok()
-            .filter(|secs| *secs <= 86_400 && ttl.subsec_nanos() == 0);
-        let ttl = ttl.ok_or_else(|| {
-            (
+        let ttl = self.ttl.0;
+        if ttl.as_secs() > 86_400 || ttl.subsec_nanos() != 0 {
+            return Err((
                 "dns_ttl",
                 "must be whole seconds, and at most one day".to_owned(),
-            )
-        })?;
-        let settings = DnsSettings {
+            ));
+        }
+
+        if self.port == 0 {
+            return Ok(None);
+        }
+        Ok(Some(DnsSettings {
             port: self.port,
             namespaces: self.namespaces,
             zone: self.zone,
-            ttl,
-            queries_per_ip: Some(self.queries_per_ip).filter(|most| *most > 0),
-        };
-        Ok((self.port != 0).then_some(settings))
+            ttl: ttl.as_secs() as u32,
+            queries_per_ip: Some(self.queries_per_ip).filter(|limit| *limit > 0),
+        }))
     }
 }
 

@@ -369,37 +369,31 @@ impl RawSettings {
     /// Completes these flags from the environment, the file at `config` and the defaults, and
     /// checks the result.
     pub fn load(self, config: Option<&Path>) -> Result<ServerSettings, SettingsError> {
-        let mut given = SettingSources::default();
+        let mut sources = SettingSources::default();
         if let Some(path) = config {
-            given.add_file(path)?;
+            sources.add_file(path)?;
         }
-        given.add_environment();
-        let mut complete = CompleteSettings::merge(self, &mut given)?;
-        if let Some(name) = given.unread() {
-            return Err(given.error(
-                name,
-                &"there is no such setting; `roster server --help` lists all settings",
-            ));
+        sources.add_environment();
+
+        let complete = CompleteSettings::merge(self, &mut sources)?;
+        if let Some(name) = sources.unread() {
+            let problem = "there is no such setting; `roster server --help` lists all settings";
+            return Err(sources.error(name, &problem));
         }
-        let refused = |(setting, problem): (_, String)| given.error(setting, &problem);
-        complete.check_relations().map_err(refused)?;
-        complete.find_certificates().map_err(refused)?;
-        let tls = complete.tls().map_err(refused)?;
-        let cluster = complete.cluster().map_err(refused)?;
-        let dns = complete.dns().map_err(refused)?;
-        let encryption_keys = complete.encryption_keys().map_err(refused)?;
-        let oidc = complete.oidc().map_err(refused)?;
-        Ok(ServerSettings {
-            dns,
-            encryption_keys,
-            oidc,
-            ..complete.into_settings(tls, cluster)
-        })
+
+        complete
+            .validate()
+            .map_err(|(setting, problem)| sources.error(setting, &problem))
     }
 }
 
 fn millis(span: DurationSetting) -> Millis {
     span.0.as_millis() as Millis
+}
+
+/// A limit for which 0 means that there is none.
+fn limit(value: usize) -> Option<usize> {
+    (value > 0).then_some(value)
 }
 
 /// Fails with the name of the setting and its problem if `wrong` is true.
@@ -412,6 +406,25 @@ fn refuse(wrong: bool, setting: &'static str, problem: &str) -> Result<(), (&'st
 }
 
 impl CompleteSettings {
+    /// Checks all settings, and builds their final form. An error names the first wrong setting and
+    /// its problem.
+    fn validate(mut self) -> Result<ServerSettings, (&'static str, String)> {
+        self.check_relations()?;
+        self.find_certificates()?;
+
+        let tls = self.tls()?;
+        let cluster = self.cluster()?;
+        let dns = self.dns()?;
+        let encryption_keys = self.encryption_keys()?;
+        let oidc = self.oidc()?;
+        Ok(ServerSettings {
+            dns,
+            encryption_keys,
+            oidc,
+            ..self.into_settings(tls, cluster)
+        })
+    }
+
     /// Checks the rules beyond the range of each value, mostly those between settings. An error
     /// names the first wrong setting and its problem.
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
@@ -420,6 +433,7 @@ impl CompleteSettings {
             "port",
             "must be at most 64534, because the node also uses port + 1000 and port + 1001",
         )?;
+
         refuse(
             self.push_window_max.0 < self.push_window.0,
             "push_window_max",
@@ -436,6 +450,7 @@ impl CompleteSettings {
             "must be longer than write_deadline; otherwise a request times out before its write \
              has failed or succeeded",
         )?;
+
         let LeaseSettings {
             node, reconnect, ..
         } = self.leases();
@@ -444,12 +459,14 @@ impl CompleteSettings {
             "reconnect_lease",
             "must not be longer than node_lease of the same SDK",
         )?;
+
         let origins = &self.cors_origins.0;
         refuse(
             origins.len() > 1 && origins.iter().any(WebOrigin::is_any),
             "cors_origins",
             "contains * and other origins; * alone allows all",
         )?;
+
         self.check_cluster()
     }
 
@@ -468,6 +485,7 @@ impl CompleteSettings {
             "cluster",
             "must not be empty",
         )?;
+
         refuse(
             self.peer_suspect.0 <= self.peer_heartbeat.0,
             "peer_suspect",
@@ -479,6 +497,7 @@ impl CompleteSettings {
             "must be at least three times raft_heartbeat; otherwise one late heartbeat causes an \
              election",
         )?;
+
         check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
         refuse(
             !self.join.0.is_empty() && !self.peers.0.is_empty(),
@@ -511,19 +530,23 @@ impl CompleteSettings {
         let Some(dir) = self.certificates.0.take() else {
             return Ok(());
         };
-        let none = |files: &[&OptionalSetting<PathBuf>]| files.iter().all(|file| file.0.is_none());
-        let for_clients = none(&[&self.tls_certificate, &self.tls_key]);
-        let for_nodes = none(&[&self.peer_certificate, &self.peer_key, &self.peer_ca]);
+
+        let for_clients = self.tls_certificate.0.is_none() && self.tls_key.0.is_none();
+        let for_nodes = self.peer_certificate.0.is_none()
+            && self.peer_key.0.is_none()
+            && self.peer_ca.0.is_none();
         if !for_clients && !for_nodes {
             return Ok(());
         }
+
         let files = NodeFiles::find(&dir).map_err(|problem| ("certificates", problem))?;
         if for_clients {
-            (self.tls_certificate.0, self.tls_key.0) =
-                (Some(files.certificate.clone()), Some(files.key.clone()));
+            self.tls_certificate.0 = Some(files.certificate.clone());
+            self.tls_key.0 = Some(files.key.clone());
         }
         if for_nodes {
-            (self.peer_certificate.0, self.peer_key.0) = (Some(files.certificate), Some(files.key));
+            self.peer_certificate.0 = Some(files.certificate);
+            self.peer_key.0 = Some(files.key);
             self.peer_ca.0 = Some(files.ca);
         }
         Ok(())
@@ -560,10 +583,12 @@ impl CompleteSettings {
             is_tls_optional: self.peer_tls_optional,
             routes: std::mem::take(&mut self.peer_route.0),
         };
+
         cluster
             .check_protection(self.host)
             .map_err(|problem| ("host", problem))?;
-        cluster.check_transition().map(|()| cluster)
+        cluster.check_transition()?;
+        Ok(cluster)
     }
 
     /// Moves the DNS settings out of `self`, and validates them. `None` if DNS is off. An error
@@ -591,13 +616,11 @@ impl CompleteSettings {
     /// problem.
     fn oidc(&self) -> Result<Option<OidcSettings>, (&'static str, String)> {
         let Some(issuer) = self.oidc_issuer.0.clone() else {
-            return refuse(
-                !self.oidc_roles.0.is_empty(),
-                "oidc_roles",
-                "needs oidc_issuer",
-            )
-            .map(|()| None);
+            let has_roles = !self.oidc_roles.0.is_empty();
+            refuse(has_roles, "oidc_roles", "needs oidc_issuer")?;
+            return Ok(None);
         };
+
         refuse(
             self.auth() == AuthMode::Off,
             "oidc_issuer",
@@ -608,20 +631,18 @@ impl CompleteSettings {
             "oidc_issuer",
             "needs oidc_roles, because nobody can sign in without a role",
         )?;
-        let client_id = self.oidc_client_id.clone();
+
+        let mut audiences = self.oidc_audiences.0.clone();
+        if audiences.is_empty() {
+            audiences.push(self.oidc_client_id.clone());
+        }
+
+        let secret = self.oidc_client_secret.0.as_ref();
         Ok(Some(OidcSettings {
             issuer,
-            audiences: if self.oidc_audiences.0.is_empty() {
-                vec![client_id.clone()]
-            } else {
-                self.oidc_audiences.0.clone()
-            },
-            client_id,
-            client_secret: self
-                .oidc_client_secret
-                .0
-                .as_ref()
-                .map(|secret| ClientSecret::new(secret.reveal().to_owned())),
+            audiences,
+            client_id: self.oidc_client_id.clone(),
+            client_secret: secret.map(|secret| ClientSecret::new(secret.reveal().to_owned())),
             console_url: self.oidc_console_url.0.clone(),
             scopes: self.oidc_scopes.0.clone(),
             roles_claim: self.oidc_roles_claim.clone(),
@@ -686,6 +707,56 @@ impl CompleteSettings {
         }
     }
 
+    /// The settings of the engine.
+    fn node(&self) -> node::NodeSettings {
+        node::NodeSettings {
+            registry: self.registry(),
+            member: MemberSettings {
+                heartbeat: millis(self.peer_heartbeat),
+                suspect: millis(self.peer_suspect),
+                skew: millis(self.clock_skew_max),
+                sync_window: millis(self.sync_window),
+            },
+            configs: ConfigLimits {
+                one: self.config_bytes,
+                all: self.config_total_bytes,
+            },
+            leases: self.leases(),
+            loading_limit: millis(self.loading_limit),
+            self_preservation: Some(self.self_preservation).filter(|percent| *percent > 0),
+            trace: self.recorder().is_some(),
+            push: push::PushSettings {
+                window: millis(self.push_window),
+                window_max: millis(self.push_window_max),
+                storm_bytes: self.push_storm_bytes,
+                ack_timeout: millis(self.push_ack_timeout),
+                retry: millis(self.push_retry),
+                retry_max: millis(self.push_retry_max),
+            },
+        }
+    }
+
+    /// The timeouts and limits of client connections.
+    fn connection(&self) -> connection::ConnectionSettings {
+        connection::ConnectionSettings {
+            liveness: Liveness {
+                scan: millis(self.connection_scan),
+                idle: millis(self.connection_idle),
+                detection_timeout: millis(self.connection_detection_timeout),
+            },
+            limits: Limits {
+                total: limit(self.max_connections),
+                per_ip: limit(self.max_connections_per_ip),
+            },
+            setup_hold: self.setup_hold.0,
+            setup_deadline: self.setup_deadline.0,
+            push_budget: self.push_connection_bytes,
+            connection_budget: self.request_connection_bytes,
+            node_budget: self.request_bytes,
+            metadata: self.metadata_bytes,
+        }
+    }
+
     /// Builds the final settings from values that are already validated. `auth` and `probe_targets`
     /// get their defaults here, which depend on `host`. The caller sets those that are off by
     /// default, such as `dns`.
@@ -694,25 +765,18 @@ impl CompleteSettings {
         tls: Option<TlsSettings>,
         cluster: ClusterSettings,
     ) -> ServerSettings {
-        let limit = |limit: usize| (limit > 0).then_some(limit);
-        let auth = self.auth();
-        let recorder = self.recorder();
-        let registry = self.registry();
-        let raft = self.raft();
-        let leases = self.leases();
+        let default_targets = ProbeTargets::default_for(self.host);
+        let kubernetes = self.kubernetes_namespaces.0.take();
+
         ServerSettings {
-            recorder,
-            probe_targets: self
-                .probe_targets
-                .0
-                .unwrap_or(ProbeTargets::default_for(self.host)),
-            kubernetes: self
-                .kubernetes_namespaces
-                .0
-                .take()
-                .filter(|scope| !scope.watched().is_empty()),
+            auth: self.auth(),
+            recorder: self.recorder(),
+            node: self.node(),
+            connection: self.connection(),
+            raft: self.raft(),
+            probe_targets: self.probe_targets.0.unwrap_or(default_targets),
+            kubernetes: kubernetes.filter(|scope| !scope.watched().is_empty()),
             cluster,
-            auth,
             admin_password: self.admin_password.0.take(),
             tls,
             host: self.host,
@@ -720,49 +784,6 @@ impl CompleteSettings {
             data: self.data,
             log: self.log,
             log_format: self.log_format,
-            node: node::NodeSettings {
-                registry,
-                member: MemberSettings {
-                    heartbeat: millis(self.peer_heartbeat),
-                    suspect: millis(self.peer_suspect),
-                    skew: millis(self.clock_skew_max),
-                    sync_window: millis(self.sync_window),
-                },
-                configs: ConfigLimits {
-                    one: self.config_bytes,
-                    all: self.config_total_bytes,
-                },
-                leases,
-                loading_limit: millis(self.loading_limit),
-                self_preservation: Some(self.self_preservation).filter(|percent| *percent > 0),
-                trace: recorder.is_some(),
-                push: push::PushSettings {
-                    window: millis(self.push_window),
-                    window_max: millis(self.push_window_max),
-                    storm_bytes: self.push_storm_bytes,
-                    ack_timeout: millis(self.push_ack_timeout),
-                    retry: millis(self.push_retry),
-                    retry_max: millis(self.push_retry_max),
-                },
-            },
-            connection: connection::ConnectionSettings {
-                liveness: Liveness {
-                    scan: millis(self.connection_scan),
-                    idle: millis(self.connection_idle),
-                    detection_timeout: millis(self.connection_detection_timeout),
-                },
-                limits: Limits {
-                    total: limit(self.max_connections),
-                    per_ip: limit(self.max_connections_per_ip),
-                },
-                setup_hold: self.setup_hold.0,
-                setup_deadline: self.setup_deadline.0,
-                push_budget: self.push_connection_bytes,
-                connection_budget: self.request_connection_bytes,
-                node_budget: self.request_bytes,
-                metadata: self.metadata_bytes,
-            },
-            raft,
             http: http::HttpSettings {
                 prometheus_discovery: self.prometheus_discovery,
                 context: self.context_path,

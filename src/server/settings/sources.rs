@@ -52,21 +52,24 @@ impl GivenValue {
             Self::Typed(value) => return T::deserialize(value),
             Self::Text(text) => text,
         };
+
         // Numbers, `true`, `false`, and values in quotes or brackets are TOML, if the setting has
         // such a type.
-        match text.parse().map(Value::Integer).or_else(|_| text.parse()) {
-            Ok(quoted @ Value::String(_)) => T::deserialize(quoted),
-            Ok(Value::Datetime(_)) | Err(_) => T::deserialize(Value::String(text)),
-            Ok(typed) => T::deserialize(typed).or_else(|typed_error| {
-                // The error that matters is the one about the value, not the one about its type.
-                T::deserialize(Value::String(text)).map_err(|error| {
-                    if error.message().starts_with("invalid type") {
-                        typed_error
-                    } else {
-                        error
-                    }
-                })
-            }),
+        let typed = match text.parse().map(Value::Integer).or_else(|_| text.parse()) {
+            Ok(quoted @ Value::String(_)) => return T::deserialize(quoted),
+            Ok(Value::Datetime(_)) | Err(_) => return T::deserialize(Value::String(text)),
+            Ok(typed) => typed,
+        };
+        let typed_error = match T::deserialize(typed) {
+            Ok(value) => return Ok(value),
+            Err(error) => error,
+        };
+
+        // The setting may be a string that only looks like TOML, such as a password of digits.
+        match T::deserialize(Value::String(text)) {
+            // The error that matters is the one about the value, not the one about its type.
+            Err(error) if error.message().starts_with("invalid type") => Err(typed_error),
+            result => result,
         }
     }
 }

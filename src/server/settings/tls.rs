@@ -76,6 +76,7 @@ impl TlsSettings {
                  no certificate",
             );
         }
+
         let (certificate, key) = match (files.certificate, files.key) {
             (Some(certificate), Some(key)) => (certificate, key),
             (Some(_), None) => {
@@ -104,8 +105,12 @@ impl TlsSettings {
                 );
             }
         };
+
         let mode = mode.unwrap_or(TlsMode::Both);
-        Ok((mode != TlsMode::Off).then(|| Self {
+        if mode == TlsMode::Off {
+            return Ok(None);
+        }
+        Ok(Some(Self {
             files: TlsFiles {
                 certificate,
                 key,

@@ -65,6 +65,7 @@ impl ClientTls {
         let Some(tls) = &settings.tls else {
             return Ok(None);
         };
+
         let (credentials, renewal) = tls.files.load()?;
         let tls = Arc::new(Self {
             settings: tls.clone(),
@@ -73,6 +74,7 @@ impl ClientTls {
             handshakes: FairLimit::new(MAX_HANDSHAKES),
             failures: LogLimit::default(),
         });
+
         let port = Port::Clients {
             tls: tls.clone(),
             address: address.clone(),
@@ -120,24 +122,18 @@ impl ClientTls {
             HANDSHAKE_TIMEOUT.min(self.silence),
             Box::pin(acceptor.accept(stream)),
         );
-        match self
-            .handshakes
-            .run(peer.ip().into(), handshake)
-            .await?
-            .ok()?
-        {
-            Ok(stream) => Some(Box::new(stream)),
-            Err(error) => {
-                match error
-                    .get_ref()
-                    .and_then(|error| Problem::of(error.downcast_ref()?))
-                {
-                    Some(problem) => problem.report(&self.failures, peer, Some(&error)),
-                    None => tracing::debug!(%peer, %error, "a TLS handshake failed"),
-                }
-                None
-            }
+        let in_time = self.handshakes.run(peer.ip().into(), handshake).await?;
+        let error = match in_time.ok()? {
+            Ok(stream) => return Some(Box::new(stream)),
+            Err(error) => error,
+        };
+
+        let tls_error = error.get_ref().and_then(|cause| cause.downcast_ref());
+        match tls_error.and_then(Problem::of) {
+            Some(problem) => problem.report(&self.failures, peer, Some(&error)),
+            None => tracing::debug!(%peer, %error, "a TLS handshake failed"),
         }
+        None
     }
 
     /// Turns away a client without TLS on a TLS-only port. Logs the problem, and tells an HTTP/1.1

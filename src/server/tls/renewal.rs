@@ -117,34 +117,39 @@ impl CertificateWatch {
         loop {
             self.warn_of_expiry();
             tokio::time::sleep(CHECK_INTERVAL).await;
+
+            // Reading the files blocks, so another thread takes `renewal` and gives it back.
             let mut renewal = self.renewal;
-            let checked = tokio::task::spawn_blocking(move || {
-                let found = renewal.check();
-                (renewal, found)
+            let checking = tokio::task::spawn_blocking(move || {
+                let renewed = renewal.check();
+                (renewal, renewed)
             });
-            let (renewal, found) = match checked.await {
+            let (renewal, renewed) = match checking.await {
                 Ok(checked) => checked,
                 Err(ended) => return propagate_panic(Err(ended)),
             };
             self.renewal = renewal;
-            let used = found.and_then(|found| match found {
-                Some(credentials) => self.port.renew(&credentials).map(|()| Some(credentials)),
-                None => Ok(None),
-            });
-            match used {
-                Ok(Some(credentials)) => {
-                    ops.refused_certificates.lock().remove(self.port.users());
-                    self.announce(&credentials);
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    tracing::warn!("the certificate files have changed but are not used: {error}");
-                    ops.refused_certificates
-                        .lock()
-                        .insert(self.port.users(), error.to_string());
-                }
+
+            let installed = match renewed {
+                Ok(None) => continue,
+                Ok(Some(credentials)) => self.install(&credentials, &ops),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = installed {
+                tracing::warn!("the certificate files have changed but are not used: {error}");
+                ops.refused_certificates
+                    .lock()
+                    .insert(self.port.users(), error.to_string());
             }
         }
+    }
+
+    /// Uses a renewed certificate for new connections, and clears an earlier refusal in `ops`.
+    fn install(&mut self, credentials: &TlsCredentials, ops: &Ops) -> Result<(), TlsError> {
+        self.port.renew(credentials)?;
+        ops.refused_certificates.lock().remove(self.port.users());
+        self.announce(credentials);
+        Ok(())
     }
 
     /// Logs a newly loaded certificate, and exports its expiry as a metric. Warns if a certificate

@@ -56,6 +56,8 @@ pub(super) fn decode(headers: &HeaderMap, body: &Bytes) -> Result<Payload, Statu
         Some(b"gzip") => true,
         Some(other) => return Err(status::unknown_compression(other)),
     };
+
+    // The prefix has a flag for compression, and the length of the message.
     let ([flag, length @ ..], rest) = body
         .split_first_chunk::<PREFIX_BYTES>()
         .ok_or_else(status::unreadable)?;
@@ -63,6 +65,7 @@ pub(super) fn decode(headers: &HeaderMap, body: &Bytes) -> Result<Payload, Statu
     if length > limits::MESSAGE_BYTES {
         return Err(status::too_large(Some(length)));
     }
+
     let message = rest.get(..length).ok_or_else(status::unreadable)?;
     let message = match flag {
         0 => body.slice_ref(message),
@@ -91,17 +94,19 @@ pub(super) fn response(
     body: &BodyParts,
     compression: Compression,
 ) -> Response<impl HttpBody<Data = Bytes, Error = Infallible> + use<>> {
+    // A long list is not copied into the first frame. It follows in frames of its own.
     let mut first = Vec::new();
     let rest = write_message(&mut first, kind, "", body, compression);
     let is_compressed = first[0] == 1;
+
     let data = [Bytes::from(first)]
         .into_iter()
         .chain(rest.into_iter().flatten())
         .map(Frame::data);
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
-    let mut response = Response::new(StreamBody::new(stream::iter(
-        data.chain([Frame::trailers(trailers)]).map(Ok),
-    )));
+    let frames = data.chain([Frame::trailers(trailers)]).map(Ok);
+
+    let mut response = Response::new(StreamBody::new(stream::iter(frames)));
     response
         .headers_mut()
         .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);

@@ -6,8 +6,10 @@ use roster_engine::{
     acl::OperationId,
     node::{Input, NodeError},
 };
-use roster_model::{ChangedBy, ConfigError, ConfigOperation, Proposal, RegistryError, limits};
-use roster_runtime::{Runtime, connection::Connection};
+use roster_model::{
+    ChangedBy, ConfigError, ConfigKey, ConfigOperation, Proposal, RegistryError, limits,
+};
+use roster_runtime::connection::Connection;
 use roster_wire as wire;
 use roster_wire::{Body, ConfigRequest, ListenContext, RequestError};
 
@@ -23,32 +25,12 @@ impl UnaryService {
         principal: &Principal,
     ) -> Result<Body, RequestError> {
         match request {
-            ConfigRequest::Query { key, tag } => {
-                let ask = |runtime: &Runtime| {
-                    Ok(runtime.reader().committed_configs()?.query(
-                        &key,
-                        &connection.recipient(),
-                        &tag,
-                    ))
-                };
-                let config = self
-                    .read(ask)
-                    .await
-                    .map_err(|rejection| refused(&rejection))?;
-                if tag.is_empty() {
-                    self.connections.listeners().record_read(
-                        connection.id(),
-                        &key,
-                        config.as_ref().map_or("", |config| &config.md5),
-                    );
-                }
-                wire::config(config.as_ref())
-            }
+            ConfigRequest::Query { key, tag } => self.query_config(&key, &tag, connection).await,
             ConfigRequest::Change(operation) => self.change(principal, operation).await,
             ConfigRequest::Listen(configs) => self.listen(configs, connection, principal).await,
             ConfigRequest::Unlisten(configs) => {
-                for some in configs.chunks(limits::LISTENED_AT_ONCE) {
-                    let configs = some.iter().map(|one| one.key.clone()).collect();
+                for batch in configs.chunks(limits::LISTENED_AT_ONCE) {
+                    let configs = batch.iter().map(|config| config.key.clone()).collect();
                     self.handle(Input::Unlisten {
                         client: connection.id().clone(),
                         configs,
@@ -57,6 +39,29 @@ impl UnaryService {
                 Ok(wire::changed_configs(std::iter::empty()))
             }
         }
+    }
+
+    /// Answers with the config, or the gray release of it, that this client gets.
+    async fn query_config(
+        &self,
+        key: &ConfigKey,
+        tag: &str,
+        connection: &Connection,
+    ) -> Result<Body, RequestError> {
+        let committed = self
+            .read(|runtime| runtime.reader().committed_configs())
+            .await
+            .map_err(|rejection| refused(&rejection))?;
+        let config = committed.query(key, &connection.recipient(), tag);
+
+        // Operators can see which content a listener has. A read with a tag says nothing about that.
+        if tag.is_empty() {
+            let md5 = config.as_ref().map_or("", |config| &config.md5);
+            self.connections
+                .listeners()
+                .record_read(connection.id(), key, md5);
+        }
+        wire::config(config.as_ref())
     }
 
     /// Proposes publishing or removing a config to Raft, and records the authenticated sender as
@@ -74,14 +79,13 @@ impl UnaryService {
             author: by.author.clone(),
             ..principal.author()
         };
-        let changed = principal
-            .propose(&self.group, Proposal::Config(operation), AGENT)
-            .await;
-        changed.map_err(|failure| match failure {
-            GroupError::Rejected(rejection) => refused(&rejection),
-            other => failed(other),
-        })?;
-        Ok(wire::done())
+
+        let proposal = Proposal::Config(operation);
+        match principal.propose(&self.group, proposal, AGENT).await {
+            Ok(_) => Ok(wire::done()),
+            Err(GroupError::Rejected(rejection)) => Err(refused(&rejection)),
+            Err(failure) => Err(failed(failure)),
+        }
     }
 
     /// Registers the client as a listener of these configs, and answers which of them differ from
@@ -93,24 +97,31 @@ impl UnaryService {
         connection: &Connection,
         principal: &Principal,
     ) -> Result<Body, RequestError> {
-        // A config that the user may not read is left out, because the others must still work.
         connection.login().listens = true;
-        configs.retain(|one| principal.filter(OperationId::GetConfig, &one.key).is_some());
-        for some in configs.chunks(limits::LISTENED_AT_ONCE) {
+        // A config that the user may not read is left out, because the others must still work.
+        configs.retain(|config| {
+            principal
+                .filter(OperationId::GetConfig, &config.key)
+                .is_some()
+        });
+
+        for batch in configs.chunks(limits::LISTENED_AT_ONCE) {
             self.handle(Input::Listen {
                 client: connection.id().clone(),
                 recipient: connection.recipient(),
-                configs: some.to_vec(),
+                configs: batch.to_vec(),
             })?;
         }
-        let known = self
+
+        let committed = self
             .read(|runtime| runtime.reader().committed_configs())
-            .await;
-        let known = known.map_err(|rejection| refused(&rejection))?;
-        let client = connection.recipient();
-        Ok(wire::changed_configs(configs.iter().filter(|one| {
-            known.served_md5(&one.key, &client) != one.md5
-        })))
+            .await
+            .map_err(|rejection| refused(&rejection))?;
+        let recipient = connection.recipient();
+        let outdated = configs
+            .iter()
+            .filter(|config| committed.served_md5(&config.key, &recipient) != config.md5);
+        Ok(wire::changed_configs(outdated))
     }
 }
 

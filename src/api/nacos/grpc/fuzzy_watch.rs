@@ -1,13 +1,13 @@
 //! Requests to watch which services or configs exist (Nacos fuzzy watch).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use roster_auth::Principal;
 use roster_engine::{
     acl::OperationId,
     node::{Input, NodeError},
 };
-use roster_model::{NamePattern, RegistryError, ResourceKind, WatchedName, limits};
+use roster_model::{ClientId, NamePattern, RegistryError, ResourceKind, WatchedName, limits};
 use roster_runtime::{Runtime, connection::Connection};
 use roster_wire as wire;
 use roster_wire::{Body, FuzzyWatchParams, FuzzyWatchRequest, RequestError};
@@ -16,10 +16,6 @@ use crate::nacos::grpc::request::{UnaryService, refusal};
 
 /// The code of Nacos if too many names match a pattern.
 const TOO_MANY_MATCHES: i32 = 50311;
-
-/// The names in which a client differs from this node, and whether there are more than it may hear
-/// of.
-type FuzzyWatchDiff = (Vec<WatchedName>, bool);
 
 impl UnaryService {
     /// Starts or cancels a watch of the names that match a pattern, and has the differences from
@@ -40,6 +36,7 @@ impl UnaryService {
             })?;
             return Ok(wire::done());
         };
+
         let watch = Input::FuzzyWatch {
             client: client.clone(),
             pattern: pattern.clone(),
@@ -55,85 +52,100 @@ impl UnaryService {
                 ),
                 _ => refusal(&rejection),
             })?;
-        let known: BTreeSet<WatchedName> = known.into_iter().collect();
-        let compare = |runtime: &Runtime| self.differences(runtime, &pattern, &known, principal);
-        let (differences, is_full) = self
-            .read(compare)
+
+        let mut matches = self
+            .read(|runtime| find_matches(runtime, &pattern, principal))
             .await
             .map_err(|rejection| refusal(&rejection))?;
-        let mut rest = differences.chunks(limits::LISTENED_AT_ONCE).peekable();
+        let is_truncated = matches.len() > limits::MATCHES;
+        if is_truncated {
+            matches.pop_last();
+        }
+        let differences = find_differences(&matches, known, is_truncated);
+        self.push_differences(client, &pattern, &differences)?;
+
+        if is_truncated {
+            return Err(RequestError::typed(
+                TOO_MANY_MATCHES,
+                "fuzzy watch pattern matched count over limit",
+            ));
+        }
+        Ok(wire::done())
+    }
+
+    /// Gives the engine the names to push, in batches. Even without names there is one batch, because
+    /// the last batch ends the synchronization.
+    fn push_differences(
+        &self,
+        client: &ClientId,
+        pattern: &Arc<NamePattern>,
+        mut names: &[WatchedName],
+    ) -> Result<(), RequestError> {
         loop {
-            let names = rest.next().map(<[_]>::to_vec).unwrap_or_default();
-            let last = rest.peek().is_none();
+            let (batch, rest) = names.split_at(names.len().min(limits::LISTENED_AT_ONCE));
             self.handle(Input::FuzzySync {
                 client: client.clone(),
                 pattern: pattern.clone(),
-                names,
-                last,
+                names: batch.to_vec(),
+                last: rest.is_empty(),
             })?;
-            if last {
-                break;
+            if rest.is_empty() {
+                return Ok(());
             }
-        }
-        if is_full {
-            Err(RequestError::typed(
-                TOO_MANY_MATCHES,
-                "fuzzy watch pattern matched count over limit",
-            ))
-        } else {
-            Ok(wire::done())
+            names = rest;
         }
     }
+}
 
-    /// Finds the readable names that match the pattern but that the client lacks, and the `known`
-    /// names that are gone. Also returns whether more names match than the limit allows.
-    fn differences(
-        &self,
-        runtime: &Runtime,
-        pattern: &NamePattern,
-        known: &BTreeSet<WatchedName>,
-        principal: &Principal,
-    ) -> Result<FuzzyWatchDiff, NodeError> {
-        let may_read =
-            |name: &WatchedName| principal.filter(OperationId::Subscribe, name).is_some();
-        let first = |all: &mut dyn Iterator<Item = WatchedName>| {
-            all.filter(may_read).take(limits::MATCHES + 1).collect()
-        };
-        let mut all: BTreeSet<WatchedName> = match pattern.kind {
-            ResourceKind::Services => first(&mut runtime.reader().complete()?.matching(pattern)),
-            ResourceKind::Configs => {
-                let configs = runtime.reader().committed_configs()?;
-                let keys = configs
-                    .of_namespace(&pattern.namespace)
-                    .map(|config| &config.key);
-                first(
-                    &mut keys
-                        .filter(|key| pattern.matches_parts(&key.group, &key.id))
-                        .map(|key| key.clone().into()),
-                )
-            }
-        };
-        let is_full = all.len() > limits::MATCHES;
-        if is_full {
-            all.pop_last();
+/// The first readable names that match the pattern: at most one more than the limit.
+fn find_matches(
+    runtime: &Runtime,
+    pattern: &NamePattern,
+    principal: &Principal,
+) -> Result<BTreeSet<WatchedName>, NodeError> {
+    match pattern.kind {
+        ResourceKind::Services => {
+            let views = runtime.reader().complete()?;
+            Ok(first_readable(&mut views.matching(pattern), principal))
         }
-        // Behind the last name nobody knows which ones are gone.
-        let end = all.last().filter(|_| is_full).cloned();
-        let is_gone = |name: &&WatchedName| {
-            !all.contains(*name) && end.as_ref().is_none_or(|end| *name < end)
-        };
-        let gone: Vec<_> = known
-            .iter()
-            .filter(is_gone)
-            .take(limits::MATCHES)
-            .cloned()
-            .collect();
-        Ok((
-            all.into_iter()
-                .filter(|name| !known.contains(name))
-                .chain(gone)
-                .collect(),
-            is_full,
-        ))
+        ResourceKind::Configs => {
+            let configs = runtime.reader().committed_configs()?;
+            let mut names = configs
+                .of_namespace(&pattern.namespace)
+                .filter(|config| pattern.matches_parts(&config.key.group, &config.key.id))
+                .map(|config| config.key.clone().into());
+            Ok(first_readable(&mut names, principal))
+        }
     }
+}
+
+/// Takes the names that the user may read, until there is one more than the limit.
+fn first_readable(
+    names: &mut dyn Iterator<Item = WatchedName>,
+    principal: &Principal,
+) -> BTreeSet<WatchedName> {
+    let readable = names.filter(|name| principal.filter(OperationId::Subscribe, name).is_some());
+    let mut first = BTreeSet::new();
+    first.extend(readable.take(limits::MATCHES + 1));
+    first
+}
+
+/// The `matches` that the client lacks, followed by the names that it has and that are gone.
+fn find_differences(
+    matches: &BTreeSet<WatchedName>,
+    client_names: Vec<WatchedName>,
+    is_truncated: bool,
+) -> Vec<WatchedName> {
+    let mut client_has = BTreeSet::new();
+    client_has.extend(client_names);
+
+    let mut differences: Vec<_> = matches.difference(&client_has).cloned().collect();
+    for gone in client_has.difference(matches).take(limits::MATCHES) {
+        // Behind the end of a truncated list, nobody knows which names are gone.
+        if is_truncated && matches.last().is_some_and(|last| gone > last) {
+            break;
+        }
+        differences.push(gone.clone());
+    }
+    differences
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use compact_str::CompactString;
 use roster_auth::{Authorized, Authorizer, Principal};
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
@@ -9,8 +10,8 @@ use roster_engine::{
     registry::Selection,
 };
 use roster_model::{
-    CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal,
-    Published, RegistryError, Sdk, ServiceKey,
+    CONSISTENCY, ClusterFilter, Consistency, PersistentOperation, Proposal, Published,
+    RegistryError, Sdk, ServiceKey,
 };
 use roster_runtime::{
     Party, Runtime,
@@ -56,6 +57,16 @@ pub(super) struct UnaryResponse {
     pub(super) party: Party,
 }
 
+/// Who sent a request, and what it said about itself in this call.
+struct GrpcCaller<'a> {
+    connection: &'a Connection,
+    principal: &'a Principal,
+    /// The name of the application, or empty.
+    app: &'a str,
+    /// The compression that the client accepts in the response.
+    compression: Compression,
+}
+
 impl UnaryService {
     /// Handles one unary Nacos request: authenticates it, performs it unless the node is
     /// overloaded, and reserves memory for the response. `compression` is what the client accepts
@@ -70,42 +81,53 @@ impl UnaryService {
         over_budget: Option<BudgetError>,
     ) -> Result<UnaryResponse, Status> {
         let since = Instant::now();
-        let kind = payload
-            .metadata
-            .as_ref()
-            .and_then(|metadata| RequestType::of(&metadata.r#type));
+        let metadata = payload.metadata.as_ref();
+        let kind = metadata.and_then(|metadata| RequestType::of(&metadata.r#type));
+
+        // A client begins with this check. If it fails, the client tries another node.
         if kind == Some(RequestType::ServerCheck) {
             status::refused_in(self.connections.runtime().cluster().phase)?;
             Box::pin(self.catch_up())
                 .await
                 .map_err(|_| Status::unavailable("the node is catching up"))?;
         }
-        let credentials =
-            authorization::credentials(payload.metadata.as_ref().map(|metadata| &metadata.headers));
+
+        let credentials = authorization::credentials(metadata.map(|metadata| &metadata.headers));
         let principal = self
             .authorizer
             .authenticate(credentials, connection.peer().ip())
             .await;
-        let rules = principal.session().map(|_| self.authorizer.rules());
-        if let Some(rules) = &rules {
+        let mut rules = None;
+        if principal.session().is_some() {
+            let current = self.authorizer.rules();
             connection
                 .login()
                 .rules
-                .get_or_insert_with(|| rules.clone());
+                .get_or_insert_with(|| current.clone());
+            rules = Some(current);
         }
-        let mut answer = match (
-            over_budget.or_else(|| self.shed(kind?, connection, body_of(payload))),
-            kind,
-        ) {
-            (Some(error), _) => Err(overloaded(kind, connection, error)),
-            (_, Some(kind)) => {
-                self.answer(kind, &principal, connection, payload, compression)
-                    .await
-            }
-            (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
+
+        let caller = GrpcCaller {
+            connection,
+            principal: &principal,
+            app: header_of(payload, APP),
+            compression,
         };
+        let mut answer = if let Some(error) = over_budget {
+            Err(overloaded(kind, connection, error))
+        } else if let Some(kind) = kind {
+            self.answer(kind, payload, &caller).await
+        } else {
+            Err(RequestError::state(302, "RequestHandler Not Found"))
+        };
+
         // The permission may have ended while the request was in progress.
-        rules.inspect(|rules| self.authorizer.review(&self.connections, connection, rules));
+        if let Some(rules) = rules {
+            self.authorizer
+                .review(&self.connections, connection, &rules);
+        }
+
+        // The response takes memory until the client has read it.
         let mut reservation = Reservation::default();
         let bytes = answer.as_ref().map_or(0, BodyParts::plain_bytes);
         if let Err(error) =
@@ -114,6 +136,7 @@ impl UnaryService {
         {
             answer = Err(overloaded(kind, connection, error));
         }
+
         let (kind, body) = self.render(kind, answer, since);
         Ok(UnaryResponse {
             kind,
@@ -123,32 +146,30 @@ impl UnaryService {
         })
     }
 
-    /// Load shedding: on a saturated node, returns the error for a query or registration that has
-    /// waited too long and that the client can do without. Runs before the JSON is decoded. `None`
-    /// means that the request is served.
-    fn shed(&self, kind: RequestType, connection: &Connection, body: &[u8]) -> Option<BudgetError> {
-        let is_shed = self.runtime().admission().is_saturated()
-            && match kind {
-                RequestType::ServiceQuery => connection.load().sheds_query(),
-                RequestType::Instance | RequestType::BatchInstance => {
-                    let publications = || {
-                        self.runtime()
-                            .reader()
-                            .views()
-                            .count_publications(connection.id())
-                    };
-                    // Not all SDKs repeat a refused deregistration, so its instance would stay
-                    // listed.
-                    let may_deregister =
-                        || kind == RequestType::Instance && wire::may_deregister(body);
-                    connection.load().sheds_registration(publications) && !may_deregister()
-                }
-                _ => false,
-            };
-        is_shed.then(|| {
-            metrics::counter!(names::REFUSED_MESSAGES, "budget" => "backlog").increment(1);
-            BudgetError::Backlog
-        })
+    /// Load shedding: whether the node is saturated, and this is a query or registration that has
+    /// waited too long and that the client can do without. Runs before the JSON is decoded.
+    fn must_shed(&self, kind: RequestType, connection: &Connection, body: &[u8]) -> bool {
+        if !self.runtime().admission().is_saturated() {
+            return false;
+        }
+
+        match kind {
+            RequestType::ServiceQuery => connection.load().sheds_query(),
+            RequestType::BatchInstance => self.must_shed_registration(connection),
+            // Not all SDKs repeat a refused deregistration, so its instance would stay listed.
+            RequestType::Instance => {
+                self.must_shed_registration(connection) && !wire::may_deregister(body)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the registrations of this connection have waited so long that they are shed.
+    fn must_shed_registration(&self, connection: &Connection) -> bool {
+        let views = self.runtime().reader().views();
+        connection
+            .load()
+            .sheds_registration(|| views.count_publications(connection.id()))
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
@@ -163,27 +184,30 @@ impl UnaryService {
         answer: Result<BodyParts, RequestError>,
         since: Instant,
     ) -> (&'static str, BodyParts) {
-        let code = answer.as_ref().map_or_else(|refusal| refusal.code, |_| 0);
-        let response = kind.map_or("ErrorResponse", RequestType::response);
-        let (outcome, class, body) = match answer {
-            Ok(body) => (RequestResult::Ok, response, body),
-            Err(refusal) => match refusal.shape {
-                ResponseShape::Error => {
-                    (RequestResult::Error, "ErrorResponse", refusal.body().into())
-                }
-                ResponseShape::Typed if kind == Some(RequestType::ServiceList) => {
-                    (RequestResult::Refused, response, refusal.list_body().into())
-                }
-                ResponseShape::Typed if kind == Some(RequestType::ConfigQuery) => (
-                    RequestResult::Refused,
-                    response,
-                    refusal.config_body().into(),
-                ),
-                ResponseShape::Typed => (RequestResult::Refused, response, refusal.body().into()),
-            },
+        let class = kind.map_or("ErrorResponse", RequestType::response);
+        let refusal = match answer {
+            Ok(body) => {
+                self.metrics.request(kind, RequestResult::Ok, 0, since);
+                return (class, body);
+            }
+            Err(refusal) => refusal,
         };
-        self.metrics.request(kind, outcome, code, since);
-        (class, body)
+
+        let code = refusal.code;
+        if let ResponseShape::Error = refusal.shape {
+            self.metrics
+                .request(kind, RequestResult::Error, code, since);
+            return ("ErrorResponse", refusal.body().into());
+        }
+
+        let body = match kind {
+            Some(RequestType::ServiceList) => refusal.list_body(),
+            Some(RequestType::ConfigQuery) => refusal.config_body(),
+            _ => refusal.body(),
+        };
+        self.metrics
+            .request(kind, RequestResult::Refused, code, since);
+        (class, body.into())
     }
 
     /// Validates, authorizes and performs a request, with the checks in the order of Nacos. Except
@@ -192,11 +216,17 @@ impl UnaryService {
     async fn answer(
         &self,
         kind: RequestType,
-        principal: &Principal,
-        connection: &Connection,
         payload: &Payload,
-        compression: Compression,
+        caller: &GrpcCaller<'_>,
     ) -> Result<BodyParts, RequestError> {
+        let connection = caller.connection;
+        let body = body_of(payload);
+        if self.must_shed(kind, connection, body) {
+            metrics::counter!(names::REFUSED_MESSAGES, "budget" => "backlog").increment(1);
+            return Err(overloaded(Some(kind), connection, BudgetError::Backlog));
+        }
+
+        // These two need no set-up.
         match kind {
             RequestType::ClusterOnly(name) => {
                 return Err(RequestError::state(
@@ -207,33 +237,25 @@ impl UnaryService {
             RequestType::ServerCheck => return Ok(wire::server_check(connection.id()).into()),
             _ => {}
         }
-        let now = self.connections.runtime().clock().tick();
-        if !connection
-            .wait_registered(now, self.connections.settings().setup_hold)
-            .await
-        {
+
+        let settings = self.connections.settings();
+        let now = self.runtime().clock().tick();
+        if !connection.wait_registered(now, settings.setup_hold).await {
             return Err(RequestError::state(301, "Connection is unregistered."));
         }
-        let headers = payload.metadata.as_ref().map(|metadata| &metadata.headers);
-        let request = authorization::authorize(principal, connection, kind, body_of(payload))?;
-        request.check_metadata(self.connections.settings().metadata)?;
+
+        let request = authorization::authorize(caller.principal, connection, kind, body)?;
+        request.check_metadata(settings.metadata)?;
         connection.touch(now);
+
         if reads(&request) {
-            let asked = headers
-                .and_then(|headers| headers.get(CONSISTENCY))
-                .map_or("", String::as_str);
-            match asked.parse().map_err(|unknown: ConsistencyError| {
-                RequestError::typed(400, unknown.to_string())
-            })? {
-                Consistency::Local => {}
-                Consistency::Strong => self.group.catch_up().await.map_err(failed)?,
+            match header_of(payload, CONSISTENCY).parse::<Consistency>() {
+                Ok(Consistency::Local) => {}
+                Ok(Consistency::Strong) => self.group.catch_up().await.map_err(failed)?,
+                Err(unknown) => return Err(RequestError::typed(400, unknown.to_string())),
             }
         }
-        let app = headers
-            .and_then(|headers| headers.get(APP))
-            .map_or("", String::as_str);
-        self.perform(request, connection, principal, app, compression)
-            .await
+        self.perform(request, caller).await
     }
 
     /// Registers or deregisters a persistent instance through Raft, and returns the body of the
@@ -254,6 +276,7 @@ impl UnaryService {
                 wire::deregistered(),
             ),
         };
+
         principal
             .propose(&self.group, Proposal::Instance(operation), AGENT)
             .await
@@ -261,156 +284,212 @@ impl UnaryService {
         Ok(answer)
     }
 
-    /// Executes an authorized request of any type, and returns the body of its response. `app` is
-    /// the application that the request names, or empty.
+    /// Executes an authorized request of any type, and returns the body of its response. Large futures
+    /// of rare requests are boxed, so that they do not enlarge the future of each request.
     async fn perform(
         &self,
         request: Authorized<wire::Request>,
-        connection: &Connection,
-        principal: &Principal,
-        app: &str,
-        compression: Compression,
+        caller: &GrpcCaller<'_>,
     ) -> Result<BodyParts, RequestError> {
-        let client = connection.id().clone();
+        let GrpcCaller {
+            connection,
+            principal,
+            ..
+        } = caller;
+
         let body = match request.into_inner() {
-            wire::Request::HealthCheck => Ok(wire::done()),
-            wire::Request::Config(request) => {
-                Box::pin(self.config(request, connection, principal)).await
-            }
-            wire::Request::Names(request) => {
-                Box::pin(self.fuzzy_watch(request, connection, principal)).await
-            }
-            wire::Request::NotImplemented(kind) => Err(RequestError::typed(
-                501,
-                format!("{} is not supported by this server", kind.name()),
-            )),
+            wire::Request::HealthCheck => wire::done(),
+
             wire::Request::Instance(service, InstanceOperation::Register(instance)) => {
-                let what = WriteOperation::Register(Published::One(*instance));
-                self.write(connection, service, what)
-                    .await
-                    .map(|_| wire::registered())
+                let register = WriteOperation::Register(Published::One(*instance));
+                self.write(connection, service, register).await?;
+                wire::registered()
             }
-            wire::Request::Instance(service, InstanceOperation::Deregister(named)) => {
+            wire::Request::Batch(service, instances) => {
+                let register = WriteOperation::Register(instances);
+                self.write(connection, service, register).await?;
+                wire::batch_registered()
+            }
+            wire::Request::Instance(service, InstanceOperation::Deregister(instance)) => {
                 let reply = self
                     .write(connection, service.clone(), WriteOperation::Deregister)
                     .await?;
-                if let (Reply::Deregistered(false), Some(instance)) = (reply, named) {
+                // This connection had nothing, but a lease may hold the instance for an earlier one.
+                if let Reply::Deregistered(false) = reply
+                    && let Some(instance) = instance
+                {
                     self.handle(Input::DeregisterHeld {
-                        client,
+                        client: connection.id().clone(),
                         service,
                         instance,
                     })?;
                 }
-                Ok(wire::deregistered())
+                wire::deregistered()
             }
             wire::Request::PersistentInstance(service, operation) => {
-                Box::pin(self.persist(principal, service, operation)).await
+                Box::pin(self.persist(principal, service, operation)).await?
             }
-            wire::Request::Batch(service, content) => self
-                .write(connection, service, WriteOperation::Register(content))
-                .await
-                .map(|_| wire::batch_registered()),
+
             wire::Request::Subscribe {
                 service,
                 clusters,
-                subscribe,
+                subscribe: true,
             } => {
-                let input = || {
-                    let (client, service, clusters) =
-                        (client.clone(), service.clone(), clusters.clone());
-                    if !subscribe {
-                        return Input::Unsubscribe {
-                            client,
-                            service,
-                            clusters,
-                        };
-                    }
-                    let compression = connection.push_compression();
-                    Input::Subscribe {
-                        client,
-                        service,
-                        clusters,
-                        app: app.into(),
-                        compression,
-                    }
-                };
-                let max_bytes =
-                    wire::room_for_hosts(&service, &clusters, connection.message_limit());
-                let ask = |runtime: &Runtime| {
-                    let Reply::Snapshot(snapshot) = runtime.handle(input())? else {
-                        unreachable!("a subscription is answered with a list")
-                    };
-                    let snapshot = if subscribe || principal.may_read(&service) {
-                        snapshot
-                    } else {
-                        ListSnapshot::default()
-                    };
-                    match runtime.list(&snapshot.with_compression(compression), max_bytes) {
-                        // Clients ignore the list in the response to an unsubscription, so an empty
-                        // one is sent if it is too long.
-                        Err(NodeError::TooLong(_)) if !subscribe => {
-                            runtime.list(&ListSnapshot::default(), max_bytes)
-                        }
-                        list => list,
-                    }
-                };
-                let list = self
-                    .read(ask)
-                    .await
-                    .map_err(|rejection| unlisted(&rejection, connection, &service))?;
-                let info = ServiceInfo {
-                    service: &service,
-                    clusters: &clusters,
-                    list: &list,
-                };
-                return Ok(wire::service_view(&info, Some("success")));
+                return self.subscribe(caller, &service, &clusters).await;
+            }
+            wire::Request::Subscribe {
+                service,
+                clusters,
+                subscribe: false,
+            } => {
+                return self.unsubscribe(caller, &service, &clusters).await;
             }
             wire::Request::Query {
                 service,
                 clusters,
                 healthy_only,
             } => {
-                let selection = Selection {
-                    filter: ClusterFilter::parse(&clusters),
-                    healthy_only,
-                    ..Selection::default()
-                };
-                let max_bytes =
-                    wire::room_for_hosts(&service, &clusters, connection.message_limit());
-                let ask = |runtime: &Runtime| {
-                    let now = runtime.clock().now();
-                    let snapshot = runtime.reader().snapshot(
-                        now,
-                        &service,
-                        Some(&client),
-                        selection.clone(),
-                    )?;
-                    runtime.list(&snapshot.with_compression(compression), max_bytes)
-                };
-                let list = self
-                    .read(ask)
-                    .await
-                    .map_err(|rejection| unlisted(&rejection, connection, &service))?;
-                return Ok(wire::service_view(
-                    &ServiceInfo {
-                        service: &service,
-                        clusters: &clusters,
-                        list: &list,
-                    },
-                    None,
-                ));
+                return self.query(caller, &service, &clusters, healthy_only).await;
             }
             wire::Request::List { group, page, size } => {
-                // After an error, Spring Cloud Gateway 4.3.0 deletes all its located routes. So old
-                // names are better than none.
-                let _ = self.catch_up().await;
-                let (count, names) = self.runtime().reader().views().names(&group, page, size);
-                wire::service_list(count, &names, connection.message_limit()).map_err(|bytes| {
-                    too_long(connection, bytes, "Ask for fewer services in a page.")
-                })
+                self.list_services(connection, &group, page, size).await?
+            }
+
+            wire::Request::Config(request) => {
+                Box::pin(self.config(request, connection, principal)).await?
+            }
+            wire::Request::Names(request) => {
+                Box::pin(self.fuzzy_watch(request, connection, principal)).await?
+            }
+            wire::Request::NotImplemented(kind) => {
+                let text = format!("{} is not supported by this server", kind.name());
+                return Err(RequestError::typed(501, text));
             }
         };
-        body.map(BodyParts::from)
+        Ok(body.into())
+    }
+
+    /// Subscribes the caller to a service, and answers with the current list of its instances.
+    async fn subscribe(
+        &self,
+        caller: &GrpcCaller<'_>,
+        service: &ServiceKey,
+        clusters: &CompactString,
+    ) -> Result<BodyParts, RequestError> {
+        let connection = caller.connection;
+        let max_bytes = wire::room_for_hosts(service, clusters, connection.message_limit());
+
+        let subscribing = self.read(|runtime| {
+            let reply = runtime.handle(Input::Subscribe {
+                client: connection.id().clone(),
+                service: service.clone(),
+                clusters: clusters.clone(),
+                app: caller.app.into(),
+                compression: connection.push_compression(),
+            })?;
+            let snapshot = snapshot_of(reply).with_compression(caller.compression);
+            runtime.list(&snapshot, max_bytes)
+        });
+        let list = subscribing
+            .await
+            .map_err(|rejection| unlisted(&rejection, connection, service))?;
+
+        let info = ServiceInfo {
+            service,
+            clusters,
+            list: &list,
+        };
+        Ok(wire::service_view(&info, Some("success")))
+    }
+
+    /// Ends a subscription, and answers with the current list, as Nacos does. Clients ignore that list,
+    /// so it is empty if the caller may not read it, or if it is too long.
+    async fn unsubscribe(
+        &self,
+        caller: &GrpcCaller<'_>,
+        service: &ServiceKey,
+        clusters: &CompactString,
+    ) -> Result<BodyParts, RequestError> {
+        let connection = caller.connection;
+        let max_bytes = wire::room_for_hosts(service, clusters, connection.message_limit());
+
+        let unsubscribing = self.read(|runtime| {
+            let reply = runtime.handle(Input::Unsubscribe {
+                client: connection.id().clone(),
+                service: service.clone(),
+                clusters: clusters.clone(),
+            })?;
+            let snapshot = if caller.principal.may_read(service) {
+                snapshot_of(reply)
+            } else {
+                ListSnapshot::default()
+            };
+            match runtime.list(&snapshot.with_compression(caller.compression), max_bytes) {
+                Err(NodeError::TooLong(_)) => runtime.list(&ListSnapshot::default(), max_bytes),
+                list => list,
+            }
+        });
+        let list = unsubscribing
+            .await
+            .map_err(|rejection| unlisted(&rejection, connection, service))?;
+
+        let info = ServiceInfo {
+            service,
+            clusters,
+            list: &list,
+        };
+        Ok(wire::service_view(&info, Some("success")))
+    }
+
+    /// Answers with the instances of a service. This does not take the node's lock.
+    async fn query(
+        &self,
+        caller: &GrpcCaller<'_>,
+        service: &ServiceKey,
+        clusters: &str,
+        healthy_only: bool,
+    ) -> Result<BodyParts, RequestError> {
+        let connection = caller.connection;
+        let max_bytes = wire::room_for_hosts(service, clusters, connection.message_limit());
+
+        let reading = self.read(|runtime| {
+            let selection = Selection {
+                filter: ClusterFilter::parse(clusters),
+                healthy_only,
+                ..Selection::default()
+            };
+            let now = runtime.clock().now();
+            let client = Some(connection.id());
+            let snapshot = runtime.reader().snapshot(now, service, client, selection)?;
+            runtime.list(&snapshot.with_compression(caller.compression), max_bytes)
+        });
+        let list = reading
+            .await
+            .map_err(|rejection| unlisted(&rejection, connection, service))?;
+
+        let info = ServiceInfo {
+            service,
+            clusters,
+            list: &list,
+        };
+        Ok(wire::service_view(&info, None))
+    }
+
+    /// Answers with a page of the names of the services in a group.
+    async fn list_services(
+        &self,
+        connection: &Connection,
+        group: &ServiceKey,
+        page: usize,
+        size: usize,
+    ) -> Result<Body, RequestError> {
+        // After an error, Spring Cloud Gateway 4.3.0 deletes all its located routes. So old names
+        // are better than none.
+        let _ = self.catch_up().await;
+
+        let (count, names) = self.runtime().reader().views().names(group, page, size);
+        wire::service_list(count, &names, connection.message_limit())
+            .map_err(|bytes| too_long(connection, bytes, "Ask for fewer services in a page."))
     }
 
     /// Waits up to [`CATCHING_UP`] if this node is still catching up with Raft after its start.
@@ -459,6 +538,22 @@ impl UnaryService {
             .handle(input)
             .map_err(|rejection| refusal(&rejection))
     }
+}
+
+/// The list in the engine's reply to the start or the end of a subscription.
+fn snapshot_of(reply: Reply) -> ListSnapshot {
+    let Reply::Snapshot(snapshot) = reply else {
+        unreachable!("a subscription is answered with a list")
+    };
+    snapshot
+}
+
+/// A header of a payload. Empty if it is missing.
+fn header_of<'a>(payload: &'a Payload, name: &str) -> &'a str {
+    let Some(metadata) = &payload.metadata else {
+        return "";
+    };
+    metadata.headers.get(name).map_or("", String::as_str)
 }
 
 /// The JSON of a request. Empty if the payload has no body.

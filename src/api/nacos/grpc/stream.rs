@@ -35,6 +35,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             .get::<Arc<Connection>>()
             .cloned()
             .ok_or_else(status::unreadable)?;
+
         status::refused_in(self.connections.runtime().cluster().phase)?;
         let reading = connection.begin_reading();
         if reading.is_excessive() {
@@ -42,16 +43,18 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
                 "this connection has too many streams",
             ));
         }
+
         let compression = request.extensions().get().copied().unwrap_or_default();
         let outbound = self.connections.outbound(&connection, compression);
         let reader = InboundStream {
             connections: self.connections.clone(),
             connection,
             outbound: outbound.clone(),
-            main: false,
+            carries_pushes: false,
             dialed: request.extensions().get().cloned(),
             _reading: reading,
         };
+
         // The response must start before the client sends a message: some SDKs wait for its
         // headers.
         tokio::spawn(reader.run(request.into_inner()));
@@ -67,7 +70,7 @@ struct InboundStream {
     connection: Arc<Connection>,
     outbound: Arc<Outbound>,
     /// Whether pushes are sent on this stream.
-    main: bool,
+    carries_pushes: bool,
     /// The host and port that the client has connected to. They may be those of a proxy.
     dialed: Option<Authority>,
     _reading: ReadGuard,
@@ -89,18 +92,18 @@ impl InboundStream {
                 Err(_) => break (CloseReason::TransportBroke, Some(status::unreadable())),
             }
         };
-        if self.main {
-            // The client cannot receive pushes any more. Nacos would keep the connection, but here
-            // it is closed.
-            let now = self.connections.runtime().clock().tick();
-            self.connections.close(
-                &self.connection,
-                self.connection
-                    .close_reason(now, reason, self.dialed.as_ref()),
-            );
-        } else {
+
+        if !self.carries_pushes {
             self.outbound.end(end);
+            return;
         }
+
+        // The client cannot receive pushes any more. Nacos would keep the connection, but here it is
+        // closed.
+        let now = self.connections.runtime().clock().tick();
+        let dialed = self.dialed.as_ref();
+        let reason = self.connection.close_reason(now, reason, dialed);
+        self.connections.close(&self.connection, reason);
     }
 
     /// Handles one message of the client: the set-up of the connection, or the ack of a push.
@@ -132,7 +135,8 @@ impl InboundStream {
         let Some(setup) = wire::decode_setup(body) else {
             return;
         };
-        let first = !self.connection.is_registered();
+
+        let is_first_set_up = !self.connection.is_registered();
         let client = setup.attributes().on_host(client_ip);
         if let Err(refused) =
             self.connections
@@ -144,15 +148,14 @@ impl InboundStream {
                 .close(&self.connection, CloseReason::Refused);
             return;
         }
-        self.main |= first;
-        if setup.negotiates
-            && self
-                .outbound
-                .send("SetupAckRequest", wire::setup_ack())
-                .is_err()
-        {
-            self.connections
-                .close(&self.connection, CloseReason::TooSlow);
+        self.carries_pushes |= is_first_set_up;
+
+        if setup.negotiates {
+            let sent = self.outbound.send("SetupAckRequest", wire::setup_ack());
+            if sent.is_err() {
+                self.connections
+                    .close(&self.connection, CloseReason::TooSlow);
+            }
         }
     }
 }
