@@ -58,7 +58,7 @@ impl BrowserRules {
         if need == Need::Nothing || self.origins.iter().any(WebOrigin::is_any) {
             return Ok(());
         }
-        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+
         let host = host(uri, headers);
         if self.is_loopback
             && !is_private(host)
@@ -66,26 +66,36 @@ impl BrowserRules {
         {
             return Err(CrossSiteError::OtherHost(host.to_owned()));
         }
-        if !matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin) {
-            return Ok(());
+
+        let is_change = matches!(need, Need::Write(_) | Need::OwnAccount | Need::Admin);
+        if is_change && self.is_from_foreign_page(host, headers) {
+            return Err(CrossSiteError::OtherSite);
         }
-        let is_foreign = match (text(header::ORIGIN), text(SITE)) {
-            (_, Some("same-origin" | "none")) | (None, None) => false,
-            (Some(origin), _) => {
-                let is_own = origin.split_once("://").is_some_and(|(_, of)| of == host);
-                !is_own
-                    && !self
-                        .origins
-                        .iter()
-                        .any(|allowed| allowed.as_str() == origin)
-            }
-            (None, Some(_)) => true,
+        Ok(())
+    }
+
+    /// Whether a browser has sent the request for a page that is neither at `host` nor of an allowed
+    /// origin.
+    fn is_from_foreign_page(&self, host: &str, headers: &HeaderMap) -> bool {
+        let site = headers.get(SITE).and_then(|value| value.to_str().ok());
+        if let Some("same-origin" | "none") = site {
+            return false;
+        }
+
+        let origin = headers.get(header::ORIGIN);
+        let Some(origin) = origin.and_then(|value| value.to_str().ok()) else {
+            // Programs that are no browsers send neither header.
+            return site.is_some();
         };
-        if is_foreign {
-            Err(CrossSiteError::OtherSite)
-        } else {
-            Ok(())
-        }
+
+        let is_own = origin
+            .split_once("://")
+            .is_some_and(|(_, origin_host)| origin_host == host);
+        let is_allowed = self
+            .origins
+            .iter()
+            .any(|allowed| allowed.as_str() == origin);
+        !is_own && !is_allowed
     }
 }
 

@@ -33,28 +33,35 @@ impl ClientAddress {
     /// `X-Forwarded-For`, or else `X-Real-IP`, from the right until an address is no trusted proxy.
     /// Entries further left are ignored, because clients can forge them.
     pub fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
-        let is_proxy = |ip: IpAddr| proxies.iter().any(|proxy| proxy.contains(&ip));
-        let mut client = peer.to_canonical();
-        if is_proxy(client) {
-            let name = if headers.contains_key("x-forwarded-for") {
-                "x-forwarded-for"
-            } else {
-                "x-real-ip"
+        let mut client = Self(peer.to_canonical());
+        if !client.is_in(proxies) {
+            return client;
+        }
+
+        let name = if headers.contains_key("x-forwarded-for") {
+            "x-forwarded-for"
+        } else {
+            "x-real-ip"
+        };
+        let lines = headers.get_all(name).iter();
+        let hops = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+
+        for hop in hops.rev() {
+            let hop = str::from_utf8(hop).unwrap_or_default();
+            let Ok(ip) = hop.trim().parse::<IpAddr>() else {
+                break;
             };
-            let hops = headers
-                .get_all(name)
-                .iter()
-                .flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
-            let mut hops = hops
-                .rev()
-                .map_while(|hop| str::from_utf8(hop).ok()?.trim().parse::<IpAddr>().ok());
-            while is_proxy(client)
-                && let Some(hop) = hops.next()
-            {
-                client = hop.to_canonical();
+            client = Self(ip.to_canonical());
+            if !client.is_in(proxies) {
+                break;
             }
         }
-        Self(client)
+        client
+    }
+
+    /// Whether the address belongs to one of these networks.
+    fn is_in(self, networks: &[IpNet]) -> bool {
+        networks.iter().any(|network| network.contains(&self.0))
     }
 
     /// The client's IP address, which the server has stored in the extensions of a request. 0.0.0.0
@@ -128,24 +135,32 @@ impl HeaderLogin {
         if !token.is_empty() {
             return Self::Token(token.to_owned());
         }
+
         let authorization = text(headers, AUTHORIZATION);
         if let Some(token) = authorization.strip_prefix("Bearer ") {
             return Self::Token(token.trim().to_owned());
         }
-        let decoded = authorization
-            .strip_prefix("Basic ")
-            .and_then(|basic| BASE64_STANDARD.decode(basic.trim()).ok());
-        let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
-        match decoded.as_deref().and_then(|pair| pair.split_once(':')) {
-            Some((user, password)) => Self::Password {
-                user: user.to_owned(),
-                password: password.to_owned(),
-            },
-            None => match session_token(headers).filter(|_| is_from_own_page(uri, headers)) {
-                Some(token) => Self::Token(token.to_owned()),
-                None => Self::None,
-            },
+        if let Some(login) = Self::read_basic(authorization) {
+            return login;
         }
+
+        if let Some(token) = session_token(headers)
+            && is_from_own_page(uri, headers)
+        {
+            return Self::Token(token.to_owned());
+        }
+        Self::None
+    }
+
+    /// Decodes `Authorization: Basic`. `None` for another scheme, or if it is malformed.
+    fn read_basic(authorization: &str) -> Option<Self> {
+        let encoded = authorization.strip_prefix("Basic ")?;
+        let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
+        let (user, password) = str::from_utf8(&decoded).ok()?.split_once(':')?;
+        Some(Self::Password {
+            user: user.to_owned(),
+            password: password.to_owned(),
+        })
     }
 
     /// Borrows these credentials in the form that the authorizer takes.

@@ -48,32 +48,10 @@ impl FromStr for WebOrigin {
         if text == "*" {
             return Ok(Self(text.to_owned()));
         }
-        let origin = || {
-            let uri: Uri = text.parse().ok()?;
-            let scheme = uri.scheme_str()?;
-            let authority = uri.authority()?;
-            let usual = match scheme {
-                "http" => 80,
-                "https" => 443,
-                _ => return None,
-            };
-            let host = authority.host().to_lowercase();
-            let port = authority.port_u16().filter(|port| *port != usual);
-            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-            // Refuses everything that is not written exactly like an origin: a wrong port, a
-            // password, a wildcard, a path or a query.
-            let whole = text.to_lowercase();
-            let whole = whole.strip_suffix('/').unwrap_or(&whole);
-            let written = [
-                format!("{scheme}://{host}{port}"),
-                format!("{scheme}://{host}:{usual}"),
-            ];
-            (!host.contains('*') && written.iter().any(|written| written == whole))
-                .then(|| written[0].clone())
-        };
-        origin()
-            .map(Self)
-            .ok_or_else(|| WebOriginError(text.to_owned()))
+        match normalize_origin(text) {
+            Some(origin) => Ok(Self(origin)),
+            None => Err(WebOriginError(text.to_owned())),
+        }
     }
 }
 
@@ -83,12 +61,40 @@ impl fmt::Display for WebOrigin {
     }
 }
 
+/// An origin as browsers send it. `None` if the text is not written exactly like an origin, but has
+/// a wrong port, a password, a wildcard, a path or a query.
+fn normalize_origin(text: &str) -> Option<String> {
+    let uri: Uri = text.parse().ok()?;
+    let scheme = uri.scheme_str()?;
+    let default_port = match scheme {
+        "http" => 80,
+        "https" => 443,
+        _ => return None,
+    };
+    let host = uri.host()?.to_lowercase();
+    if host.contains('*') {
+        return None;
+    }
+
+    let origin = match uri.port_u16() {
+        Some(port) if port != default_port => format!("{scheme}://{host}:{port}"),
+        _ => format!("{scheme}://{host}"),
+    };
+
+    // The text must have nothing beyond these parts.
+    let written = text.to_lowercase();
+    let written = written.strip_suffix('/').unwrap_or(&written);
+    let is_exact = written == origin || written == format!("{scheme}://{host}:{default_port}");
+    is_exact.then_some(origin)
+}
+
 /// Builds the layer that adds CORS headers, so that browsers let pages of these origins call the
 /// node. `None` if there are no origins, because then no layer is needed.
 pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;
     }
+
     let allowed = CorsLayer::new()
         .allow_methods([
             Method::GET,
@@ -102,6 +108,7 @@ pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     if origins.iter().any(WebOrigin::is_any) {
         return Some(allowed.allow_origin(AllowOrigin::any()));
     }
+
     let listed = origins
         .iter()
         .map(|origin| HeaderValue::from_str(&origin.0).expect("an origin is plain ASCII"));

@@ -100,11 +100,11 @@ impl ApiError {
         let message = CATALOG
             .format(language, self.code.into(), &values)
             .into_owned();
+
         let details = self
             .details
             .into_iter()
-            .filter(|(name, _)| *name != MESSAGE);
-        let details = details
+            .filter(|(name, _)| *name != MESSAGE)
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
         ErrorResponse {

@@ -217,20 +217,20 @@ fn with_password(
     // The proposal is authorized later anyway. Checking now spares the slow hashing for a forbidden
     // request.
     call.authorize(AccessTarget::Account(user.into()))?;
+
     let user = user.to_owned();
     let password = password.to_owned();
     let version = call.version;
     let api = call.context.api.clone();
     let principal = call.principal.clone();
+
     Ok(NextStep::Wait(Box::pin(async move {
         let user = api
             .authorizer
             .user_with(&user, &password, &principal)
             .await?;
-        Ok(NextStep::propose_for(
-            Proposal::Access(operation(user)),
-            done(version, text),
-        ))
+        let proposal = Proposal::Access(operation(user));
+        Ok(NextStep::propose_for(proposal, done(version, text)))
     })))
 }
 
@@ -278,6 +278,7 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let version = call.version;
     let password = call.given("password").map(str::to_owned);
     let principal = call.principal.clone();
+
     Ok(NextStep::wait(async move {
         let is_given = password.is_some();
         let password = match password {
@@ -287,15 +288,14 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         let admin = authorizer
             .user_with(roster_model::FIRST_ADMIN, &password, &principal)
             .await?;
-        let created =
-            json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
-        let exists = RegistryError::Access(AccessError::AdminExists);
-        match group
-            .propose(Proposal::Access(AccessOperation::CreateFirstAdmin(admin)))
-            .await
-        {
+        let shown_password = if is_given { MASK } else { &password };
+        let created = json!({"username": admin.name, "password": shown_password});
+
+        let proposal = Proposal::Access(AccessOperation::CreateFirstAdmin(admin));
+        let admin_exists = RegistryError::Access(AccessError::AdminExists);
+        match group.propose(proposal).await {
             Ok(_) => Ok(NacosAnswer::of(&created)),
-            Err(GroupError::Rejected(NodeError::Registry(why))) if why == exists => {
+            Err(GroupError::Rejected(NodeError::Registry(why))) if why == admin_exists => {
                 Ok(NacosAnswer::bare(&match version {
                     V1 => json!({"code": 409, "message": null, "data": why.to_string()}),
                     _ => json!({"code": 409, "message": format!("{why}."), "data": null}),
@@ -381,39 +381,36 @@ fn permissions(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     Ok(call.rules()?.permissions().map(shown).collect())
 }
 
-/// Answers with a page of `all`, filtered by the request's parameters that `fields` names.
+/// Answers with a page of `entries`, filtered by the request's parameters that `fields` names.
 /// `search=blur` matches substrings.
 fn list(
     call: &NacosCall<'_>,
-    mut all: Vec<Value>,
+    mut entries: Vec<Value>,
     fields: &[&str],
 ) -> Result<NextStep, NacosError> {
     let page = call.required_page(1)?;
     let is_blur = call.params.text("search") == "blur";
+
     for field in fields {
-        let Some(given) = call.given(field) else {
+        let Some(wanted) = call.given(field) else {
             continue;
         };
-        let given = if is_blur {
-            given.trim_matches('*')
-        } else {
-            given
-        };
-        all.retain(|entry| {
+        entries.retain(|entry| {
             let value = entry[field].as_str().unwrap_or_default();
             if is_blur {
-                value.contains(given)
+                value.contains(wanted.trim_matches('*'))
             } else {
-                value == given
+                value == wanted
             }
         });
     }
-    let count = all.len();
+
+    let count = entries.len();
     Ok(NacosAnswer::json(&PagedList {
         total_count: count,
         page_number: page.number,
         pages_available: count.div_ceil(page.size),
-        page_items: page.of(all),
+        page_items: page.of(entries),
     }))
 }
 

@@ -70,25 +70,27 @@ impl NacosAnswer {
 
     /// Converts the result to the HTTP response of this API version, with status 200.
     pub(super) fn render(self, version: ApiVersion) -> Response {
-        match (self, version) {
-            (NacosAnswer::Done, ApiVersion::V1) => text("ok".into()),
-            (NacosAnswer::Done, _) => json_bytes(enveloped(br#""ok""#)),
-            (NacosAnswer::Data(body), ApiVersion::V1) | (NacosAnswer::Bare(body), _) => {
-                json_bytes(body)
+        let is_v1 = version == ApiVersion::V1;
+        match self {
+            Self::Done if is_v1 => text("ok".into()),
+            Self::Done => json_bytes(enveloped(br#""ok""#)),
+            Self::Data(body) if is_v1 => json_bytes(body),
+            Self::Data(body) => json_bytes(enveloped(&body)),
+            Self::Bare(body) => json_bytes(body),
+            Self::Text(body) => text(body),
+            Self::Config(config) => {
+                let content = config.content.text();
+                let response = if is_v1 {
+                    text(content.into())
+                } else {
+                    Self::of(&content).render(version)
+                };
+                add_config_headers(&config, response)
             }
-            (NacosAnswer::Data(body), _) => json_bytes(enveloped(&body)),
-            (NacosAnswer::Text(body), _) => text(body),
-            (NacosAnswer::Config(config), ApiVersion::V1) => {
-                described(&config, text(config.content.text().into()))
+            Self::Zip(zip) => {
+                let headers = [(CONTENT_DISPOSITION, "attachment;filename=configs.zip")];
+                (headers, zip).into_response()
             }
-            (NacosAnswer::Config(config), _) => {
-                described(&config, Self::of(&config.content.text()).render(version))
-            }
-            (NacosAnswer::Zip(zip), _) => (
-                [(CONTENT_DISPOSITION, "attachment;filename=configs.zip")],
-                zip,
-            )
-                .into_response(),
         }
     }
 }
@@ -101,36 +103,26 @@ pub(super) fn rest(data: &Value) -> Value {
 
 /// Adds the headers from which Nacos clients learn a config's format, MD5, time of change, data key
 /// and gray release.
-fn described(config: &Config, response: Response) -> Response {
+fn add_config_headers(config: &Config, response: Response) -> Response {
     let modified = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(config.changed.at));
-    let headers = [
-        ("Config-Type", Some(config.attributes.format.name())),
-        ("Content-MD5", Some(&config.md5)),
-        ("Last-Modified", Some(&modified)),
-        ("Cache-Control", Some("no-cache,no-store")),
-        ("Encrypted-Data-Key", config.attributes.data_key.as_deref()),
-        (
-            "isBeta",
-            matches!(config.audience, Audience::Beta(_)).then_some("true"),
-        ),
-        (
-            "Vipserver-Tag",
-            if let Audience::Tag(tag) = &config.audience {
-                Some(tag)
-            } else {
-                None
-            },
-        ),
-    ];
-    (
-        AppendHeaders(
-            headers
-                .into_iter()
-                .filter_map(|(name, value)| Some((name, value?))),
-        ),
-        response,
-    )
-        .into_response()
+    let always = AppendHeaders([
+        ("Config-Type", config.attributes.format.name()),
+        ("Content-MD5", &config.md5),
+        ("Last-Modified", &modified),
+        ("Cache-Control", "no-cache,no-store"),
+    ]);
+
+    let mut optional: Vec<(&str, &str)> = Vec::new();
+    if let Some(data_key) = &config.attributes.data_key {
+        optional.push(("Encrypted-Data-Key", data_key));
+    }
+    match &config.audience {
+        Audience::All => {}
+        Audience::Beta(_) => optional.push(("isBeta", "true")),
+        Audience::Tag(tag) => optional.push(("Vipserver-Tag", tag)),
+    }
+
+    (always, AppendHeaders(optional), response).into_response()
 }
 
 /// Serializes `data` as JSON. Panics if that fails, which the types of responses never cause.

@@ -91,44 +91,47 @@ fn register_or_beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
     let switches = call.api.switches();
-    let full = match call.given("beat") {
-        Some(given) => wire::decode_beat(given.as_bytes(), call.metadata_limit())
+    let full_beat = match call.given("beat") {
+        Some(json) => wire::decode_beat(json.as_bytes(), call.metadata_limit())
             .map_err(NacosError::validation)?,
         None => None,
     };
-    let (client, instance, illegal) = match full {
-        Some(FullBeat {
-            ip,
-            port,
-            instance: Ok(instance),
-        }) => (ClientId::address(&ip, port), Some(Box::new(instance)), None),
-        // An invalid instance is an error only if it has to be registered.
-        Some(FullBeat {
-            ip,
-            port,
-            instance: Err(illegal),
-        }) => (ClientId::address(&ip, port), None, Some(illegal)),
+
+    // A full heartbeat has its address inside, and a light one in the parameters.
+    let client = match &full_beat {
+        Some(FullBeat { ip, port, .. }) => ClientId::address(ip, *port),
         None => match call.address() {
-            Ok((ip, port)) => (ClientId::address(ip, port), None, None),
+            Ok((ip, port)) => ClientId::address(ip, port),
             Err(NacosError::Missing { .. }) => {
-                return call
-                    .authorize(service)
-                    .map(|_| beat_response(Beat::Unknown, &switches).into());
+                call.authorize(service)?;
+                return Ok(beat_response(Beat::Unknown, &switches).into());
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         },
     };
-    let answer = move |reply| match (beat_outcome(&reply), illegal) {
-        (Beat::Unknown, Some(illegal)) => Err(NacosError::validation(illegal)),
-        (beat, _) => Ok(beat_response(beat, &switches)),
-    };
+
+    let mut instance = None;
+    let mut instance_error = None;
+    if let Some(full_beat) = full_beat {
+        match full_beat.instance {
+            Ok(valid) => instance = Some(Box::new(valid)),
+            Err(error) => instance_error = Some(error),
+        }
+    }
+
+    let input = Input::write(client, service, WriteOperation::Beat(instance));
     Ok(NextStep::Write(
-        Box::new(Input::write(
-            client,
-            service,
-            WriteOperation::Beat(instance),
-        )),
-        Box::new(answer),
+        Box::new(input),
+        Box::new(move |reply| {
+            let outcome = beat_outcome(&reply);
+            // An invalid instance is an error only if it has to be registered.
+            if let Beat::Unknown = outcome
+                && let Some(error) = instance_error
+            {
+                return Err(NacosError::validation(error));
+            }
+            Ok(beat_response(outcome, &switches))
+        }),
     ))
 }
 

@@ -162,25 +162,27 @@ impl<'a> NacosCall<'a> {
     /// `serviceName`, which may be `group@@name`. Checks neither permissions nor that the service
     /// exists.
     pub(super) fn service(&self) -> Result<ServiceKey, NacosError> {
-        let given = self.params.text("serviceName");
-        let v1 = self.version == ApiVersion::V1;
-        if given.is_empty() || (!v1 && given.trim().is_empty()) {
+        let full_name = self.params.text("serviceName");
+        let is_missing = match self.version {
+            ApiVersion::V1 => full_name.is_empty(),
+            _ => full_name.trim().is_empty(),
+        };
+        if is_missing {
             return Err(self.missing("serviceName", "String"));
         }
+
         let (group, name) = self.names();
         if name.trim().is_empty() {
             return Err(not_grouped());
         }
-        if given.contains("@@") && group.trim().is_empty() {
+        if full_name.contains("@@") && group.trim().is_empty() {
             return Err(NacosError::validation(
                 "Param 'serviceName' is illegal, groupName can't be empty",
             ));
         }
-        Ok(ServiceKey::new(
-            self.params.text("namespaceId"),
-            group,
-            name,
-        )?)
+
+        let namespace = self.params.text("namespaceId");
+        Ok(ServiceKey::new(namespace, group, name)?)
     }
 
     /// Parses the request's service like [`NacosCall::service`]. Only the error for an absent

@@ -123,14 +123,12 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     } else {
         call.page()?
     };
-    let filled = call.read_flag(if v1 {
-        HIDE_EMPTY.name
-    } else {
-        HIDE_EMPTY_3.name
-    })?;
+
+    let hide_empty_param = if v1 { HIDE_EMPTY } else { HIDE_EMPTY_3 };
+    let hides_empty = call.read_flag(hide_empty_param.name)?;
     let search = NamePatterns {
         within: call.authorize(AllServices(Some(call.group()?.namespace)))?,
-        wanted: if filled {
+        wanted: if hides_empty {
             |view| view.instances > 0
         } else {
             |view| view.listed
@@ -138,36 +136,43 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         group: call.params.text(GROUP_PATTERN.name).trim(),
         name: call.params.text(NAME_PATTERN.name).trim(),
     };
+
+    // All matches are counted, but only those of the page are kept.
     let mut count = 0;
-    let mut found = Vec::new();
+    let mut on_page = Vec::new();
     for service in call.api.matching_services(&search)? {
         if page.range().contains(&count) {
-            found.push(service);
+            on_page.push(service);
         }
         count += 1;
     }
-    let found = found.into_iter();
-    Ok(if call.read_flag(WITH_INSTANCES.name)? {
-        let read: Vec<ServiceWithInstances> = found.map(ServiceWithInstances::from).collect();
-        let shown: Vec<_> = read.iter().map(|whole| whole.shown(v1)).collect();
-        if v1 {
-            NacosAnswer::json(&shown)
-        } else {
-            NacosAnswer::json(&PagedList::new(page, count, shown))
-        }
-    } else {
-        let shown: Vec<CatalogEntry> = found
-            .map(|(service, view)| CatalogEntry::new(&service.key, view.summary()))
+
+    if call.read_flag(WITH_INSTANCES.name)? {
+        let services: Vec<_> = on_page
+            .into_iter()
+            .map(ServiceWithInstances::from)
+            .collect();
+        let views: Vec<_> = services
+            .iter()
+            .map(|service| service.view(call.version))
             .collect();
         if v1 {
-            NacosAnswer::json(&CatalogPage {
-                count,
-                service_list: shown,
-            })
-        } else {
-            NacosAnswer::json(&PagedList::new(page, count, shown))
+            return Ok(NacosAnswer::json(&views));
         }
-    })
+        return Ok(NacosAnswer::json(&PagedList::new(page, count, views)));
+    }
+
+    let entries: Vec<_> = on_page
+        .iter()
+        .map(|(service, view)| CatalogEntry::new(&service.key, view.summary()))
+        .collect();
+    if v1 {
+        return Ok(NacosAnswer::json(&CatalogPage {
+            count,
+            service_list: entries,
+        }));
+    }
+    Ok(NacosAnswer::json(&PagedList::new(page, count, entries)))
 }
 
 #[derive(Serialize)]
@@ -277,31 +282,23 @@ impl From<(Arc<Service>, ServiceView)> for ServiceWithInstances {
 impl ServiceWithInstances {
     /// The JSON form of the service, with its instances grouped by cluster, for the v1 or the v3
     /// API.
-    fn shown(&self, v1: bool) -> ServiceWithInstancesView<'_> {
-        let empty = |settings: &ClusterMetadata| ClusterView {
-            cluster_name: (),
-            health_checker: (),
-            healthy_check_port: (!v1).then_some(settings.check_port),
-            use_instance_port_for_check: (!v1).then_some(settings.use_instance_port),
-            metadata: (),
-            hosts: Vec::new(),
-        };
-        let settings = |cluster: &str| self.detail.clusters.get(cluster);
+    fn view(&self, version: ApiVersion) -> ServiceWithInstancesView<'_> {
+        let v1 = version == V1;
         let mut clusters = BTreeMap::new();
-        for it in &self.instances {
-            let instance = &it.instance;
-            let cluster = clusters.entry(&*instance.cluster).or_insert_with(|| {
-                match settings(&instance.cluster) {
-                    Some(settings) => empty(settings),
-                    None => empty(&ClusterMetadata::default()),
-                }
-            });
-            cluster.hosts.push(if v1 {
-                HostView::short(instance)
+        for published in &self.instances {
+            let host = if v1 {
+                HostView::short(&published.instance)
             } else {
-                HostView::Full(it.host(&self.service))
-            });
+                HostView::Full(published.host(&self.service))
+            };
+            let name = published.instance.cluster.as_str();
+            let cluster = clusters
+                .entry(name)
+                .or_insert_with(|| self.empty_cluster(name, version));
+            cluster.hosts.push(host);
         }
+
+        // In the JSON, `()` becomes null, and `None` leaves the member out.
         ServiceWithInstancesView {
             namespace: v1.then_some(()),
             namespace_id: (!v1).then_some(()),
@@ -312,6 +309,21 @@ impl ServiceWithInstances {
             protect_threshold: self.detail.metadata.protect_threshold.unwrap_or(0.0),
             selector: (),
             ephemeral: (),
+        }
+    }
+
+    /// The JSON form of a cluster, without instances yet. The v1 API does not show its ports.
+    fn empty_cluster(&self, name: &str, version: ApiVersion) -> ClusterView<'_> {
+        let defaults = ClusterMetadata::default();
+        let settings = self.detail.clusters.get(name).unwrap_or(&defaults);
+        let shows_ports = version != V1;
+        ClusterView {
+            cluster_name: (),
+            health_checker: (),
+            healthy_check_port: shows_ports.then_some(settings.check_port),
+            use_instance_port_for_check: shows_ports.then_some(settings.use_instance_port),
+            metadata: (),
+            hosts: Vec::new(),
         }
     }
 }
@@ -348,8 +360,10 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let detail = call
         .detail(&service)?
         .ok_or_else(|| NacosError::absent_service(&service))?;
-    let cluster = |(name, settings): (&compact_str::CompactString, &ClusterMetadata)| {
-        json!({
+
+    let mut clusters = Vec::new();
+    for (name, settings) in &detail.clusters {
+        clusters.push(json!({
             "serviceName": service.grouped().to_string(),
             "name": name,
             "healthChecker": call.checker(settings),
@@ -357,8 +371,9 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             "defaultCheckPort": settings.check_port,
             "useIPPort4Check": settings.use_instance_port,
             "metadata": MetadataJson(&settings.metadata),
-        })
-    };
+        }));
+    }
+
     Ok(NacosAnswer::json(&json!({
         "service": {
             "name": service.name,
@@ -367,7 +382,7 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             "selector": SelectorJson(&detail.metadata.selector),
             "metadata": MetadataJson(&detail.metadata.metadata),
         },
-        "clusters": detail.clusters.iter().map(cluster).collect::<Vec<_>>(),
+        "clusters": clusters,
     })))
 }
 
@@ -382,23 +397,30 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.integer(PAGE_SIZE.name)?.is_some_and(|size| size < 0) {
         return Err(NacosError::validation("pageSize is negative"));
     }
+
     let service = call.service()?;
     if call.version == V1 {
         return instances_of_cluster(call, page);
     }
-    let is = |wanted: Option<bool>, value: bool| wanted.is_none_or(|wanted| wanted == value);
+
     let healthy = call.optional_flag("healthyOnly")?;
     let enabled = call.optional_flag("enabledOnly")?;
-    let mut chosen = call.publishers(&service)?.unwrap_or_default();
-    chosen.retain(|it| is(healthy, it.instance.healthy) && is(enabled, it.instance.enabled));
-    chosen.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
-    let count = chosen.len();
-    let chosen = page.of(chosen);
-    if chosen.is_empty() {
+    let mut instances = call.publishers(&service)?.unwrap_or_default();
+    if let Some(healthy) = healthy {
+        instances.retain(|published| published.instance.healthy == healthy);
+    }
+    if let Some(enabled) = enabled {
+        instances.retain(|published| published.instance.enabled == enabled);
+    }
+    instances.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
+
+    let count = instances.len();
+    let on_page = page.of(instances);
+    if on_page.is_empty() {
         return Ok(NacosAnswer::json(&json!({"count": count})));
     }
     Ok(NacosAnswer::json(&CatalogInstancesV2 {
-        instances: hosts(&service, &chosen),
+        instances: hosts(&service, &on_page),
         count,
     }))
 }

@@ -132,15 +132,13 @@ fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         "clientIp": ip,
         "clientPort": if call.version == V2 { port.to_string().into() } else { Value::from(port) },
     });
-    let of_connection = [
-        ("connectType", "GRPC"),
-        ("appName", detail.attributes.app.as_str()),
-        ("version", detail.attributes.agent.as_str()),
-    ];
-    for (name, value) in of_connection {
-        if connected {
-            shown[name] = value.into();
-        } else if call.version == V3 {
+
+    if connected {
+        shown["connectType"] = "GRPC".into();
+        shown["appName"] = detail.attributes.app.as_str().into();
+        shown["version"] = detail.attributes.agent.as_str().into();
+    } else if call.version == V3 {
+        for name in ["connectType", "appName", "version"] {
             shown[name] = Value::Null;
         }
     }
@@ -164,14 +162,17 @@ fn service_of(
             "subscriberInfo": subscriber,
         });
     }
-    let mut shown = json!({"namespace": service.namespace, "group": service.group, "serviceName": service.name});
-    for (name, value) in [
-        ("registeredInstance", publisher),
-        ("subscriberInfo", subscriber),
-    ] {
-        if !value.is_null() {
-            shown[name] = value;
-        }
+
+    let mut shown = json!({
+        "namespace": service.namespace,
+        "group": service.group,
+        "serviceName": service.name,
+    });
+    if !publisher.is_null() {
+        shown["registeredInstance"] = publisher;
+    }
+    if !subscriber.is_null() {
+        shown["subscriberInfo"] = subscriber;
     }
     shown
 }
@@ -224,18 +225,19 @@ fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     } else {
         None
     };
-    let mut all = call.publishers(&service)?.unwrap_or_default();
-    all.retain(|it| {
-        ip.is_none_or(|ip| it.instance.ip == ip)
-            && port.is_none_or(|port| it.instance.port == port)
-            && ephemeral.is_none_or(|ephemeral| it.is_ephemeral() == ephemeral)
-    });
-    let shown = all.iter().map(|it| {
-        let mut shown = address_json(call, &it.instance);
-        shown["clientId"] = it.client.as_str().into();
-        shown
-    });
-    Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
+
+    let mut entries = Vec::new();
+    for published in call.publishers(&service)?.unwrap_or_default() {
+        let is_wanted = ip.is_none_or(|ip| published.instance.ip == ip)
+            && port.is_none_or(|port| published.instance.port == port)
+            && ephemeral.is_none_or(|ephemeral| published.is_ephemeral() == ephemeral);
+        if is_wanted {
+            let mut entry = address_json(call, &published.instance);
+            entry["clientId"] = published.client.as_str().into();
+            entries.push(entry);
+        }
+    }
+    Ok(NacosAnswer::json(&entries))
 }
 
 /// Answers with this node's clients that subscribe to a service, optionally filtered by IP and
@@ -243,27 +245,33 @@ fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (wanted_ip, wanted_port) = call.any_address()?;
-    let found = call.api.service(&call.authorize(&service)?)?;
-    let all = found
-        .as_ref()
-        .map(|(_, view)| view.subscriptions())
-        .unwrap_or_default();
-    let shown = all.iter().filter_map(|subscription| {
+    let Some((_, view)) = call.api.service(&call.authorize(&service)?)? else {
+        return Ok(NacosAnswer::json(&json!([])));
+    };
+
+    let mut entries = Vec::new();
+    for subscription in view.subscriptions() {
         let client = &subscription.client.id;
         let (ip, port) = client.host_port();
-        if wanted_ip.is_some_and(|wanted| wanted != ip) || wanted_port.is_some_and(|wanted| wanted != port) {
-            return None;
+        let is_wanted = wanted_ip.is_none_or(|wanted| wanted == ip)
+            && wanted_port.is_none_or(|wanted| wanted == port);
+        if !is_wanted {
+            continue;
         }
-        let id = client.as_str();
-        let attributes = subscription.attributes();
-        Some(if call.version == V3 {
-            let address = format!("{ip}:{port}");
-            json!({"clientId": id, "appName": attributes.app, "agent": attributes.agent, "address": address})
+
+        if call.version == V3 {
+            let attributes = subscription.attributes();
+            entries.push(json!({
+                "clientId": client.as_str(),
+                "appName": attributes.app,
+                "agent": attributes.agent,
+                "address": format!("{ip}:{port}"),
+            }));
         } else {
-            json!({"clientId": id, "ip": ip, "port": port})
-        })
-    });
-    Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
+            entries.push(json!({"clientId": client.as_str(), "ip": ip, "port": port}));
+        }
+    }
+    Ok(NacosAnswer::json(&entries))
 }
 
 /// Answers with the node that is responsible for the HTTP client at `ip` and `port`.

@@ -65,51 +65,22 @@ const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 /// refused.
 fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
-    let text = |name| json_body::text(call, body.as_ref(), name);
-    let group = text("groupId").filter(|group| !group.is_empty());
-    let command = text("command");
+    let body = body.as_ref();
+    let command = json_body::text(call, body, "command");
     if body.is_none() && command.is_none() {
         return Err(json_body::missing());
     }
-    let command = command.unwrap_or_default();
-    // The v1 and v2 APIs report an error in the body, with status 200.
-    let refused = |why: String| match call.version {
-        V1 | V2 => Ok(rest_fault(500, &why)),
-        V3 => Err(NacosError::validation(why)),
-    };
-    let is_no_text = |name: &&str| {
-        let given = body.as_ref().and_then(|body| body.get(name));
-        given.is_some_and(|given| !given.is_string() && !given.is_null())
-    };
-    if let Some(name) = RAFT.params.iter().map(|param| param.name).find(is_no_text) {
-        return refused(format!("{name} must be a text"));
+    if let Err(why) = check_raft_params(call, body) {
+        return refuse_command(call, why);
     }
-    if let Some(group) = group.filter(|group| !GROUPS.contains(group)) {
-        return refused(format!("not this raft group : {group}"));
-    }
-    let member = || -> Result<String, NacosError> {
-        let given = text("value").unwrap_or_default().trim().parse::<HostPort>();
-        let given = given.map_err(|why| {
-            NacosError::validation(format!("value is to be the main address of a node: {why}"))
-        })?;
-        Ok(given.to_string())
-    };
-    // A snapshot changes no member.
-    let change = match command {
-        "doSnapshot" => {
-            let this = call.api.cluster().address.clone();
-            if text("value").is_some_and(|value| !value.trim().is_empty()) {
-                let asked = member()?;
-                if asked != this {
-                    return refused(format!(
-                        "{this} makes no snapshot on {asked}; send the command to {asked} itself"
-                    ));
-                }
-            }
-            None
-        }
-        "transferLeader" => Some(MemberChange::Transfer(Some(member()?))),
-        "removePeer" => Some(MemberChange::Remove(member()?)),
+
+    let value = json_body::text(call, body, "value")
+        .unwrap_or_default()
+        .trim();
+    let change = match command.unwrap_or_default() {
+        "doSnapshot" => return make_snapshot(call, value),
+        "transferLeader" => MemberChange::Transfer(Some(parse_member(value)?)),
+        "removePeer" => MemberChange::Remove(parse_member(value)?),
         disabled if DISABLED.contains(&disabled) => {
             let text = format!(
                 "{disabled} is not supported; use `roster cluster join` and `roster cluster \
@@ -117,21 +88,77 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             );
             return Err(NacosError::disabled(&text));
         }
-        unknown => return refused(format!("Not support command : {unknown}")),
+        unknown => return refuse_command(call, format!("Not support command : {unknown}")),
     };
+
     let consensus = call.api.group.clone();
     let version = call.version;
     Ok(NextStep::wait(async move {
-        match change {
-            None => consensus.snapshot().await?,
-            Some(change) => consensus.change_members(change).await.map(drop)?,
-        }
-        Ok(if version == V3 {
-            NacosAnswer::of(&Value::Null)
-        } else {
-            NacosAnswer::bare(&rest(&Value::Null))
-        })
+        consensus.change_members(change).await?;
+        Ok(command_done(version))
     }))
+}
+
+/// Checks that the parameters of a Raft command are texts, and that its group is one of Nacos.
+fn check_raft_params(call: &NacosCall<'_>, body: Option<&Value>) -> Result<(), String> {
+    for Param { name, .. } in RAFT.params {
+        let value = body.and_then(|body| body.get(*name));
+        if !matches!(value, None | Some(Value::Null | Value::String(_))) {
+            return Err(format!("{name} must be a text"));
+        }
+    }
+
+    let group = json_body::text(call, body, "groupId").unwrap_or_default();
+    if !group.is_empty() && !GROUPS.contains(&group) {
+        return Err(format!("not this raft group : {group}"));
+    }
+    Ok(())
+}
+
+/// The command `doSnapshot`. `member` must be this node, or empty.
+fn make_snapshot(call: &NacosCall<'_>, member: &str) -> Result<NextStep, NacosError> {
+    if !member.is_empty() {
+        let own = call.api.cluster().address.clone();
+        let member = parse_member(member)?;
+        if member != own {
+            let why =
+                format!("{own} makes no snapshot on {member}; send the command to {member} itself");
+            return refuse_command(call, why);
+        }
+    }
+
+    let consensus = call.api.group.clone();
+    let version = call.version;
+    Ok(NextStep::wait(async move {
+        consensus.snapshot().await?;
+        Ok(command_done(version))
+    }))
+}
+
+/// Parses the main address of the node that a Raft command names.
+fn parse_member(value: &str) -> Result<String, NacosError> {
+    match value.parse::<HostPort>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(why) => Err(NacosError::validation(format!(
+            "value is to be the main address of a node: {why}"
+        ))),
+    }
+}
+
+/// Refuses a Raft command. The v1 and v2 APIs report that in the body, with status 200.
+fn refuse_command(call: &NacosCall<'_>, why: String) -> Result<NextStep, NacosError> {
+    match call.version {
+        V1 | V2 => Ok(rest_fault(500, &why)),
+        V3 => Err(NacosError::validation(why)),
+    }
+}
+
+/// The answer to a Raft command that has succeeded.
+fn command_done(version: ApiVersion) -> NacosAnswer {
+    match version {
+        V1 | V2 => NacosAnswer::bare(&rest(&Value::Null)),
+        V3 => NacosAnswer::of(&Value::Null),
+    }
 }
 
 /// Answers the request for Nacos' id generators with an empty list, for compatibility.

@@ -222,6 +222,7 @@ impl NacosError {
             NacosError::Illegal(illegal) => {
                 (StatusCode::BAD_REQUEST, format!("{illegal}\r\n")).into_response()
             }
+
             NacosError::Missing { name, .. } if v1 => text(
                 StatusCode::BAD_REQUEST,
                 format!("Param '{name}' is required."),
@@ -240,6 +241,7 @@ impl NacosError {
                 "request parameter '{name}' for method parameter type {kind} is present but \
                  converted to null"
             )),
+
             NacosError::Forbidden(why) => Self::Refused(
                 StatusCode::FORBIDDEN,
                 10_403,
@@ -251,6 +253,7 @@ impl NacosError {
             NacosError::Refused(status, code, message, why) => {
                 enveloped(status, code, message, Some(&why))
             }
+
             NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => {
                 json_response(&false)
             }
@@ -272,6 +275,7 @@ impl NacosError {
                     Some(&why),
                 )
             }
+
             NacosError::UnknownInstance => {
                 enveloped(StatusCode::OK, 21_003, "instance not found", None)
             }
@@ -331,6 +335,7 @@ impl From<NodeError> for NacosError {
             }
             NodeError::TooLong(_) => return Self::bad_request(rejection.to_string()),
         };
+
         let bad = |code, message| {
             Self::Refused(StatusCode::BAD_REQUEST, code, message, refused.to_string())
         };
@@ -351,6 +356,7 @@ impl From<NodeError> for NacosError {
             RegistryError::ClientGone(_) | RegistryError::TooManyPatterns => {
                 Self::server_error(rejection.to_string())
             }
+
             RegistryError::Config(ConfigError::Changed(..)) => Self::Refused(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 20_005,
@@ -359,10 +365,10 @@ impl From<NodeError> for NacosError {
             ),
             RegistryError::Config(ConfigError::Invalid(why)) => Self::validation(why),
             RegistryError::Config(ConfigError::TooLong(..)) => bad(5_034, "content is over limit"),
-
             RegistryError::Config(ConfigError::Full(_) | ConfigError::Quota(..)) => {
                 bad(5_031, "cluster quota is over limit")
             }
+
             // Nacos has no code for these. In the v1 API the text is the same.
             RegistryError::Access(_) => Self::bad_request(format!("caused: {refused};")),
         }

@@ -232,7 +232,7 @@ pub(super) fn listed(
 
 /// The JSON form of a single instance in the v1 and v2 APIs.
 fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Value {
-    let name = if version == V1 {
+    let service_member = if version == V1 {
         "service"
     } else {
         "serviceName"
@@ -242,8 +242,9 @@ fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Va
         .iter()
         .map(|(key, value)| (key.to_owned(), value.into()))
         .collect();
+
     json!({
-        name: service.grouped().to_string(),
+        service_member: service.grouped().to_string(),
         "ip": instance.ip,
         "port": instance.port,
         "clusterName": instance.cluster,
@@ -264,26 +265,26 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         ApiVersion::V2 | V3 => call.params.text("clusterName"),
     };
     ClusterFilter::check_length(clusters)?;
-    let healthy_only = call.read_flag("healthyOnly")?;
     // The v3 API accepts this parameter and ignores it.
-    let healthy_only = healthy_only && call.version != V3;
+    let healthy_only = call.read_flag("healthyOnly")? && call.version != V3;
+
+    // A drain waits until the list in the caller's cache has expired.
     let now = call.api.connections.runtime().clock().now();
-    if let Some((found, _)) = call.api.service(&service)? {
-        found.note_read(now.tick + call.api.switches().push_cache());
+    if let Some((entry, _)) = call.api.service(&service)? {
+        entry.note_read(now.tick + call.api.switches().push_cache());
     }
+
     let list = match call.udp_address()? {
         Some(from) => {
             call.principal.subscribed_over_udp(from, &service, now.tick);
-            let attributes = call.attributes();
-            let service = ServiceKey::clone(&service);
-            let clusters = clusters.into();
-            call.api.poll(call.authorize(Poll {
+            let poll = Poll {
                 from,
-                attributes,
-                service,
-                clusters,
+                attributes: call.attributes(),
+                service: ServiceKey::clone(&service),
+                clusters: clusters.into(),
                 healthy_only,
-            })?)?
+            };
+            call.api.poll(call.authorize(poll)?)?
         }
         None => {
             let selection = Selection {
@@ -295,18 +296,16 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             call.api.query(&service, Some(&consumer), selection)?
         }
     };
+
     if call.version == V3 {
         return Ok(NacosAnswer::Data(list.hosts).into());
     }
-    Ok(NacosAnswer::Data(
-        ServiceInfo {
-            service: &service,
-            clusters,
-            list: &list,
-        }
-        .to_grouped_json(),
-    )
-    .into())
+    let info = ServiceInfo {
+        service: &service,
+        clusters,
+        list: &list,
+    };
+    Ok(NacosAnswer::Data(info.to_grouped_json()).into())
 }
 
 /// An instance with the client that publishes it.
@@ -353,26 +352,23 @@ impl NacosCall<'_> {
         address: (&str, u16, &str),
     ) -> Result<PublishedInstance, NacosError> {
         let (ip, port, cluster) = address;
+        let view = match self.api.service(&self.authorize(service)?)? {
+            Some((_, view)) if view.instances > 0 => view,
+            _ => {
+                let service = service.grouped();
+                let text = format!("no ips found for cluster {cluster} in service {service}");
+                return Err(NacosError::not_found(text));
+            }
+        };
+
         let address = Address {
             ip: ip.into(),
             port,
             cluster: cluster.into(),
         };
-        match self
-            .api
-            .service(&self.authorize(service)?)?
-            .filter(|(_, view)| view.instances > 0)
-        {
-            Some((_, view)) => match view.instance(&address) {
-                Some((client, instance)) => Ok(PublishedInstance { client, instance }),
-                None => Err(NacosError::not_found("no matched ip found!")),
-            },
-            None => {
-                let service = service.grouped();
-                Err(NacosError::not_found(format!(
-                    "no ips found for cluster {cluster} in service {service}"
-                )))
-            }
+        match view.instance(&address) {
+            Some((client, instance)) => Ok(PublishedInstance { client, instance }),
+            None => Err(NacosError::not_found("no matched ip found!")),
         }
     }
 

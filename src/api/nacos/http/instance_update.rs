@@ -4,13 +4,12 @@
 use compact_str::CompactString;
 use roster_engine::registry::address;
 use roster_model::{
-    Address, Amended, AmendedMetadata, Amendment, DEFAULT_CLUSTER, Instance, Metadata,
-    MetadataOperation, Proposal, ServiceKey,
+    Address, Amended, AmendedMetadata, Amendment, DEFAULT_CLUSTER, Metadata, MetadataOperation,
+    Proposal, ServiceKey,
 };
 use serde_json::{Value, json};
 
 use super::{
-    instance::PublishedInstance,
     param::{CLUSTER, ENABLED, EPHEMERAL, GROUP, IP, METADATA, NAMESPACE, PORT, SERVICE, WEIGHT},
     prelude::*,
     service::propose,
@@ -117,6 +116,7 @@ const REMOVE: Operation = Operation {
 fn replace(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let instance = call.settings()?;
+
     if call.detail(&service)?.is_none() {
         let ephemeral = call.flag("ephemeral", ephemeral).unwrap_or(ephemeral);
         let ServiceKey {
@@ -130,17 +130,21 @@ fn replace(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError
              ephemeral={ephemeral}, revision=0}}"
         )));
     }
-    let enabled = call
-        .given("enabled")
-        .or(call.given("enable").filter(|_| call.version == V1));
-    let amendment = Amendment {
-        weight: call
-            .given("weight")
-            .map_or(Amended::Unset, |_| Amended::Set(instance.weight)),
-        enabled: enabled.map_or(Amended::Unset, |_| Amended::Set(instance.enabled)),
+
+    let mut amendment = Amendment {
+        weight: Amended::Unset,
+        enabled: Amended::Unset,
         metadata: AmendedMetadata::Replace(instance.metadata.clone()),
         ..Amendment::default()
     };
+    if call.given("weight").is_some() {
+        amendment.weight = Amended::Set(instance.weight);
+    }
+    // The v1 API also has the spelling `enable`.
+    if call.given("enabled").is_some() || (call.version == V1 && call.given("enable").is_some()) {
+        amendment.enabled = Amended::Set(instance.enabled);
+    }
+
     Ok(propose(MetadataOperation::Override {
         service,
         amendments: vec![(address(&instance), amendment)],
@@ -156,31 +160,28 @@ fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             call.required_single(name, kind)?;
         }
     }
+
     let (ip, port) = call.address()?;
     let cluster = match call.version {
         V2 => call.legal_clusters(call.given("cluster").unwrap_or(DEFAULT_CLUSTER))?,
         _ => call.cluster()?,
     };
-    let shown = call.find(&service, (ip, port, cluster))?.instance;
-    let weight = call.weight()?;
-    let enabled = call.flag("enabled", true)?;
-    let amendment = Amendment {
-        weight: call
-            .given("weight")
-            .map_or(Amended::Unchanged, |_| Amended::Set(weight)),
-        enabled: call
-            .given("enabled")
-            .map_or(Amended::Unchanged, |_| Amended::Set(enabled)),
-        metadata: if call.given("metadata").is_none() {
-            AmendedMetadata::Keep
-        } else {
-            AmendedMetadata::Replace(call.metadata()?)
-        },
-        ..Amendment::default()
-    };
+    let instance = call.find(&service, (ip, port, cluster))?.instance;
+
+    let mut amendment = Amendment::default();
+    if call.given("weight").is_some() {
+        amendment.weight = Amended::Set(call.weight()?);
+    }
+    if let Some(enabled) = call.optional_flag("enabled")? {
+        amendment.enabled = Amended::Set(enabled);
+    }
+    if call.given("metadata").is_some() {
+        amendment.metadata = AmendedMetadata::Replace(call.metadata()?);
+    }
+
     let operation = MetadataOperation::Override {
         service,
-        amendments: vec![(address(&shown), amendment)],
+        amendments: vec![(address(&instance), amendment)],
     };
     Ok(match call.version {
         // This operation returns plain text in the v2 API.
@@ -202,34 +203,30 @@ fn batch(
 ) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     call.required("metadata", "String")?;
-    let labels = call.metadata()?;
-    let wanted = wanted(call.params.text("instances"))?;
-    let mut all = call.publishers(&service)?.unwrap_or_default();
-    if !wanted.is_empty() {
-        all.retain(|it| wanted.contains(&address(&it.instance)));
-    }
     let amendment = Amendment {
-        metadata: metadata(labels),
+        metadata: metadata(call.metadata()?),
         ..Amendment::default()
     };
-    let amendments = all
-        .iter()
-        .map(|it| (address(&it.instance), amendment.clone()))
-        .collect();
-    let shown = |it: &PublishedInstance| {
-        let Instance {
-            ip, port, cluster, ..
-        } = &it.instance;
-        format!(
-            "{ip}:{port}:unknown:{cluster}:{}",
-            if it.is_ephemeral() {
-                "ephemeral"
-            } else {
-                "persist"
-            }
-        )
-    };
-    let updated: Vec<String> = all.iter().map(shown).collect();
+    let wanted = parse_addresses(call.params.text("instances"))?;
+
+    let mut amendments = Vec::new();
+    let mut updated = Vec::new();
+    for published in call.publishers(&service)?.unwrap_or_default() {
+        let address = address(&published.instance);
+        if !wanted.is_empty() && !wanted.contains(&address) {
+            continue;
+        }
+
+        let Address { ip, port, cluster } = &address;
+        let kind = if published.is_ephemeral() {
+            "ephemeral"
+        } else {
+            "persist"
+        };
+        updated.push(format!("{ip}:{port}:unknown:{cluster}:{kind}"));
+        amendments.push((address, amendment.clone()));
+    }
+
     let proposal = Proposal::Metadata(MetadataOperation::Override {
         service,
         amendments,
@@ -243,30 +240,35 @@ fn batch(
 /// Parses the parameter `instances`, a JSON array with the addresses of the instances to change. An
 /// empty result means all instances. The port may be a number or a string. Fails if any entry is
 /// malformed.
-fn wanted(given: &str) -> Result<Vec<Address>, NacosError> {
-    if given.trim().is_empty() {
+fn parse_addresses(json: &str) -> Result<Vec<Address>, NacosError> {
+    const MALFORMED: &str = "instances is not a JSON array of objects with ip and port";
+    if json.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let illegal =
-        || NacosError::validation("instances is not a JSON array of objects with ip and port");
-    let all: Option<Vec<Value>> = serde_json::from_str(given).map_err(|_| illegal())?;
-    let read = |one: &Value| {
-        let port = &one["port"];
-        let port = port
-            .as_u64()
-            .or_else(|| port.as_str()?.trim().parse().ok())?;
-        let cluster = one["clusterName"]
-            .as_str()
-            .filter(|name| !name.trim().is_empty())
-            .unwrap_or(DEFAULT_CLUSTER);
-        Some(Address {
-            ip: CompactString::from(one["ip"].as_str()?),
-            port: u16::try_from(port).ok()?,
-            cluster: cluster.into(),
-        })
+
+    // `null` is like an empty array.
+    let entries: Option<Vec<Value>> =
+        serde_json::from_str(json).map_err(|_| NacosError::validation(MALFORMED))?;
+    let mut addresses = Vec::new();
+    for entry in entries.unwrap_or_default() {
+        addresses.push(parse_address(&entry).ok_or_else(|| NacosError::validation(MALFORMED))?);
+    }
+    Ok(addresses)
+}
+
+/// Parses one entry of the parameter `instances`. `None` if it is malformed.
+fn parse_address(entry: &Value) -> Option<Address> {
+    let port = match &entry["port"] {
+        Value::String(text) => text.trim().parse().ok()?,
+        number => number.as_u64()?,
     };
-    all.iter()
-        .flatten()
-        .map(|one| read(one).ok_or_else(illegal))
-        .collect()
+    let cluster = match entry["clusterName"].as_str() {
+        Some(name) if !name.trim().is_empty() => name,
+        _ => DEFAULT_CLUSTER,
+    };
+    Some(Address {
+        ip: CompactString::from(entry["ip"].as_str()?),
+        port: u16::try_from(port).ok()?,
+        cluster: cluster.into(),
+    })
 }

@@ -59,17 +59,18 @@ fn statuses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// Answers with the `group@@name` of all services that match `expr`, by namespace.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let given = call.params.text("namespaceId").trim();
-    let namespace = if given.is_empty() {
-        None
-    } else {
-        Some(ServiceKey::new(given, "", "")?.namespace)
+    let namespace = match call.given("namespaceId") {
+        Some(id) => Some(ServiceKey::new(id, "", "")?.namespace),
+        None => None,
     };
     let pattern = call.params.text("expr").trim();
+
+    // A namespace that the request names is listed even if it has no match.
     let mut names = BTreeMap::new();
     if let Some(namespace) = &namespace {
         names.insert(namespace.clone(), Vec::new());
     }
+
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
         wanted: |view| view.listed,
@@ -87,6 +88,7 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             count += 1;
         }
     }
+
     Ok(NacosAnswer::json(
         &json!({"META-INF/services": names, "count": count}),
     ))

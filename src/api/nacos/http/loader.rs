@@ -109,25 +109,27 @@ fn cluster(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// The JSON with the connections and the load of each node that responded, and their totals.
 /// `members` is the number of all nodes. Panics if `nodes` is empty.
 fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Value {
-    let node = |(address, node): &(CompactString, ConnectionsAnswer)| {
-        json!({
+    let mut details = Vec::new();
+    for (address, node) in nodes {
+        details.push(json!({
             "address": address,
             "sdkConCount": node.count,
             "conCount": node.count,
             "load": node.load,
             "cpu": node.cpu,
-        })
-    };
-    let counts = || nodes.iter().map(|(_, node)| node.count);
-    let total: u64 = counts().sum();
+        }));
+    }
+
+    let counts: Vec<u64> = nodes.iter().map(|(_, node)| node.count).collect();
+    let total: u64 = counts.iter().sum();
     let average = total / nodes.len() as u64;
     json!({
-        "detail": nodes.iter().map(node).collect::<Vec<_>>(),
+        "detail": details,
         "memberCount": members,
         "metricsCount": nodes.len(),
         "completed": members == nodes.len(),
-        "max": counts().max(),
-        "min": counts().min(),
+        "max": counts.iter().max(),
+        "min": counts.iter().min(),
         "avg": average,
         "threshold": (average as f64 * 1.1).to_string(),
         "total": total,

@@ -2,7 +2,7 @@
 
 use roster_engine::node::Stats;
 use roster_runtime::metrics::MachineUsage;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{guard, prelude::*};
 
@@ -60,58 +60,58 @@ fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if only_status {
         return Ok(NacosAnswer::json(&json!({"status": status})));
     }
+
     let Stats { size, copies, .. } = call.api.connections.runtime().stats();
-    let mut all = json!({
+    let http_clients = size.clients - size.connected_clients - size.persistent_clients;
+    let mut body = json!({
         "status": status,
         "serviceCount": size.services,
         "instanceCount": size.instances,
         "subscribeCount": size.subscribers,
         "clientCount": size.clients,
         "connectionBasedClientCount": size.connected_clients,
-        "ephemeralIpPortClientCount": size.clients - size.connected_clients - size.persistent_clients,
+        "ephemeralIpPortClientCount": http_clients,
         "persistentIpPortClientCount": size.persistent_clients,
     });
+
     // In a cluster, the number of clients that this node is responsible for is not counted.
     if copies == 0 {
-        all["responsibleClientCount"] = size.clients.into();
+        body["responsibleClientCount"] = size.clients.into();
         if call.version == V1 {
-            all["responsibleInstanceCount"] = size.instances.into();
+            body["responsibleInstanceCount"] = size.instances.into();
         }
     }
+
     if call.version != V3 {
         let MachineUsage { cpu, load, memory } = call.api.metrics.usage();
-        for (name, value) in [("cpu", cpu), ("load", load), ("mem", memory)] {
-            all[name] = value.into();
-        }
+        body["cpu"] = cpu.into();
+        body["load"] = load.into();
+        body["mem"] = memory.into();
     }
-    Ok(NacosAnswer::json(&all))
+    Ok(NacosAnswer::json(&body))
 }
 
 /// Answers with how many pushes this node has sent and how many were acknowledged, optionally with
 /// their delays.
 fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let pushes = call.api.connections.runtime().stats().pushes;
-    let share = |part: u64| {
-        if pushes.sent == 0 {
-            0.0
-        } else {
-            part as f64 / pushes.sent as f64
-        }
+    let ratio = match pushes.sent {
+        0 => 0.0,
+        sent => pushes.acked as f64 / sent as f64,
     };
-    let mut all = json!({
+    let mut body = json!({
         "succeed": pushes.acked,
         "total": pushes.sent,
-        "ratio": share(pushes.acked),
+        "ratio": ratio,
         "reset": false,
     });
+
     if call.read_flag("detail")? {
-        let average = pushes
-            .acked_millis
-            .checked_div(pushes.acked)
-            .map_or(Value::Null, Value::from);
-        all["detail"] = json!({"avgPushCost": average, "maxPushCost": pushes.slowest_ack});
+        // Null before the first ack.
+        let average = pushes.acked_millis.checked_div(pushes.acked);
+        body["detail"] = json!({"avgPushCost": average, "maxPushCost": pushes.slowest_ack});
     }
-    Ok(NacosAnswer::json(&all))
+    Ok(NacosAnswer::json(&body))
 }
 
 /// Sets the level of a logger on this node. An unknown logger or level changes nothing, but the

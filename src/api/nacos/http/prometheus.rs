@@ -151,22 +151,21 @@ fn targets(
     namespace: Option<CompactString>,
     name: Option<&str>,
 ) -> Result<NextStep, NacosError> {
-    let mut targets = Vec::new();
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
         wanted: |view| view.instances > 0,
         group: "",
         name: "",
     };
-    for (_, view) in call
-        .api
-        .matching_services(&search)?
-        .filter(|(service, _)| name.is_none_or(|name| service.key.name == name))
-    {
-        targets.extend(
-            view.visible()
-                .map(|(_, instance)| PrometheusTarget::new(&instance)),
-        );
+
+    let mut targets = Vec::new();
+    for (service, view) in call.api.matching_services(&search)? {
+        if name.is_some_and(|name| service.key.name != name) {
+            continue;
+        }
+        for (_, instance) in view.visible() {
+            targets.push(PrometheusTarget::new(&instance));
+        }
     }
     Ok(NacosAnswer::json(&targets))
 }

@@ -95,6 +95,7 @@ fn state(call: &NacosCall<'_>) -> Value {
         "cluster"
     };
     let needs_login = (call.api.authorizer.mode() == AuthMode::On).to_string();
+
     json!({
         "version": call.version.release(),
         "standalone_mode": mode,

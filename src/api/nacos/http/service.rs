@@ -119,28 +119,25 @@ const SELECTOR_TYPES: Operation = Operation::new(OperationId::ListSelectorTypes,
 
 /// Answers with a page of the names of the services in one group, and their total number.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (names, page, size) = match call.version {
-        V1 => (
-            "doms",
-            call.number("pageNo", None)?,
-            call.number("pageSize", None)?,
-        ),
-        _ => (
-            "services",
-            call.number("pageNo", Some(1))?,
-            call.number("pageSize", Some(20))?,
-        ),
+    // The v1 API has no defaults for the page.
+    let (default_page, default_size) = match call.version {
+        V1 => (None, None),
+        _ => (Some(1), Some(20)),
     };
+    let page = call.number("pageNo", default_page)?;
+    let size = call.number("pageSize", default_size)?;
     let page = usize::try_from(page).unwrap_or(1).max(1);
     let size = usize::try_from(size)
         .map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
+
     let group = call.authorize(call.group()?)?;
-    let (count, page) = call
-        .api
-        .reader(&group)
-        .available()?
-        .names(&group, page, size);
-    Ok(NacosAnswer::json(&json!({"count": count, names: page})))
+    let views = call.api.reader(&group).available()?;
+    let (count, names) = views.names(&group, page, size);
+
+    Ok(NacosAnswer::json(&match call.version {
+        V1 => json!({"count": count, "doms": names}),
+        _ => json!({"count": count, "services": names}),
+    }))
 }
 
 /// Creates a service without instances, with its protection threshold, selector and metadata.
@@ -288,18 +285,19 @@ impl From<SelectorError> for NacosError {
 
 /// The response with the settings of a service and of its clusters, in the request's API version.
 fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> NextStep {
-    let set = &detail.metadata;
-    let clusters = &detail.clusters;
-    let threshold = set.protect_threshold.unwrap_or(0.0);
-    let metadata = MetadataJson(&set.metadata);
-    let selector = SelectorJson(&set.selector);
+    let threshold = detail.metadata.protect_threshold.unwrap_or(0.0);
+    let metadata = MetadataJson(&detail.metadata.metadata);
+    let selector = SelectorJson(&detail.metadata.selector);
+
     if call.version == V1 {
-        let clusters: Vec<Value> = clusters
-            .iter()
-            .map(|(name, set)| {
-                json!({"name": name, "healthChecker": call.checker(set), "metadata": MetadataJson(&set.metadata)})
-            })
-            .collect();
+        let mut clusters = Vec::new();
+        for (name, settings) in &detail.clusters {
+            clusters.push(json!({
+                "name": name,
+                "healthChecker": call.checker(settings),
+                "metadata": MetadataJson(&settings.metadata),
+            }));
+        }
         return NacosAnswer::json(&json!({
             "namespaceId": service.namespace,
             "groupName": service.group,
@@ -310,17 +308,17 @@ fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> 
             "clusters": clusters,
         }));
     }
-    let namespace = if call.version == V2 {
-        "namespace"
-    } else {
-        "namespaceId"
+
+    let mut clusters = Map::new();
+    for (name, settings) in &detail.clusters {
+        clusters.insert(name.to_string(), cluster(call, name, settings));
+    }
+    let namespace_member = match call.version {
+        V2 => "namespace",
+        _ => "namespaceId",
     };
-    let clusters: Map<String, Value> = clusters
-        .iter()
-        .map(|(name, set)| (name.to_string(), cluster(call, name, set)))
-        .collect();
     NacosAnswer::json(&json!({
-        namespace: service.namespace,
+        namespace_member: service.namespace,
         "serviceName": service.name,
         "groupName": service.group,
         "clusterMap": clusters,

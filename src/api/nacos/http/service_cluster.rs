@@ -86,6 +86,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let use_instance_port = call.flag("useInstancePort4Check", true)?;
     let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)
         .map_err(NacosError::validation)?;
+
     if call.detail(&service)?.is_none() {
         return Err(match call.version {
             V1 => NacosError::validation(format!("service not found:{}", service.grouped())),
@@ -95,6 +96,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             )),
         });
     }
+
     let metadata = ClusterMetadata {
         checker,
         check_port,
@@ -113,51 +115,46 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// `NONE`, because a probe would overwrite the value. For an ephemeral service with that checker it
 /// answers `ok`, and changes nothing.
 fn set_health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let v1 = call.version == V1;
-    let healthy = ["healthy", "valid"]
-        .into_iter()
-        .find(|name| v1 && call.given(name).is_some());
-    if !v1 {
+    // Nacos checks `healthy` first, except in the v1 API, which also knows it as `valid`.
+    if call.version != V1 {
         call.required("healthy", "Boolean")?;
     }
     let service = call.service()?;
     let (ip, port) = call.address()?;
-    let healthy = if v1 {
-        healthy.ok_or(NacosError::Missing {
+    let healthy = match call.optional_flag("healthy")? {
+        Some(healthy) => healthy,
+        None => call.optional_flag("valid")?.ok_or(NacosError::Missing {
             name: "healthy",
             kind: "Boolean",
-        })?
-    } else {
-        "healthy"
+        })?,
     };
-    let healthy = call.flag(healthy, true)?;
     let cluster = call.cluster()?;
+
     let detail = call.detail(&service)?;
-    let set = detail
+    let settings = detail
         .as_ref()
-        .and_then(|detail| Some((detail.ephemeral, &detail.clusters.get(cluster)?.checker)));
-    match set {
-        // The health of an ephemeral instance depends on its heartbeats, so there is nothing to
-        // change.
-        Some((true, HealthChecker::None)) => Ok(NacosAnswer::Done.into()),
-        // The instance is found by IP and port when the change is applied. This node may not know
-        // the instance yet.
-        Some((false, HealthChecker::None)) => Ok(NextStep::propose(Proposal::Instance(
-            PersistentOperation::Health {
-                service,
-                ip: ip.into(),
-                port,
-                healthy,
-            },
-        ))),
-        _ => {
-            let text = format!(
-                "health check is still working, service: {}, cluster: {cluster}",
-                service.grouped()
-            );
-            Err(NacosError::bad_request(text))
-        }
+        .and_then(|detail| detail.clusters.get(cluster));
+    let is_check_off = settings.is_some_and(|settings| settings.checker == HealthChecker::None);
+    if !is_check_off {
+        let service = service.grouped();
+        let text = format!("health check is still working, service: {service}, cluster: {cluster}");
+        return Err(NacosError::bad_request(text));
     }
+
+    // The health of an ephemeral instance depends on its heartbeats, so there is nothing to change.
+    if detail.is_some_and(|detail| detail.ephemeral) {
+        return Ok(NacosAnswer::Done.into());
+    }
+
+    // The instance is found by IP and port when the change is applied. This node may not know the
+    // instance yet.
+    let operation = PersistentOperation::Health {
+        service,
+        ip: ip.into(),
+        port,
+        healthy,
+    };
+    Ok(NextStep::propose(Proposal::Instance(operation)))
 }
 
 /// Answers with the types of health checks and their default settings.
@@ -172,19 +169,18 @@ fn checkers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         password: None,
         command: None,
     };
-    let all = [HealthChecker::Tcp, http, mysql, HealthChecker::None];
-    let by_type: Map<String, Value> = all
-        .iter()
-        .filter_map(
-            |checker| match json!(CheckerJson::new(checker, ProbePace::default())) {
-                Value::Object(mut settings) => {
-                    let name = settings.remove("type")?.as_str()?.to_owned();
-                    Some((name, Value::Object(settings)))
-                }
-                _ => None,
-            },
-        )
-        .collect();
+
+    // The member `type` of each checker becomes its key.
+    let mut by_type = Map::new();
+    for checker in [HealthChecker::Tcp, http, mysql, HealthChecker::None] {
+        let json = json!(CheckerJson::new(&checker, ProbePace::default()));
+        if let Value::Object(mut settings) = json
+            && let Some(Value::String(name)) = settings.remove("type")
+        {
+            by_type.insert(name, Value::Object(settings));
+        }
+    }
+
     let by_type = Value::Object(by_type);
     Ok(if call.version == V1 {
         NacosAnswer::bare(&by_type).into()

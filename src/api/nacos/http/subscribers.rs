@@ -45,56 +45,58 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         patterns: version == V1,
     };
     call.authorize(AllServices(Some(wanted.service.namespace.clone())))?;
+
     let page = if version == V1 {
-        let number = |name, default| -> Result<usize, NacosError> {
-            Ok(usize::try_from(call.number(name, Some(default))?).unwrap_or(0))
-        };
+        // Negative numbers count as 0.
         PageRange {
-            number: number("pageNo", 1)?,
-            size: number("pageSize", SIZE_V1)?,
+            number: call.number("pageNo", Some(1))?.max(0) as usize,
+            size: call.number("pageSize", Some(SIZE_V1))?.max(0) as usize,
         }
     } else {
         call.page()?
     };
     let of_all_nodes =
         call.given(AGGREGATION.name).is_none() || call.read_flag(AGGREGATION.name)?;
-    let mut all = call.api.local_subscribers(call.principal, &wanted)?;
+
+    let mut subscribers = call.api.local_subscribers(call.principal, &wanted)?;
     if !of_all_nodes {
-        return Ok(to_json(version, page, all).into());
+        return Ok(to_json(version, page, subscribers).into());
     }
+
     let ops = call.api.ops.clone();
     Ok(NextStep::wait(async move {
-        all.extend(ops.remote_subscribers(&wanted).await);
-        Ok(to_json(version, page, all))
+        subscribers.extend(ops.remote_subscribers(&wanted).await);
+        Ok(to_json(version, page, subscribers))
     }))
 }
 
 /// Sorts the subscribers, drops duplicates of polling clients, and encodes one page for this API
 /// version.
-fn to_json(version: ApiVersion, page: PageRange, mut all: Vec<SubscriberSummary>) -> NacosAnswer {
+fn to_json(
+    version: ApiVersion,
+    page: PageRange,
+    mut subscribers: Vec<SubscriberSummary>,
+) -> NacosAnswer {
     if version != V1 {
         // The cluster filter is not part of this response.
-        for one in &mut all {
-            one.clusters.clear();
+        for subscriber in &mut subscribers {
+            subscriber.clusters.clear();
         }
     }
-    all.sort_unstable();
-    // A client that polls may be known to several nodes. Each connection is a subscriber of its
-    // own.
-    all.dedup_by(|a, b| a.port != 0 && a == b);
-    let count = all.len();
-    let chosen = page.of(all);
+
+    // A client that polls may be known to several nodes. Connections, which have port 0, are each a
+    // subscriber of their own.
+    subscribers.sort_unstable();
+    subscribers.dedup_by(|a, b| a.port != 0 && a == b);
+
+    let count = subscribers.len();
+    let on_page = page.of(subscribers);
     if version == V1 {
-        return NacosAnswer::of(&SubscriberListV1 {
-            subscribers: chosen.iter().map(SubscriberV1::new).collect(),
-            count,
-        });
+        let subscribers = on_page.iter().map(SubscriberV1::new).collect();
+        return NacosAnswer::of(&SubscriberListV1 { subscribers, count });
     }
-    NacosAnswer::of(&PagedList::new(
-        page,
-        count,
-        chosen.iter().map(SubscriberV3::new).collect(),
-    ))
+    let entries = on_page.iter().map(SubscriberV3::new).collect();
+    NacosAnswer::of(&PagedList::new(page, count, entries))
 }
 
 #[derive(Serialize)]
@@ -162,6 +164,7 @@ impl<'a> SubscriberV1<'a> {
             app,
             clusters,
         } = subscriber;
+
         Self {
             // The v1 API shows only the IP address of clients over gRPC.
             addr_str: if *port == 0 {

@@ -67,6 +67,7 @@ fn read(entry: &str, value: &str) -> Result<Option<Switch>, String> {
     let Some(row) = SWITCHES.iter().find(|row| row.entry == entry) else {
         return Ok(None);
     };
+
     let value = match row.kind {
         SwitchKind::Flag => value.eq_ignore_ascii_case("true").into(),
         SwitchKind::Millis => read_millis(entry, value)?.into(),
@@ -87,6 +88,7 @@ fn read(entry: &str, value: &str) -> Result<Option<Switch>, String> {
             name => return Err(format!("unsupported server status: {name}")),
         },
     };
+
     Ok(Some(Switch {
         name: row.name.into(),
         value,
@@ -134,6 +136,7 @@ fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
         min: u64,
         factor: f64,
     }
+
     let (what, least) = if entry == "mysqlHealthParams" {
         ("mysql", 2_000)
     } else {
@@ -141,6 +144,7 @@ fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
     };
     let Pace { max, min, factor } =
         serde_json::from_str(value).map_err(|fault| fault.to_string())?;
+
     if min < least {
         return Err(format!("min check time for {what} is too small(<{least})"));
     }
@@ -169,20 +173,21 @@ fn read_push_version(value: &str) -> Result<Switch, String> {
         "csharp" => "pushVersionOfCsharp",
         _ => return Err(format!("unsupported client type: {language}")),
     };
+
     let parts: Vec<&str> = version.split('.').collect();
-    let is_part = |part: &&str| {
+    let are_short_numbers = parts.iter().all(|part| {
         (1..=2).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    if parts.len() == 3 && parts.iter().all(is_part) {
-        Ok(Switch {
-            name: name.into(),
-            value: version.into(),
-        })
-    } else {
-        Err(format!(
+    });
+    if parts.len() != 3 || !are_short_numbers {
+        return Err(format!(
             "illegal version, three numbers of at most two digits: {version}"
-        ))
+        ));
     }
+
+    Ok(Switch {
+        name: name.into(),
+        value: version.into(),
+    })
 }
 
 /// Parses `path:status,path:status` into a JSON object, which is empty for an empty text. `None`

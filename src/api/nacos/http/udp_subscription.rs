@@ -26,28 +26,34 @@ impl NacosCall<'_> {
         if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
             return Ok(None);
         }
-        let (ip, port) = match self.version {
+        let (ip_param, port_param) = match self.version {
             ApiVersion::V1 => ("clientIP", "udpPort"),
             ApiVersion::V2 => ("ip", "port"),
             ApiVersion::V3 => return Ok(None),
         };
-        let port: i32 = self.given(port).map_or(Ok(0), NacosError::parsed)?;
-        let port = u16::try_from(port).ok().filter(|port| *port > 0);
-        let ip = match self.params.text(ip).trim() {
-            // Nacos does not subscribe the client in this case.
-            "" => Some(self.principal.address()),
-            // Host names are not resolved. Otherwise any caller could make the node resolve names
-            // at each request.
-            given => given.parse().ok(),
+
+        let port: i32 = NacosError::parsed(self.given(port_param).unwrap_or("0"))?;
+        let Ok(port @ 1..) = u16::try_from(port) else {
+            return Ok(None);
         };
+
+        // Without the parameter, Nacos does not subscribe the client. Roster takes the sender's address.
+        let mut ip = self.principal.address().to_canonical();
+        if let Some(host) = self.given(ip_param) {
+            // Host names are not resolved. Otherwise any caller could make the node resolve names at
+            // each request.
+            let Ok(named) = host.parse::<IpAddr>() else {
+                return Ok(None);
+            };
+            ip = named.to_canonical();
+        }
+
         // Without this, a user could have pushes sent to machines that did not ask for them.
-        let is_own = |ip: &IpAddr| self.principal.is_admin() || *ip == self.principal.address();
-        Ok(ip
-            .map(|ip| ip.to_canonical())
-            .filter(is_one_machine)
-            .filter(is_own)
-            .zip(port)
-            .map(SocketAddr::from))
+        let is_allowed = self.principal.is_admin() || ip == self.principal.address();
+        if !is_allowed || !is_one_machine(&ip) {
+            return Ok(None);
+        }
+        Ok(Some(SocketAddr::new(ip, port)))
     }
 
     /// The sender's SDK and application, which lists of subscribers show. The parameter `app` has

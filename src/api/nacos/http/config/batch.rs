@@ -146,60 +146,58 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     if !filter.serials.is_empty() && call.config_namespace()?.is_empty() {
         filter.namespace = "*".into();
     }
+
     let api = call.context.api.clone();
     let principal = call.context.authorize_each();
     Ok(NextStep::wait(async move {
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
         if configs
             .iter()
-            .any(|one| one.key.namespace != configs[0].key.namespace)
+            .any(|config| config.key.namespace != configs[0].key.namespace)
         {
             return Err(NacosError::validation(
                 "a zip has one namespace, but these ids are of several",
             ));
         }
+
         let zip = api
             .work_on_configs(&principal, move || archive::write(&configs, format))
-            .await?;
-        Ok(NacosAnswer::Zip(zip.map_err(|error| {
-            NacosError::server_error(error.to_string())
-        })?))
+            .await?
+            .map_err(|error| NacosError::server_error(error.to_string()))?;
+        Ok(NacosAnswer::Zip(zip))
     }))
 }
 
 /// Publishes the configs of an uploaded zip in a namespace, and answers with a report. The
 /// parameter `policy` decides what happens to configs that exist already.
 pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let api = call.context.api.clone();
     let sender = call.sender("import")?;
     let policy = call.policy()?;
-    let version = call.version;
-    let namespace = ConfigFilter::all_of(call.agreed(&[
-        "namespace",
-        NAMESPACE.name,
-        "tenant",
-        TARGET.name,
-    ])?)?
-    .namespace;
+    let namespace = call.agreed(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?;
+    let namespace = ConfigFilter::all_of(namespace)?.namespace;
     let zip = call
         .params
         .file()
         .ok_or_else(|| NacosError::lacking("file"))?;
-    let into = namespace.clone();
-    let by = sender.by.clone();
+
+    let api = call.context.api.clone();
+    let version = call.version;
     Ok(NextStep::wait(async move {
+        // Unpacking is slow, so another thread does it.
+        let target = namespace.clone();
+        let author = sender.by.clone();
         let archive = api
             .work_on_configs(&sender.principal, move || {
-                archive::read(&zip, &into, &by, archive::ArchiveLimits::UPLOAD)
+                archive::read(&zip, &target, &author, archive::ArchiveLimits::UPLOAD)
             })
-            .await?;
-        let archive = archive
+            .await?
             .map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
         if archive.configs.is_empty() {
             return Err(NacosError::validation(
                 "the zip has no file GROUP/dataId that its index names; nothing was imported",
             ));
         }
+
         let imported = api
             .import_configs(&sender, &namespace, archive.configs, policy)
             .await;
@@ -276,32 +274,22 @@ fn report(
     done: &str,
     version: ApiVersion,
 ) -> Result<NacosAnswer, NacosError> {
-    let ImportReport {
-        imported,
-        skipped,
-        failed,
-    } = match imported {
-        Err(BatchError::NoNamespace(_)) => {
-            let (code, message) = if version == V1 {
-                (100_001, "目标 namespace 不存在")
-            } else {
-                (22_001, "namespace not exist")
-            };
-            return Ok(NacosAnswer::bare(
-                &json!({"code": code, "message": message, "data": {"succCount": 0}}),
-            ));
-        }
-        other => other?,
-    };
-    let mut data = json!({"succCount": imported, "skipCount": skipped.len()});
-    for (name, keys) in [("skipData", skipped), ("failData", failed)]
-        .into_iter()
-        .filter(|(_, keys)| !keys.is_empty())
-    {
-        data[name] = keys
-            .iter()
-            .map(|ConfigKey { group, id, .. }| json!({"dataId": id, "group": group}))
-            .collect();
+    if let Err(BatchError::NoNamespace(_)) = imported {
+        let (code, message) = match version {
+            V1 => (100_001, "目标 namespace 不存在"),
+            _ => (22_001, "namespace not exist"),
+        };
+        let body = json!({"code": code, "message": message, "data": {"succCount": 0}});
+        return Ok(NacosAnswer::bare(&body));
+    }
+
+    let report = imported?;
+    let mut data = json!({"succCount": report.imported, "skipCount": report.skipped.len()});
+    if !report.skipped.is_empty() {
+        data["skipData"] = report.skipped.iter().map(key_json).collect();
+    }
+    if !report.failed.is_empty() {
+        data["failData"] = report.failed.iter().map(key_json).collect();
     }
     if !unrecognized.is_empty() {
         data["unrecognizedCount"] = unrecognized.len().into();
@@ -310,9 +298,15 @@ fn report(
             .map(|name| json!({"itemName": name}))
             .collect();
     }
+
     Ok(if version == V1 {
         NacosAnswer::bare(&json!({"code": 200, "message": done, "data": data}))
     } else {
         NacosAnswer::of(&data)
     })
+}
+
+/// Names a config in the report of an import.
+fn key_json(key: &ConfigKey) -> Value {
+    json!({"dataId": key.id, "group": key.group})
 }

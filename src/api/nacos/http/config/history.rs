@@ -111,30 +111,42 @@ fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let Some(entry) = entry(call)? else {
         return answer(call, None);
     };
+
     let versions = call.api.versions(&call.config_key(&[])?)?;
     let after = versions
         .iter()
         .map(|(config, _)| config)
         .find(|config| config.revision == entry.revision);
     let before = (entry.kind != ChangeKind::Insert).then_some(&entry.config);
-    let side = |[content, md5, more]: [&str; 3], config: Option<&Config>| match config {
-        Some(config) => {
-            json!({content: config.content.text(), md5: config.md5, more: extra_attributes(config)})
-        }
-        None => json!({content: "", md5: "", more: ""}),
-    };
-    let before = side(
+
+    let mut body = shown(&entry, call.version, false);
+    add_side(
+        &mut body,
         ["originalContent", "originalMd5", "originalExtInfo"],
         before,
     );
-    let after = side(["updatedContent", "updatedMd5", "updateExtInfo"], after);
-    answer(
-        call,
-        Some(json::merged(
-            shown(&entry, call.version, false),
-            json::merged(before, after),
-        )),
-    )
+    add_side(
+        &mut body,
+        ["updatedContent", "updatedMd5", "updateExtInfo"],
+        after,
+    );
+    answer(call, Some(body))
+}
+
+/// Adds the config before or after a change to `body`, under these three names. The members are
+/// empty if there was no config.
+fn add_side(body: &mut Value, names: [&str; 3], config: Option<&Config>) {
+    let Some(config) = config else {
+        for name in names {
+            body[name] = json!("");
+        }
+        return;
+    };
+
+    let [content, md5, attributes] = names;
+    body[content] = json!(config.content.text());
+    body[md5] = json!(config.md5);
+    body[attributes] = json!(extra_attributes(config));
 }
 
 /// The member `extInfo` of a history entry: the attributes or the gray rule of a version, as JSON
@@ -153,8 +165,9 @@ fn extra_attributes(
             json!(expression)
         )
     });
+
     let name = audience.gray_name();
-    let all = match &rule {
+    let members = match &rule {
         Some(rule) => vec![
             ("gray_name", Some(name.as_str())),
             ("gray_rule", Some(rule)),
@@ -170,10 +183,16 @@ fn extra_attributes(
             ("c_schema", attributes.schema.as_deref()),
         ],
     };
-    let given = all.into_iter().filter_map(|(name, text)| {
-        Some((name.into(), text.filter(|text| !text.is_empty())?.into()))
-    });
-    Value::Object(Map::from_iter(given)).to_string()
+
+    let mut object = Map::new();
+    for (name, text) in members {
+        if let Some(text) = text
+            && !text.is_empty()
+        {
+            object.insert(name.into(), text.into());
+        }
+    }
+    Value::Object(object).to_string()
 }
 
 /// A history entry as JSON of this API version. It has the config's content only if `is_whole`.
@@ -193,36 +212,37 @@ fn shown(
         ChangeKind::Update => "U",
         ChangeKind::Delete => "D",
     };
-    let user = by
-        .name()
-        .or((is_gray && *kind == ChangeKind::Delete).then_some(""));
-    let publish_type = if is_gray { "gray" } else { "formal" };
-    let change = json!({"srcIp": by.address, "srcUser": user, "opType": operation, "publishType": publish_type});
-    let entry = json::merged(json::named(*revision, config, version), change);
-    let details = || {
-        json!({
-            "content": is_whole.then(|| config.content.text()),
-            "encryptedDataKey": json::data_key(config),
-            "grayName": config.audience.gray_name(),
-            "extInfo": extra_attributes(config),
-        })
-    };
-    if version == V3 {
-        let entry = json::merged(
-            entry,
-            json!({"type": config.attributes.format.name(), "createTime": by.at, "modifyTime": by.at}),
-        );
-        return if is_whole {
-            json::merged(entry, details())
-        } else {
-            entry
-        };
+    let mut user = by.name();
+    if user.is_none() && is_gray && *kind == ChangeKind::Delete {
+        user = Some("");
     }
-    let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(by.at))
-        .to_string()
-        .replace('Z', "+00:00");
-    json::merged(
-        json::merged(entry, details()),
-        json!({"lastId": -1, "createdTime": time, "lastModifiedTime": time}),
-    )
+
+    let mut entry = json::named(*revision, config, version);
+    entry["srcIp"] = json!(by.address);
+    entry["srcUser"] = json!(user);
+    entry["opType"] = json!(operation);
+    entry["publishType"] = json!(if is_gray { "gray" } else { "formal" });
+
+    if version == V3 {
+        entry["type"] = json!(config.attributes.format.name());
+        entry["createTime"] = json!(by.at);
+        entry["modifyTime"] = json!(by.at);
+    }
+
+    // Before v3, entries in a list have these members too, with null as the content.
+    if is_whole || version != V3 {
+        entry["content"] = json!(is_whole.then(|| config.content.text()));
+        entry["encryptedDataKey"] = json!(json::data_key(config));
+        entry["grayName"] = json!(config.audience.gray_name());
+        entry["extInfo"] = json!(extra_attributes(config));
+    }
+
+    if version != V3 {
+        let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(by.at));
+        let time = time.to_string().replace('Z', "+00:00");
+        entry["lastId"] = json!(-1);
+        entry["createdTime"] = json!(time);
+        entry["lastModifiedTime"] = json!(time);
+    }
+    entry
 }

@@ -1,7 +1,7 @@
 //! A config in the responses of each version. Ids are strings, because JavaScript would round those
 //! of Nacos.
 
-use roster_model::{Audience, Config, ConfigKey, DEFAULT_NAMESPACE};
+use roster_model::{Audience, Config, DEFAULT_NAMESPACE};
 use serde_json::{Value, json};
 
 use super::{ApiVersion, V3};
@@ -27,33 +27,18 @@ pub(super) fn namespace(id: &str, version: ApiVersion) -> &str {
 
 /// The members that all JSON forms of a config share: its names, MD5 and application. `id` is the
 /// serial number of the config, or the revision of a change.
-pub(super) fn named(
-    id: u64,
-    Config {
-        key,
-        md5,
-        attributes,
-        ..
-    }: &Config,
-    version: ApiVersion,
-) -> Value {
-    let ConfigKey {
-        namespace: of,
-        group,
-        id: data_id,
-    } = key;
-    let [group_name, namespace_name] = if version == V3 {
-        ["groupName", "namespaceId"]
-    } else {
-        ["group", "tenant"]
+pub(super) fn named(id: u64, config: &Config, version: ApiVersion) -> Value {
+    let [group_member, namespace_member] = match version {
+        V3 => ["groupName", "namespaceId"],
+        _ => ["group", "tenant"],
     };
     json!({
         "id": id.to_string(),
-        "dataId": data_id,
-        group_name: group,
-        namespace_name: namespace(of, version),
-        "md5": md5,
-        "appName": attributes.app.as_deref().unwrap_or_default(),
+        "dataId": config.key.id,
+        group_member: config.key.group,
+        namespace_member: namespace(&config.key.namespace, version),
+        "md5": config.md5,
+        "appName": config.attributes.app.as_deref().unwrap_or_default(),
     })
 }
 
@@ -85,7 +70,7 @@ pub(super) fn attributes(
     }: &Config,
     version: ApiVersion,
 ) -> Value {
-    let all = json!({
+    let mut members = json!({
         "type": attributes.format.name(),
         "createTime": changed.at,
         "modifyTime": changed.at,
@@ -94,13 +79,13 @@ pub(super) fn attributes(
         "desc": attributes.description,
         "configTags": attributes.tags,
     });
-    match version {
-        V3 => all,
-        _ => merged(
-            all,
-            json!({"use": attributes.usage, "effect": attributes.effect, "schema": attributes.schema}),
-        ),
+
+    if version != V3 {
+        members["use"] = json!(attributes.usage);
+        members["effect"] = json!(attributes.effect);
+        members["schema"] = json!(attributes.schema);
     }
+    members
 }
 
 /// The full JSON form of a config in this API version, with its names, content and attributes.

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal, TokenError};
 use roster_engine::registry::ListeningClient;
-use roster_model::{Attributes, ConfigKey};
-use roster_ops::configs::search::ConfigFilter;
+use roster_model::{Attributes, ConfigKey, Recipient};
+use roster_ops::{Ops, configs::search::ConfigFilter};
 use roster_wire::proto::operator::ConfigListener;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -62,28 +62,27 @@ fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let version = call.version;
     let namespace = ConfigFilter::all_of(call.config_namespace()?)?.namespace;
     let is_everywhere = call.read_flag(EVERYWHERE.name)? && call.config_namespace()?.is_empty();
+
     let api = call.context.api.clone();
     let principal = call.context.authorize_each();
-    let entry = move |ConfigListener {
-                          namespace,
-                          group,
-                          data_id,
-                          md5,
-                          ..
-                      }| match json::namespace(&namespace, version) {
-        "" => (format!("{data_id}+{group}"), md5),
-        namespace => (format!("{data_id}+{group}+{namespace}"), md5),
-    };
     Ok(NextStep::wait(async move {
-        let all = api.listened_configs(&principal, address).await.into_iter();
-        Ok(statuses(
-            "ip",
-            &all.filter(|one| is_everywhere || one.namespace == namespace)
-                .map(entry)
-                .collect(),
-            version,
-        ))
+        let mut md5_by_config = BTreeMap::new();
+        for listener in api.listened_configs(&principal, address).await {
+            if is_everywhere || listener.namespace == namespace {
+                md5_by_config.insert(group_key(&listener, version), listener.md5);
+            }
+        }
+        Ok(statuses("ip", &md5_by_config, version))
     }))
+}
+
+/// The name of a listener's config in the form of Nacos: `dataId+group+namespace`.
+fn group_key(listener: &ConfigListener, version: ApiVersion) -> String {
+    let ConfigListener { group, data_id, .. } = listener;
+    match json::namespace(&listener.namespace, version) {
+        "" => format!("{data_id}+{group}"),
+        namespace => format!("{data_id}+{group}+{namespace}"),
+    }
 }
 
 /// The response to a query for listeners. `md5s` is keyed by client address if `kind` is `config`,
@@ -139,67 +138,83 @@ fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = Pol
 /// [`LONGEST_POLL`], and then answers with an empty text. Meanwhile the sender counts as a
 /// listener.
 fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let given = call.params.get(LISTENING.name).ok_or(NacosError::Missing {
-        name: LISTENING.name,
-        kind: "String",
-    })?;
-    // Some clients encode it twice. No legal name has a `%`.
-    let given = percent_encoding::percent_decode_str(given)
-        .decode_utf8_lossy()
-        .into_owned();
-    if !given.contains('\u{2}') {
-        return Err(NacosError::validation("Listening-Configs has no config"));
-    }
-    let until = Instant::now()
-        + call
-            .context
-            .caller
-            .poll
-            .unwrap_or_default()
-            .min(LONGEST_POLL);
+    let listening = listening_param(call)?;
+    let caller = &call.context.caller;
+    let until = Instant::now() + caller.poll.unwrap_or_default().min(LONGEST_POLL);
     let api = call.context.api.clone();
     let principal = call.principal.clone();
     let recipient = call.recipient();
-    let Attributes { agent, app, .. } =
-        Attributes::new(&call.context.caller.agent, &call.context.caller.app);
+
+    // Operators see the sender as a listener for as long as `listener` lives.
+    let Attributes { agent, app, .. } = Attributes::new(&caller.agent, &caller.app);
     let client = ListeningClient {
         recipient: recipient.clone(),
         agent,
         app,
     };
-    let configs =
-        read_listening(&given, &principal).map(|one| (ConfigKey::clone(&one.key), one.md5));
-    let listener = api.connections.listeners().begin_long_poll(
-        api.connections.runtime().clock().tick(),
-        client,
-        configs,
-    );
+    let configs = read_listening(&listening, &principal)
+        .map(|config| (ConfigKey::clone(&config.key), config.md5));
+    let now = api.connections.runtime().clock().tick();
+    let listener = api
+        .connections
+        .listeners()
+        .begin_long_poll(now, client, configs);
+
     Ok(NextStep::wait(async move {
-        let mut watch = api.connections.config_watches().begin();
-        let mut changed = String::new();
-        while changed.is_empty() {
-            // The permissions may have changed during the wait.
-            for one in read_listening(&given, &principal) {
-                watch.add(ConfigKey::clone(&one.key));
-                if api.is_outdated(&one.key, &recipient, &one.md5)? {
-                    changed.push_str(&one.shown());
-                }
-            }
-            if changed.is_empty() {
-                tokio::select! {
-                    _ = watch.changed() => {}
-                    () = sleep_until(until) => break,
-                    () = principal.revoked() => return Err(NacosError::Forbidden(TokenError::Invalid.into())),
-                }
-            }
-        }
+        let changed = wait_for_changes(&api, &listening, &principal, &recipient, until).await?;
         if !changed.is_empty() {
             listener.keep_until_next_poll(api.connections.runtime().clock().tick());
         }
-        Ok(NacosAnswer::Text(
-            form_urlencoded::byte_serialize(changed.as_bytes())
-                .collect::<String>()
-                .into(),
-        ))
+
+        let encoded: String = form_urlencoded::byte_serialize(changed.as_bytes()).collect();
+        Ok(NacosAnswer::Text(encoded.into()))
     }))
+}
+
+/// The decoded parameter `Listening-Configs`. Fails unless it names a config.
+fn listening_param(call: &NacosCall<'_>) -> Result<String, NacosError> {
+    let encoded = call.params.get(LISTENING.name).ok_or(NacosError::Missing {
+        name: LISTENING.name,
+        kind: "String",
+    })?;
+
+    // Some clients encode it twice. No legal name has a `%`.
+    let listening = percent_encoding::percent_decode_str(encoded).decode_utf8_lossy();
+    if !listening.contains('\u{2}') {
+        return Err(NacosError::validation("Listening-Configs has no config"));
+    }
+    Ok(listening.into_owned())
+}
+
+/// Waits until some configs in `listening` differ from their MD5s there, and returns their names.
+/// Empty if none does by `until`. Fails if the login ends meanwhile.
+async fn wait_for_changes(
+    api: &Ops,
+    listening: &str,
+    principal: &Principal,
+    recipient: &Recipient,
+    until: Instant,
+) -> Result<String, NacosError> {
+    let mut watch = api.connections.config_watches().begin();
+    loop {
+        // The list is read anew, because the permissions may have changed during the wait.
+        let mut changed = String::new();
+        for config in read_listening(listening, principal) {
+            watch.add(ConfigKey::clone(&config.key));
+            if api.is_outdated(&config.key, recipient, &config.md5)? {
+                changed.push_str(&config.shown());
+            }
+        }
+        if !changed.is_empty() {
+            return Ok(changed);
+        }
+
+        tokio::select! {
+            _ = watch.changed() => {}
+            () = sleep_until(until) => return Ok(String::new()),
+            () = principal.revoked() => {
+                return Err(NacosError::Forbidden(TokenError::Invalid.into()));
+            }
+        }
+    }
 }

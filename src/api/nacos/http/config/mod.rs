@@ -211,36 +211,37 @@ impl<'a> NacosCall<'a> {
     /// Fails if the request has two different values for it. The names in [`IN_HEADERS`] are also
     /// read from the headers.
     fn agreed(&self, names: &[&str]) -> Result<&'a str, NacosError> {
-        let mut known = "";
+        let mut agreed = "";
         for name in names {
-            let headers = self
-                .context
-                .head
-                .headers
-                .get_all(*name)
-                .iter()
-                .filter(|_| IN_HEADERS.contains(name));
-            for value in self
-                .params
-                .all(name)
-                .map(Ok)
-                .chain(headers.map(|value| value.to_str()))
-            {
-                match value
-                    .map_err(|_| NacosError::validation(format!("the header {name} is not ASCII")))?
-                    .trim()
-                {
-                    "" => {}
-                    value if known.is_empty() || known == value => known = value,
-                    _ => {
-                        return Err(NacosError::validation(format!(
-                            "the request has two different values for {name}"
-                        )));
-                    }
-                }
+            for value in self.params.all(name) {
+                agreed = Self::agree(name, agreed, value)?;
+            }
+
+            if !IN_HEADERS.contains(name) {
+                continue;
+            }
+            for value in self.context.head.headers.get_all(*name) {
+                let Ok(value) = value.to_str() else {
+                    let text = format!("the header {name} is not ASCII");
+                    return Err(NacosError::validation(text));
+                };
+                agreed = Self::agree(name, agreed, value)?;
             }
         }
-        Ok(known)
+        Ok(agreed)
+    }
+
+    /// Combines another value of the parameter `name` with the one so far. Blank values do not count.
+    fn agree(name: &str, so_far: &'a str, value: &'a str) -> Result<&'a str, NacosError> {
+        let value = value.trim();
+        if value.is_empty() {
+            return Ok(so_far);
+        }
+        if !so_far.is_empty() && so_far != value {
+            let text = format!("the request has two different values for {name}");
+            return Err(NacosError::validation(text));
+        }
+        Ok(value)
     }
 
     /// Whether the request sets `name`, one of the parameters that select another operation

@@ -207,37 +207,31 @@ pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
 fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&[])?;
     let filter = filter(call)?;
-    let version = call.version;
-    if call
-        .given(MODE.name)
-        .is_some_and(|mode| !mode.eq_ignore_ascii_case("blur"))
+
+    // An exact search has names instead of patterns, and names must be valid.
+    if let Some(mode) = call.given(MODE.name)
+        && !mode.eq_ignore_ascii_case("blur")
     {
-        check_param(ParamName::Config, &filter.id)
-            .and(check_param(ParamName::Group, &filter.group))?;
+        check_param(ParamName::Config, &filter.id)?;
+        check_param(ParamName::Group, &filter.group)?;
     }
+
+    let version = call.version;
     let api = call.context.api.clone();
     let principal = call.context.authorize_each();
     Ok(NextStep::wait(async move {
-        let (count, found) = api.find_configs(&principal, filter, page.range()).await?;
-        if version != V3
-            && found
-                .iter()
-                .map(|config| config.content.len())
-                .sum::<usize>()
-                > limits::MESSAGE_BYTES
-        {
+        let (count, configs) = api.find_configs(&principal, filter, page.range()).await?;
+        let content_bytes: usize = configs.iter().map(|config| config.content.len()).sum();
+        if version != V3 && content_bytes > limits::MESSAGE_BYTES {
             return Err(NacosError::validation(
                 "The contents of this page are too long. Ask for a smaller page.",
             ));
         }
-        let list = PagedList::exact(
-            page,
-            count,
-            found
-                .iter()
-                .map(|one| json::listed(one, version, true))
-                .collect(),
-        );
+
+        let entries = configs
+            .iter()
+            .map(|config| json::listed(config, version, true));
+        let list = PagedList::exact(page, count, entries.collect());
         Ok(if version == V3 {
             NacosAnswer::of(&list)
         } else {

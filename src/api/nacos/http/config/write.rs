@@ -159,26 +159,32 @@ fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             kind: "String",
         });
     }
-    let given = |name| call.params.get(name).map(CompactString::from);
-    let attributes = ConfigAttributes {
-        format: ConfigFormat::named(call.params.text(FORMAT.name)).unwrap_or_default(),
-        description: given(DESCRIPTION.name),
-        app: given(APP.name),
-        tags: tags(call),
-        data_key: given(DATA_KEY.name).filter(|key| !key.is_empty()),
-        usage: given("use"),
-        effect: given("effect"),
-        schema: given("schema"),
-    };
+
     let audience = Audience::new(call.agreed(&[BETA.name])?, call.agreed(&[TAG.name])?)
         .map_err(NacosError::validation)?;
     let config = Config {
         audience,
-        ..Config::new(key, text, attributes, call.author()?)
+        ..Config::new(key, text, read_attributes(call), call.author()?)
     };
-    Ok(propose(ConfigOperation::publish(config).expecting(
-        Precondition::of_nacos(call.agreed(&[EXPECTED.name])?),
-    )))
+
+    let precondition = Precondition::of_nacos(call.agreed(&[EXPECTED.name])?);
+    let operation = ConfigOperation::publish(config).expecting(precondition);
+    Ok(propose(operation))
+}
+
+/// The attributes that a request gives the config that it publishes.
+fn read_attributes(call: &NacosCall<'_>) -> ConfigAttributes {
+    let param = |name| call.params.get(name).map(CompactString::from);
+    ConfigAttributes {
+        format: ConfigFormat::named(call.params.text(FORMAT.name)).unwrap_or_default(),
+        description: param(DESCRIPTION.name),
+        app: param(APP.name),
+        tags: tags(call),
+        data_key: param(DATA_KEY.name).filter(|key| !key.is_empty()),
+        usage: param("use"),
+        effect: param("effect"),
+        schema: param("schema"),
+    }
 }
 
 /// Changes only the description and the tags of a config. Fails if its content changes meanwhile.
