@@ -4,7 +4,7 @@ mod manual;
 #[cfg(not(feature = "load"))]
 mod not_built;
 #[cfg(test)]
-mod reference_test;
+mod tests;
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -80,14 +80,4 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 fn fail(error: &anyhow::Error) -> ExitCode {
     roster_process::terminal::say(format_args!("roster: {error:#}"));
     ExitCode::FAILURE
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    #[test]
-    fn no_command_has_two_arguments_with_one_name() {
-        super::Cli::command().debug_assert();
-    }
 }

@@ -11,9 +11,9 @@ mod name;
 mod query;
 mod rate_limit;
 mod resolver;
-#[cfg(test)]
-mod resolver_test;
 mod tcp;
+#[cfg(test)]
+mod tests;
 mod udp;
 
 use std::{
@@ -249,39 +249,5 @@ impl Responder {
             self.cut[transport as usize].increment(1);
         }
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_zone_is_a_short_host_name() {
-        for (text, name) in [
-            ("nacos", "nacos"),
-            ("Services.Example.com.", "services.example.com"),
-        ] {
-            assert_eq!(
-                text.parse::<ZoneName>().map(|zone| zone.to_string()),
-                Ok(name.to_owned())
-            );
-        }
-        for text in [
-            "",
-            ".",
-            "a b",
-            "a..b",
-            "ä",
-            "a\\046b",
-            &"a".repeat(65),
-            &"a.".repeat(33),
-        ] {
-            assert_eq!(
-                text.parse::<ZoneName>(),
-                Err(ZoneNameError(text.to_owned())),
-                "{text}"
-            );
-        }
     }
 }

@@ -6,10 +6,10 @@
 //! requests wait in their sockets, and the tasks of the node itself find the run queue nearly
 //! empty. `scheduler.rs` decides who gets the next permit, and `queue.rs` has its fair queue.
 
-#[cfg(test)]
-mod admission_test;
 mod queue;
 mod scheduler;
+#[cfg(test)]
+mod tests;
 
 use std::{
     future::poll_fn,

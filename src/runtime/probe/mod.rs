@@ -8,9 +8,9 @@ mod connect;
 mod error;
 mod http;
 mod mysql;
-#[cfg(test)]
-mod probe_test;
 mod targets;
+#[cfg(test)]
+mod tests;
 
 use std::{
     net::SocketAddr,

@@ -11,9 +11,9 @@ mod dns;
 mod duration_setting;
 mod lease;
 mod raw;
-#[cfg(test)]
-mod raw_test;
 mod sources;
+#[cfg(test)]
+mod tests;
 mod tls;
 
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};

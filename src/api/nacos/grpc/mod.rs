@@ -10,10 +10,10 @@ mod configs;
 mod fuzzy_watch;
 mod request;
 mod request_budget;
-#[cfg(test)]
-mod request_test;
 mod status;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 

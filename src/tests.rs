@@ -227,3 +227,8 @@ fn all_error_reasons_are_documented() {
     }
     check_page("errors.md", &lines);
 }
+
+#[test]
+fn no_command_has_two_arguments_with_one_name() {
+    Cli::command().debug_assert();
+}

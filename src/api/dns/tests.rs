@@ -22,7 +22,9 @@ use roster_model::{
 };
 use roster_wire::peer::Phase;
 
-use super::{DnsSettings, DnsTransport, QueryOutcome, ResolveContext, Resolver, ZoneName};
+use super::{
+    DnsSettings, DnsTransport, QueryOutcome, ResolveContext, Resolver, ZoneName, ZoneNameError,
+};
 
 const EPOCH: u64 = 1_700_000_000_000;
 
@@ -738,4 +740,33 @@ fn an_unchanged_service_is_not_read_again() {
         999,
         "a change is seen at once"
     );
+}
+
+#[test]
+fn a_zone_is_a_short_host_name() {
+    for (text, name) in [
+        ("nacos", "nacos"),
+        ("Services.Example.com.", "services.example.com"),
+    ] {
+        assert_eq!(
+            text.parse::<ZoneName>().map(|zone| zone.to_string()),
+            Ok(name.to_owned())
+        );
+    }
+    for text in [
+        "",
+        ".",
+        "a b",
+        "a..b",
+        "ä",
+        "a\\046b",
+        &"a".repeat(65),
+        &"a.".repeat(33),
+    ] {
+        assert_eq!(
+            text.parse::<ZoneName>(),
+            Err(ZoneNameError(text.to_owned())),
+            "{text}"
+        );
+    }
 }
