@@ -324,7 +324,10 @@ impl Runtime {
                 Ok(()) => {}
                 Err(PublicationsFileError::Task(ended)) => propagate_panic(Err(ended)),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
+                    tracing::warn!(
+                        %error,
+                        "cannot store publications; they would be lost if all nodes restarted"
+                    );
                     pause = PERIOD.max(began.elapsed() * RETRY_FACTOR);
                 }
             }

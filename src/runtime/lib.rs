@@ -403,7 +403,10 @@ impl Runtime {
             match raised {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot store the clock ceiling; timestamps may be repeated after a restart");
+                    tracing::warn!(
+                        %error,
+                        "cannot store the clock ceiling; timestamps may be repeated after a restart"
+                    );
                 }
                 Err(ended) => propagate_panic(Err(ended)),
             }

@@ -109,7 +109,8 @@ pub(super) async fn charge_after_turn<F: Future>(
 /// Whether the client has closed its side, even if its input is still unread. Does not wait. A
 /// saturated node uses this to skip the work for clients that have given up.
 pub(super) fn has_client_closed(socket: &TcpStream) -> bool {
-    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+    let readiness = socket.ready(Interest::READABLE).now_or_never();
+    matches!(readiness, Some(Ok(ready)) if ready.is_read_closed())
 }
 
 /// The TCP socket under a plain or a TLS stream.

@@ -31,8 +31,8 @@ pub(super) struct NodeParts {
 }
 
 impl NodeParts {
-    /// Spawns the tasks that keep the engine and its files going. Most of them run until the very end,
-    /// because a node that has closed its ports must still inform the other nodes.
+    /// Spawns the tasks that keep the engine and its files going. Most of them run until the very
+    /// end, because a node that has closed its ports must still inform the other nodes.
     pub(super) fn spawn_runtime_tasks(&self, tasks: &mut BackgroundTasks, signals: &Signals) {
         let Signals { stop, ended, .. } = signals;
         let Self { runtime, data, .. } = self;

@@ -29,8 +29,8 @@ pub(super) struct BoundPorts {
 }
 
 impl BoundPorts {
-    /// Listens on the main port, the gRPC port and the cluster port. With `port` 0, searches for three
-    /// free ports with the right offsets.
+    /// Listens on the main port, the gRPC port and the cluster port. With `port` 0, searches for
+    /// three free ports with the right offsets.
     pub(super) fn bind(host: IpAddr, port: u16) -> Result<Self, StartError> {
         if port == 0 {
             return Self::bind_free(host);

@@ -124,7 +124,8 @@ fn socket_quota() -> Arc<Quota> {
 /// The settings of hyper for both versions of HTTP.
 fn connection_builder() -> auto::Builder<EagerExecutor> {
     let mut builder = auto::Builder::new(EagerExecutor);
-    // hyper's own timer would also run between requests, and would be created again for each request.
+    // hyper's own timer would also run between requests, and would be created again for each
+    // request.
     builder
         .http1()
         .header_read_timeout(None)
@@ -192,8 +193,8 @@ impl App {
         let clock = self.connections.runtime().clock();
         let mut job = ConnectionJob::new(serving, stream, connection, clock);
 
-        // The deadline is first that of the set-up, then the idle timeout of plain HTTP, and at last
-        // the end of the time in which a closed connection lingers.
+        // The deadline is first that of the set-up, then the idle timeout of plain HTTP, and at
+        // last the end of the time in which a closed connection lingers.
         let mut deadline: Option<Tick> = Some(self.connections.setup_deadline(connection));
         let mut closing = false;
         loop {

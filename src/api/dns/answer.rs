@@ -164,7 +164,8 @@ impl EncodedAnswer {
                 continue;
             };
 
-            // The name of the address is a pointer to the target of its SRV record, if one reaches it.
+            // The name of the address is a pointer to the target of its SRV record, if one reaches
+            // it.
             let owner = if target_offset < POINTED {
                 pointer(target_offset).to_vec()
             } else {

@@ -115,8 +115,8 @@ fn take_namespace<'a, 'b>(labels: &'b [&'a str]) -> Option<(&'b [&'a str], Optio
     Some((&labels[..=keyword], Some(namespace)))
 }
 
-/// Splits `GROUP.group` off the end of a name, if it is there. The group may contain dots. `None` if
-/// no keyword shows where it begins.
+/// Splits `GROUP.group` off the end of a name, if it is there. The group may contain dots. `None`
+/// if no keyword shows where it begins.
 fn take_group<'a, 'b>(labels: &'b [&'a str]) -> Option<(&'b [&'a str], Option<String>)> {
     let [before @ .., GROUP] = labels else {
         return Some((labels, None));

@@ -131,7 +131,8 @@ impl CachedService {
 /// What a name resolves to.
 enum Resolution {
     Service(Arc<CachedService>),
-    /// A finished answer: an error, a negative answer, the SOA record, or the record of one instance.
+    /// A finished answer: an error, a negative answer, the SOA record, or the record of one
+    /// instance.
     Answer(QueryOutcome, EncodedAnswer),
 }
 
@@ -372,7 +373,10 @@ impl Resolver {
             warned.clear();
         }
         if warned.insert(hidden.key.clone()) {
-            tracing::warn!(shown = %first.key, hidden = %hidden.key, "two services differ only in case, and DNS shows the first");
+            tracing::warn!(
+                shown = %first.key, hidden = %hidden.key,
+                "two services differ only in case, and DNS shows the first"
+            );
         }
     }
 

@@ -169,8 +169,8 @@ impl AuditedChange {
         state
     }
 
-    /// For a drain, whether its instance is drained now. `None` for other changes, and if the service
-    /// cannot be read.
+    /// For a drain, whether its instance is drained now. `None` for other changes, and if the
+    /// service cannot be read.
     fn is_drained(&self, Context { api, operation, .. }: &Context) -> Option<bool> {
         let (service, address) = self.drain.as_ref()?;
         let service = api.authorizer.node().filter(*operation, service)?;
@@ -245,7 +245,8 @@ fn add_revisions(state: &mut Value, Context { api, operation, .. }: &Context, pa
 }
 
 /// Runs a read operation with the rights of the node, in the newest version of the Nacos API that
-/// has it, and returns its JSON. `None` if the operation fails or does not answer with JSON at once.
+/// has it, and returns its JSON. `None` if the operation fails or does not answer with JSON at
+/// once.
 fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> Option<Bytes> {
     let (head, ()) = Request::new(()).into_parts();
     let caller = CallerHeaders::default();

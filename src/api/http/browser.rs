@@ -74,8 +74,8 @@ impl BrowserRules {
         Ok(())
     }
 
-    /// Whether a browser has sent the request for a page that is neither at `host` nor of an allowed
-    /// origin.
+    /// Whether a browser has sent the request for a page that is neither at `host` nor of an
+    /// allowed origin.
     fn is_from_foreign_page(&self, host: &str, headers: &HeaderMap) -> bool {
         let site = headers.get(SITE).and_then(|value| value.to_str().ok());
         if let Some("same-origin" | "none") = site {

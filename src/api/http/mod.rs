@@ -1,8 +1,8 @@
 //! What all HTTP routes share. The main port and the gRPC port both serve the whole HTTP API.
 //!
 //! `route.rs` describes a route. The Nacos API and Roster's own API each have a table of routes,
-//! which [`crate::router`] serves; this module depends on none of them. Handlers authorize and write
-//! through `context.rs`, and read through `ops/reads.rs`.
+//! which [`crate::router`] serves; this module depends on none of them. Handlers authorize and
+//! write through `context.rs`, and read through `ops/reads.rs`.
 
 mod audit;
 pub(crate) mod browser;

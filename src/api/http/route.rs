@@ -35,8 +35,8 @@ pub(crate) trait VersionedHandler: Sync {
         version: ApiVersion,
     ) -> BoxFuture<'a, Response>;
 
-    /// Runs a read operation, and returns its JSON without a wrapper. `None` if the operation fails or
-    /// does not answer with JSON at once.
+    /// Runs a read operation, and returns its JSON without a wrapper. `None` if the operation fails
+    /// or does not answer with JSON at once.
     fn read_json(&self, context: &Context, route: &Route, version: ApiVersion) -> Option<Bytes>;
 
     /// The HTTP statuses of its errors, in addition to 400 for wrong parameters.

@@ -127,7 +127,10 @@ impl UdpPusher {
                     warned.clear();
                 }
                 if warned.insert(info.service.clone()) {
-                    tracing::warn!(service = %info.service, %too_large, "not pushed over UDP; subscribers poll");
+                    tracing::warn!(
+                        service = %info.service, %too_large,
+                        "not pushed over UDP; subscribers poll"
+                    );
                 }
                 return "too_large";
             }

@@ -107,7 +107,12 @@ fn actuator(_: &Api, request: &Request) -> Response {
         .and_then(|host| host.to_str().ok())
         .unwrap_or_default();
     let here = format!("http://{host}{}", request.uri().path());
-    let link = |path: &str, templated: bool| json!({"href": format!("{here}{path}"), "templated": templated});
+    let link = |path: &str, templated: bool| {
+        json!({
+            "href": format!("{here}{path}"),
+            "templated": templated,
+        })
+    };
     as_actuator(&json!({"_links": {
         "self": link("", false),
         "health": link("/health", false),

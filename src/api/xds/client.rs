@@ -189,8 +189,8 @@ impl XdsClient {
         None
     }
 
-    /// Builds a resource for the next response, and records it as sent. `None` if the client has this
-    /// version already.
+    /// Builds a resource for the next response, and records it as sent. `None` if the client has
+    /// this version already.
     fn take_if_changed(
         &mut self,
         kind: ResourceType,

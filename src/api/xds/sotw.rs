@@ -85,8 +85,9 @@ impl SotwState {
         }
     }
 
-    /// All subscribed listeners or clusters, because the client deletes those that a response lacks.
-    /// Hidden clusters are left out once, and another response becomes due that has them again.
+    /// All subscribed listeners or clusters, because the client deletes those that a response
+    /// lacks. Hidden clusters are left out once, and another response becomes due that has them
+    /// again.
     fn all_resources(&mut self, kind: ResourceType) -> Vec<Any> {
         let hidden = match kind {
             ResourceType::Cluster => std::mem::take(&mut self.hidden),

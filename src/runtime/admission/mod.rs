@@ -279,7 +279,8 @@ impl Admission {
             .is_ok()
     }
 
-    /// Takes a sample: whether no worker has slept since the last one, and tasks wait for the workers.
+    /// Takes a sample: whether no worker has slept since the last one, and tasks wait for the
+    /// workers.
     fn are_workers_behind(&self) -> bool {
         let workers = Handle::current().metrics();
         let mut parks = 0;
@@ -334,7 +335,8 @@ impl Runtime {
         }
     }
 
-    /// Tells the metrics how long callers wait, and the engine how late heartbeats may therefore be.
+    /// Tells the metrics how long callers wait, and the engine how late heartbeats may therefore
+    /// be.
     fn publish_queue_delay(&self, delay: Duration) {
         metrics::gauge!(names::QUEUE_DELAY).set(delay.as_secs_f64());
 

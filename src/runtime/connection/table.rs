@@ -254,7 +254,8 @@ impl Connections {
         tag: &str,
         outbound: &Arc<Outbound>,
     ) -> Result<(), SetupError> {
-        // The lock is held throughout, so that the engine never learns of a close before the set-up.
+        // The lock is held throughout, so that the engine never learns of a close before the
+        // set-up.
         let mut phase = connection.phase.lock();
         match *phase {
             ConnectionPhase::New => {}
@@ -395,8 +396,8 @@ impl Connections {
         );
     }
 
-    /// If `request_id` is that of the last [`Self::detect_all`], tells the engine that the client is
-    /// still there, and wakes the writes that wait for this.
+    /// If `request_id` is that of the last [`Self::detect_all`], tells the engine that the client
+    /// is still there, and wakes the writes that wait for this.
     fn pass_detection_answer(&self, connection: &Connection, request_id: u64) {
         let Some((detection_id, sent)) = *self.detection_of_all.lock() else {
             return;
@@ -531,8 +532,8 @@ impl Connections {
         earliest
     }
 
-    /// The part of [`Self::scan`] for one connection. Returns when its detection request times out, if
-    /// one is pending.
+    /// The part of [`Self::scan`] for one connection. Returns when its detection request times out,
+    /// if one is pending.
     fn check_idle(&self, connection: &Connection, now: Tick) -> Option<Tick> {
         let last_active = connection.activity.last_message();
         let detected = match connection.detected.load(Ordering::Relaxed) {

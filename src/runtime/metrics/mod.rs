@@ -92,8 +92,8 @@ impl Metrics {
         let mut calls = BTreeMap::new();
         for kind in TYPES {
             requests.push(request_counters(kind.name()));
-            // The timers start at zero, because a dashboard that adds them to HTTP requests would show
-            // nothing without them.
+            // The timers start at zero, because a dashboard that adds them to HTTP requests would
+            // show nothing without them.
             calls.insert((kind.name(), 0), Timer::new(Instant::now()));
         }
         requests.push(request_counters("other"));

@@ -96,7 +96,10 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
         Ok(()) => ProbeResult::Passed,
         Err(ProbeError::Instance { certain, reason }) => ProbeResult::Failed { certain, reason },
         Err(ProbeError::Node(error)) => {
-            tracing::debug!(instance = %probe.ip, port = probe.port, error, "this node could not check an instance");
+            tracing::debug!(
+                instance = %probe.ip, port = probe.port, error,
+                "this node could not check an instance"
+            );
             ProbeResult::Unknown
         }
     }

@@ -150,7 +150,8 @@ pub(super) async fn greet(
             command: "",
         };
         return match log_in(&mut server, &greeting, &nobody).await {
-            // `ProbeError::Node` means that probes lack the login method, which is no fault of the server.
+            // `ProbeError::Node` means that probes lack the login method, which is no fault of the
+            // server.
             Ok(()) | Err(LoginError::Denied(_) | LoginError::Other(ProbeError::Node(_))) => Ok(()),
             Err(LoginError::Other(error)) => Err(error),
         };
@@ -255,7 +256,8 @@ impl<'a> Authenticator<'a> {
         })
     }
 
-    /// The answer to the scramble. The server waits for it even if it is empty, as without a password.
+    /// The answer to the scramble. The server waits for it even if it is empty, as without a
+    /// password.
     fn first_answer(&mut self) -> Result<Vec<u8>, ProbeError> {
         let scramble = self.scramble.clone();
         Ok(self.answer(&scramble)?.unwrap_or_default())

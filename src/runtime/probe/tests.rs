@@ -239,7 +239,8 @@ async fn mysql_server(password_is_right: bool, read_only: &'static [u8]) -> u16 
         }
         send(&mut socket, 4, &[0, 0, 0, 2, 0, 0, 0]).await;
         assert_eq!(receive(&mut socket).await, b"\x03SELECT @@read_only");
-        let name = b"\x03def\x00\x00\x00\x0b@@read_only\x00\x0c\x3f\x00\x01\x00\x00\x00\x08\x80\x00\x00\x00\x00";
+        let name = b"\x03def\x00\x00\x00\x0b@@read_only\x00\
+                     \x0c\x3f\x00\x01\x00\x00\x00\x08\x80\x00\x00\x00\x00";
         for (number, packet) in (1..).zip([
             &b"\x01"[..],
             name,

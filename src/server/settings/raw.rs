@@ -87,13 +87,17 @@ fn value_name(kind: &str) -> &'static str {
 /// heading.
 macro_rules! settings {
     ($([$heading:expr] $(
-        $(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])? $name:ident: $kind:ty = $default:expr $(, $range:expr)?;
+        $(#[doc = $help:literal])+ $(#[arg($($shown:tt)+)])?
+        $name:ident: $kind:ty = $default:expr $(, $range:expr)?;
     )*)*) => {
         /// Every setting as it was given. `None` if it was not given.
         #[derive(Args, Clone, Debug, Default)]
         pub struct RawSettings {
             $($($(#[doc = $help])+
-            #[arg(long, help_heading = $heading, value_name = value_name(stringify!($kind)) $(, $($shown)+)?)]
+            #[arg(
+                long, help_heading = $heading, value_name = value_name(stringify!($kind))
+                $(, $($shown)+)?
+            )]
             pub $name: Option<$kind>,)*)*
         }
 
@@ -102,11 +106,16 @@ macro_rules! settings {
 
         impl CompleteSettings {
             /// Flags have priority over `given`, and `given` over the defaults.
-            fn merge(flags: RawSettings, given: &mut SettingSources) -> Result<Self, SettingsError> {
+            fn merge(
+                flags: RawSettings,
+                given: &mut SettingSources,
+            ) -> Result<Self, SettingsError> {
                 // With a `?` in each field of one expression, the code that drops the earlier
                 // fields would be quadratic.
                 let mut all = Self { $($($name: $default,)*)* };
-                $($(if let Some(value) = given.read(stringify!($name), flags.$name)? { all.$name = value; })*)*
+                $($(if let Some(value) = given.read(stringify!($name), flags.$name)? {
+                    all.$name = value;
+                })*)*
                 $($($(given.check(stringify!($name), &all.$name, &$range)?;)?)*)*
                 Ok(all)
             }
@@ -249,7 +258,8 @@ settings! {
     reconnect_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
     /// How long an instance over HTTP may miss heartbeats while a node is silent, unless it sets
     /// its own timeouts [default: 65s]
-    heartbeat_lease: DurationSetting = DurationSetting(Duration::from_millis(LeaseSettings::DEFAULT.heartbeat)), SHORT;
+    heartbeat_lease: DurationSetting =
+        DurationSetting(Duration::from_millis(LeaseSettings::DEFAULT.heartbeat)), SHORT;
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all
     /// [default: all if host is a loopback address, otherwise remote]
     probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
@@ -280,7 +290,8 @@ settings! {
     /// Probe a client after it was silent for this long [default: 20s]
     connection_idle: DurationSetting = DurationSetting(Duration::from_secs(20)), POSITIVE;
     /// Disconnect a probed client that does not respond within this time [default: 5s]
-    connection_detection_timeout: DurationSetting = DurationSetting(Duration::from_secs(5)), POSITIVE;
+    connection_detection_timeout: DurationSetting =
+        DurationSetting(Duration::from_secs(5)), POSITIVE;
     /// When a request arrives before its connection is set up, wait up to this long for the set-up
     /// [default: 300ms]
     setup_hold: DurationSetting = DurationSetting(Duration::from_millis(300)), SHORT;

@@ -54,7 +54,8 @@ impl UnaryService {
             .map_err(|rejection| refused(&rejection))?;
         let config = committed.query(key, &connection.recipient(), tag);
 
-        // Operators can see which content a listener has. A read with a tag says nothing about that.
+        // Operators can see which content a listener has. A read with a tag says nothing about
+        // that.
         if tag.is_empty() {
             let md5 = config.as_ref().map_or("", |config| &config.md5);
             self.connections

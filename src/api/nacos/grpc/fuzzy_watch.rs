@@ -73,8 +73,8 @@ impl UnaryService {
         Ok(wire::done())
     }
 
-    /// Gives the engine the names to push, in batches. Even without names there is one batch, because
-    /// the last batch ends the synchronization.
+    /// Gives the engine the names to push, in batches. Even without names there is one batch,
+    /// because the last batch ends the synchronization.
     fn push_differences(
         &self,
         client: &ClientId,

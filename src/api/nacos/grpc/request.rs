@@ -284,8 +284,8 @@ impl UnaryService {
         Ok(answer)
     }
 
-    /// Executes an authorized request of any type, and returns the body of its response. Large futures
-    /// of rare requests are boxed, so that they do not enlarge the future of each request.
+    /// Executes an authorized request of any type, and returns the body of its response. Large
+    /// futures of rare requests are boxed, so that they do not enlarge the future of each request.
     async fn perform(
         &self,
         request: Authorized<wire::Request>,
@@ -314,7 +314,8 @@ impl UnaryService {
                 let reply = self
                     .write(connection, service.clone(), WriteOperation::Deregister)
                     .await?;
-                // This connection had nothing, but a lease may hold the instance for an earlier one.
+                // This connection had nothing, but a lease may hold the instance for an earlier
+                // one.
                 if let Reply::Deregistered(false) = reply
                     && let Some(instance) = instance
                 {
@@ -402,8 +403,8 @@ impl UnaryService {
         Ok(wire::service_view(&info, Some("success")))
     }
 
-    /// Ends a subscription, and answers with the current list, as Nacos does. Clients ignore that list,
-    /// so it is empty if the caller may not read it, or if it is too long.
+    /// Ends a subscription, and answers with the current list, as Nacos does. Clients ignore that
+    /// list, so it is empty if the caller may not read it, or if it is too long.
     async fn unsubscribe(
         &self,
         caller: &GrpcCaller<'_>,

@@ -98,8 +98,8 @@ impl InboundStream {
             return;
         }
 
-        // The client cannot receive pushes any more. Nacos would keep the connection, but here it is
-        // closed.
+        // The client cannot receive pushes any more. Nacos would keep the connection, but here it
+        // is closed.
         let now = self.connections.runtime().clock().tick();
         let dialed = self.dialed.as_ref();
         let reason = self.connection.close_reason(now, reason, dialed);
@@ -124,7 +124,10 @@ impl InboundStream {
         } else {
             // The Node.js SDK sends health checks here and expects no response. Unknown messages
             // are ignored too.
-            tracing::trace!(connection = %self.connection.id(), kind = %metadata.r#type, "ignored on the stream");
+            tracing::trace!(
+                connection = %self.connection.id(), kind = %metadata.r#type,
+                "ignored on the stream"
+            );
         }
     }
 

@@ -377,7 +377,13 @@ fn roles(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
 
 /// All permissions of all roles, as JSON.
 fn permissions(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
-    let shown = |one: &Permission| json!({"role": one.role, "resource": one.resource.as_str(), "action": one.action.text()});
+    let shown = |one: &Permission| {
+        json!({
+            "role": one.role,
+            "resource": one.resource.as_str(),
+            "action": one.action.text(),
+        })
+    };
     Ok(call.rules()?.permissions().map(shown).collect())
 }
 

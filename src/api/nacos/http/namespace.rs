@@ -340,7 +340,9 @@ fn entry(call: &NacosCall<'_>, id: &str, name: &str, description: Option<&str>, 
         "namespaceShowName": name,
         "namespaceDesc": description,
         "quota": 200,
-        "configCount": call.api.count_configs(if is_default(id) { DEFAULT_NAMESPACE } else { id }).unwrap_or_default(),
+        "configCount": call.api
+            .count_configs(if is_default(id) { DEFAULT_NAMESPACE } else { id })
+            .unwrap_or_default(),
         "type": kind,
     })
 }

@@ -37,11 +37,12 @@ impl NacosCall<'_> {
             return Ok(None);
         };
 
-        // Without the parameter, Nacos does not subscribe the client. Roster takes the sender's address.
+        // Without the parameter, Nacos does not subscribe the client. Roster takes the sender's
+        // address.
         let mut ip = self.principal.address().to_canonical();
         if let Some(host) = self.given(ip_param) {
-            // Host names are not resolved. Otherwise any caller could make the node resolve names at
-            // each request.
+            // Host names are not resolved. Otherwise any caller could make the node resolve names
+            // at each request.
             let Ok(named) = host.parse::<IpAddr>() else {
                 return Ok(None);
             };

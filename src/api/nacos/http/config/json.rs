@@ -54,7 +54,11 @@ pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) ->
     let more = match version {
         V3 => json!({"type": format, "createTime": at, "modifyTime": at}),
         _ => {
-            json!({"type": format, "content": has_content.then(|| config.content.text()), "encryptedDataKey": data_key(config)})
+            json!({
+                "type": format,
+                "content": has_content.then(|| config.content.text()),
+                "encryptedDataKey": data_key(config),
+            })
         }
     };
     merged(named(config.serial, config, version), more)

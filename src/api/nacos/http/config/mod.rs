@@ -231,7 +231,8 @@ impl<'a> NacosCall<'a> {
         Ok(agreed)
     }
 
-    /// Combines another value of the parameter `name` with the one so far. Blank values do not count.
+    /// Combines another value of the parameter `name` with the one so far. Blank values do not
+    /// count.
     fn agree(name: &str, so_far: &'a str, value: &'a str) -> Result<&'a str, NacosError> {
         let value = value.trim();
         if value.is_empty() {
