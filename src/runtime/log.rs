@@ -1,6 +1,10 @@
 //! The log of this process. Its levels can be changed while it runs.
+//!
+//! Users send debug logs to maintainers. So events name things, but never have a body, a query, a
+//! header with a login, or the text of a refusal, which may quote any of these. Text that a client
+//! has chosen goes through [`Quoted`].
 
-use std::{collections::BTreeMap, io::IsTerminal};
+use std::{collections::BTreeMap, fmt, io::IsTerminal};
 
 use parking_lot::Mutex;
 use tracing_subscriber::{
@@ -28,6 +32,23 @@ const LOGGERS: [(&str, &str); 10] = [
 
 /// Crates that log many details that are only useful for their authors.
 const NOISY_CRATES: [&str; 3] = ["kube", "openraft", "sled"];
+
+/// So many characters of a client's text are logged.
+const QUOTED_CHARS: usize = 256;
+
+/// Shows text that a client has chosen: in quotes, with line breaks and other control characters
+/// escaped, and cut if it is long. So the client cannot forge a line or a field of the log.
+pub struct Quoted<'a>(pub &'a dyn fmt::Display);
+
+impl fmt::Display for Quoted<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.0.to_string();
+        match text.char_indices().nth(QUOTED_CHARS) {
+            Some((end, _)) => write!(out, "{:?}...", &text[..end]),
+            None => write!(out, "{text:?}"),
+        }
+    }
+}
 
 /// Why the log cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -193,5 +214,14 @@ mod tests {
             refused.starts_with("setting `log`: `roster=loud` is not a log filter"),
             "{refused}"
         );
+    }
+
+    #[test]
+    fn the_text_of_a_client_is_escaped_and_cut() {
+        assert_eq!(Quoted(&"a\n\"\x1b").to_string(), r#""a\n\"\u{1b}""#);
+
+        let longest = "订".repeat(QUOTED_CHARS);
+        let too_long = format!("{longest}单");
+        assert_eq!(Quoted(&too_long).to_string(), format!("\"{longest}\"..."));
     }
 }

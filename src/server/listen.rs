@@ -8,6 +8,7 @@ use std::{
 
 use roster_runtime::{Party, Source, connection};
 use tokio::net::{TcpListener, TcpStream};
+use tracing::Instrument;
 
 use super::connection_job::has_client_closed;
 use crate::server::{
@@ -35,7 +36,8 @@ pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
-                    tokio::spawn(serve(app.clone(), tls.clone(), stream, peer));
+                    let span = tracing::debug_span!(parent: None, "connection", %peer);
+                    tokio::spawn(serve(app.clone(), tls.clone(), stream, peer).instrument(span));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept connections");

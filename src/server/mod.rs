@@ -23,6 +23,7 @@ mod listen;
 mod own_entry;
 mod parts;
 mod ports;
+mod request_log;
 pub mod settings;
 mod tasks;
 mod tls;

@@ -40,10 +40,11 @@ use roster_runtime::{
 };
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
+use tracing::Instrument;
 
 use super::connection_job::{ConnectionJob, charge_after_turn};
 use crate::server::{
-    coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings,
+    coalesce::CoalescingStream, executor::EagerExecutor, request_log, settings::ServerSettings,
     tls::ClientStream, unread_body::ReadToEnd,
 };
 
@@ -228,6 +229,7 @@ impl App {
         let until = Tick(shared.until.load(Relaxed));
         let now = self.connections.runtime().clock().tick();
         if until <= now {
+            tracing::debug!(connection = %shared.connection.id(), "connection is idle");
             return None;
         }
         Some(until.min(now + self.timeouts.idle.as_millis() as u64))
@@ -239,8 +241,11 @@ impl App {
         request: Request<Incoming>,
         shared: Arc<ConnectionContext>,
     ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send {
+        let span = request_log::span(&request, &shared.connection);
+
         // Boxed, because hyper moves the future several times.
-        Box::pin(async move {
+        let responding = Box::pin(async move {
+            let received = request_log::received();
             let is_http2 = request.version() == Version::HTTP_2;
             let answer = pin!(self.answer(request, &shared));
             let response = if is_http2 {
@@ -248,8 +253,13 @@ impl App {
             } else {
                 answer.await
             };
+
+            if let Some(received) = received {
+                request_log::answered(&response, received);
+            }
             Ok(self.account_response(response, &shared))
-        })
+        });
+        responding.instrument(span)
     }
 
     pub(super) fn admission(&self) -> &Admission {

@@ -1,7 +1,7 @@
 //! Parses DNS queries, with the size limit that their senders announce (EDNS).
 
 use domain::base::{
-    Header, Message, Rtype,
+    Header, Message, Name, Rtype,
     iana::{Class, Opcode, Rcode},
     name::{ToLabelIter as _, ToName as _},
 };
@@ -127,6 +127,14 @@ impl<'a> DnsQuery<'a> {
     /// the query is unreadable.
     pub(super) fn name(&self) -> &'a [u8] {
         &self.bytes[..self.bytes.len().saturating_sub(4)]
+    }
+
+    /// The queried name as people write it, for the log. Empty if the query is unreadable.
+    pub(super) fn dotted_name(&self) -> String {
+        match Name::from_slice(self.name()) {
+            Ok(name) => name.to_string(),
+            Err(_) => String::new(),
+        }
     }
 
     /// The byte offset in the response at which its records begin, after the header and the

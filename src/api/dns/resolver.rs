@@ -21,6 +21,7 @@ use roster_engine::{
     registry::{CaseInsensitiveMatch, Service, ServiceView},
 };
 use roster_model::{DEFAULT_GROUP, HybridTime, ServiceKey, Tick};
+use roster_runtime::Quoted;
 use roster_wire::peer::Phase;
 
 use crate::dns::{
@@ -156,6 +157,13 @@ fn write(
     out: &mut Vec<u8>,
 ) -> (QueryOutcome, bool) {
     let is_cut = answer.write(query, rng, out) || answer.is_cut;
+    tracing::debug!(
+        name = %Quoted(&query.dotted_name()),
+        rtype = %query.rtype,
+        ?outcome,
+        is_cut,
+        "DNS query answered"
+    );
     (outcome, is_cut)
 }
 

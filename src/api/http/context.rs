@@ -21,7 +21,10 @@ use roster_engine::{
     node::{Reader, Reply},
 };
 use roster_model::{Language, Proposal};
-use roster_runtime::connection::{Connection, Reservation};
+use roster_runtime::{
+    Quoted,
+    connection::{Connection, Reservation},
+};
 use roster_schema::ErrorCode;
 
 use crate::http::{
@@ -232,6 +235,12 @@ impl Context {
     /// proof. For an audited operation, the first successful call also begins the audit entry, with
     /// `value` as its target.
     pub(crate) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, AuthError> {
+        tracing::debug!(
+            operation = self.operation.name(),
+            about = %Quoted(&value.target()),
+            "operation requested"
+        );
+
         let value = self.principal.authorize(self.operation, value)?;
         self.is_authorized.store(true, Relaxed);
         if self.operation.is_audited() {

@@ -47,7 +47,7 @@ use roster_model::{
     limits::{self},
 };
 use roster_ops::{Ops, watch::Watches};
-use roster_runtime::FairQueue;
+use roster_runtime::{FairQueue, Quoted};
 use roster_wire::peer::Phase;
 use route::RouteTable;
 use serde::Serialize;
@@ -158,6 +158,7 @@ impl Api {
             return runtime.handle(Input::Write(write));
         };
 
+        tracing::debug!(client = %Quoted(&write.client), "forwarding to the responsible node");
         let began = runtime.clock().tick();
         match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
             Ok(ForwardedReply { result, state }) => {
@@ -172,7 +173,7 @@ impl Api {
                     return result;
                 }
             }
-            Err(error) => tracing::debug!(client = %write.client, %error, "not forwarded"),
+            Err(error) => tracing::debug!(client = %Quoted(&write.client), %error, "not forwarded"),
         }
 
         // This node makes the change itself, and becomes the owner.

@@ -21,6 +21,7 @@ use roster_engine::{
 use roster_model::ServiceKey;
 use roster_runtime::{
     Runtime,
+    connection::log_push,
     metrics::{Metrics, names},
 };
 use roster_wire as wire;
@@ -91,6 +92,7 @@ impl UdpPusher {
         if added {
             self.added.notify_one();
         } else {
+            tracing::debug!(udp = true, "push dropped: the queue is full");
             count("no_room");
         }
     }
@@ -103,7 +105,10 @@ impl UdpPusher {
             let next = self.waiting.lock().take();
             match next {
                 Some(push) => {
-                    count(self.send_one(&push, &mut warned).await);
+                    let outcome = self.send_one(&push, &mut warned).await;
+                    log_push(&push, outcome);
+                    count(outcome);
+
                     // Encoding and compressing long lists takes time, so other tasks get their
                     // turn.
                     tokio::task::yield_now().await;
@@ -182,7 +187,10 @@ impl UdpPusher {
 
         let push = PushNo(number);
         match self.runtime.handle(Input::AckedByUdp { from, push }) {
-            Ok(Reply::Acked(Some(delay))) => self.metrics.push_delay(delay),
+            Ok(Reply::Acked(Some(delay))) => {
+                tracing::debug!(%from, push = number, udp = true, "push acked");
+                self.metrics.push_delay(delay);
+            }
             _ => count("ignored"),
         }
     }

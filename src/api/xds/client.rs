@@ -183,6 +183,12 @@ impl XdsClient {
             if must_answer || !resources.is_empty() {
                 self.last += 1;
                 self.subscription(kind).last = self.last;
+                tracing::debug!(
+                    ?kind,
+                    nonce = self.last,
+                    changed = resources.len(),
+                    "xDS response sent"
+                );
                 return Some((kind, self.last, resources));
             }
         }
@@ -234,6 +240,12 @@ impl XdsClient {
         error: Option<ErrorDetail>,
     ) -> Option<ResourceType> {
         let kind = ResourceType::of(type_url);
+        tracing::debug!(
+            ?kind,
+            acked = nonce.parse::<u64>().ok(),
+            "xDS request received"
+        );
+
         if let Some(ErrorDetail { message: error, .. }) = error {
             tracing::warn!(
                 kind = type_url,

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use futures_util::{Stream, stream};
 use roster_ops::watch::StreamGuard;
 use tonic::{Status, Streaming};
+use tracing::{Instrument, Span};
 
 use crate::xds::{client::XdsClient, subscription::TooManyNamesError};
 
@@ -38,20 +39,34 @@ pub(super) fn respond<F: XdsVariant>(
     requests: Streaming<F::Request>,
     open: StreamGuard,
 ) -> ResponseStream<F::Response> {
+    // The stream outlives its call, and keeps the span that names the connection.
+    let span = Span::current();
+
     Box::pin(stream::unfold(
         (variant, requests, open),
-        |(mut variant, mut requests, open)| async {
-            let principal = variant.client().principal.clone();
-            let response = tokio::select! {
-                biased;
-                () = principal.revoked() => {
-                    Err(Status::unauthenticated("the login has ended; log in again"))
-                }
-                response = next(&mut variant, &mut requests) => response?,
+        move |(mut variant, mut requests, open)| {
+            let step = async {
+                let response = next_while_logged_in(&mut variant, &mut requests).await?;
+                Some((response, (variant, requests, open)))
             };
-            Some((response, (variant, requests, open)))
+            step.instrument(span.clone())
         },
     ))
+}
+
+/// Like [`next`], but yields an error as soon as the client's login ends.
+async fn next_while_logged_in<F: XdsVariant>(
+    variant: &mut F,
+    requests: &mut Streaming<F::Request>,
+) -> Option<Result<F::Response, Status>> {
+    let principal = variant.client().principal.clone();
+    tokio::select! {
+        biased;
+        () = principal.revoked() => {
+            Some(Err(Status::unauthenticated("the login has ended; log in again")))
+        }
+        response = next(variant, requests) => response,
+    }
 }
 
 /// Handles requests and changes of services until a response is due. `None` when the client ends or

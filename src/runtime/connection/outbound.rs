@@ -23,7 +23,7 @@ use roster_wire as wire;
 use roster_wire::{Body, BodyParts, Compression, envelope::write_message};
 use tonic::Status;
 
-use crate::connection::request_id;
+use crate::connection::{log_push, request_id};
 
 /// Messages are copied into one frame until it has so many bytes. Long lists are frames of their
 /// own.
@@ -112,6 +112,7 @@ impl Outbound {
         };
         drop(slots);
 
+        log_push(&push, "sent");
         Some(encode(&push))
     }
 }

@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::{
-    Party, Runtime,
+    Party, Quoted, Runtime,
     connection::{
         BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders,
         FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound, RESET_MILLIS, Reservation,
@@ -32,7 +32,7 @@ use crate::{
         activity::ClientActivity,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
-        request_id,
+        log_push, request_id,
     },
     metrics::{Metrics, names},
 };
@@ -223,6 +223,7 @@ impl Connections {
             reading: Default::default(),
         };
 
+        tracing::debug!(connection = %connection.id, %local, "connection opened");
         TransportGuard {
             connections: self.clone(),
             connection: Arc::new(connection),
@@ -271,7 +272,12 @@ impl Connections {
             .handle(Input::Connect(connection.id.clone(), client.clone()));
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
-        tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
+        tracing::debug!(
+            connection = %connection.id,
+            agent = %Quoted(&client.agent),
+            app = %Quoted(&client.app),
+            "connection set up"
+        );
 
         *phase = ConnectionPhase::Registered {
             outbound: outbound.clone(),
@@ -309,6 +315,7 @@ impl Connections {
             }
             std::mem::replace(&mut *phase, ConnectionPhase::Closed(reason))
         };
+        tracing::debug!(connection = %connection.id, reason = reason.name(), "connection closed");
 
         // Plain HTTP connections are not counted.
         let was_set_up = matches!(before, ConnectionPhase::Registered { .. });
@@ -335,7 +342,6 @@ impl Connections {
                 _ => Some(Status::unavailable("connection closed by server")),
             };
             outbound.end(error);
-            tracing::debug!(connection = %connection.id, reason = reason.name(), "disconnected");
         }
         connection.changed.notify_waiters();
     }
@@ -344,9 +350,11 @@ impl Connections {
     /// client as too slow if its waiting pushes exceed their budget.
     pub fn deliver(&self, push: Push) {
         let connection = self.table.read().connections.get(&push.client).cloned();
-        let Some(connection) = connection else { return };
+        let Some(connection) = connection else {
+            return log_push(&push, "dropped");
+        };
         let Some(outbound) = connection.outbound() else {
-            return;
+            return log_push(&push, "dropped");
         };
 
         // The first push starts the time within which the client must acknowledge one.
@@ -357,6 +365,7 @@ impl Connections {
             );
         }
 
+        tracing::trace!(client = %connection.id, push = push.number.0, "push queued");
         if outbound.push(push).is_err() {
             tracing::warn!(
                 connection = %connection.id,
@@ -377,11 +386,18 @@ impl Connections {
         if let Some(id) = request_id
             && push.is_none()
         {
+            tracing::trace!(connection = %connection.id, "control message answered");
             connection.activity.record_detection_response(now);
             self.pass_detection_answer(connection, id);
             return;
         }
 
+        tracing::debug!(
+            client = %connection.id,
+            push = push.map(|number| number.0),
+            success,
+            "push acked"
+        );
         connection.touch(now);
         if success {
             connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
@@ -609,6 +625,7 @@ impl Connections {
         kind: &'static str,
         body: wire::Body,
     ) {
+        tracing::debug!(connection = %connection.id, kind, "control message queued");
         if outbound.send(kind, body).is_err() {
             self.close(connection, CloseReason::TooSlow);
         }

@@ -34,7 +34,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{Runtime, metrics::names, probe::error::ProbeError};
+use crate::{Quoted, Runtime, metrics::names, probe::error::ProbeError};
 
 /// The maximum number of probes at one time. Each has a socket, and clients need file descriptors,
 /// too.
@@ -97,7 +97,7 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
         Err(ProbeError::Instance { certain, reason }) => ProbeResult::Failed { certain, reason },
         Err(ProbeError::Node(error)) => {
             tracing::debug!(
-                instance = %probe.ip, port = probe.port, error,
+                instance = %Quoted(&probe.ip), port = probe.port, error,
                 "this node could not check an instance"
             );
             ProbeResult::Unknown

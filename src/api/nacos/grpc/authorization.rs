@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use roster_auth::{AuthError, Authorized, Credentials, Principal, oidc::OidcError};
 use roster_engine::acl::{OperationId, Protected};
 use roster_model::{Sdk, limits};
-use roster_runtime::connection::Connection;
+use roster_runtime::{Quoted, connection::Connection};
 use roster_wire as wire;
 use roster_wire::{
     InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
@@ -33,6 +33,11 @@ pub(crate) fn authorize(
         } => OperationId::Unsubscribe,
         _ => operation(kind),
     };
+    tracing::debug!(
+        operation = operation.name(),
+        about = %Quoted(&request.target()),
+        "operation requested"
+    );
 
     let authorized = if let Some(session) = principal.session() {
         connection.login().record(session);

@@ -184,6 +184,13 @@ impl UnaryService {
         answer: Result<BodyParts, RequestError>,
         since: Instant,
     ) -> (&'static str, BodyParts) {
+        // The text of a refusal is not logged, because it may quote the request.
+        tracing::debug!(
+            kind = kind.map(RequestType::name),
+            error_code = answer.as_ref().err().map(|refusal| refusal.code),
+            "Nacos call handled"
+        );
+
         let class = kind.map_or("ErrorResponse", RequestType::response);
         let refusal = match answer {
             Ok(body) => {

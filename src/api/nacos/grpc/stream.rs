@@ -6,7 +6,10 @@ use futures_util::stream;
 use hyper::http::uri::Authority;
 use roster_model::CloseReason;
 use roster_net::grpc::bi_request_stream_server;
-use roster_runtime::connection::{Connection, Connections, Outbound, ReadGuard};
+use roster_runtime::{
+    Quoted,
+    connection::{Connection, Connections, Outbound, ReadGuard},
+};
 use roster_wire as wire;
 use roster_wire::proto::Payload;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
@@ -125,7 +128,7 @@ impl InboundStream {
             // The Node.js SDK sends health checks here and expects no response. Unknown messages
             // are ignored too.
             tracing::trace!(
-                connection = %self.connection.id(), kind = %metadata.r#type,
+                connection = %self.connection.id(), kind = %Quoted(&metadata.r#type),
                 "ignored on the stream"
             );
         }
@@ -136,6 +139,7 @@ impl InboundStream {
     /// abilities gets a `SetupAckRequest`. A malformed body is ignored.
     fn set_up(&mut self, body: &[u8], client_ip: &str) {
         let Some(setup) = wire::decode_setup(body) else {
+            tracing::debug!(connection = %self.connection.id(), "malformed set-up ignored");
             return;
         };
 
