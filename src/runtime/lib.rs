@@ -397,6 +397,7 @@ impl Runtime {
                 () = self.ceiling_requested.notified() => {}
             }
             self.reader.views().forget_unread(self.clock.tick());
+
             let runtime = self.clone();
             let data = data.clone();
             let raised = tokio::task::spawn_blocking(move || runtime.raise_ceiling(&data)).await;

@@ -195,14 +195,21 @@ pub(crate) struct Param {
 /// Defines a constructor for each type of parameter.
 macro_rules! constructors {
     ($($function:ident: $kind:ident),*) => {
-        $(pub(crate) const fn $function(name: &'static str, example: &'static str, about: &'static str) -> Self {
-            Self { name, kind: ParamKind::$kind, required: false, about, example, only: &[], reshapes: false }
+        $(pub(crate) const fn $function(
+            name: &'static str,
+            example: &'static str,
+            about: &'static str,
+        ) -> Self {
+            let kind = ParamKind::$kind;
+            Self { name, kind, required: false, about, example, only: &[], reshapes: false }
         })*
     };
 }
 
 impl Param {
-    constructors!(text: Text, integer: Integer, number: Number, boolean: Boolean, json: Json, file: File);
+    constructors!(
+        text: Text, integer: Integer, number: Number, boolean: Boolean, json: Json, file: File
+    );
 
     /// Makes the parameter required.
     pub(crate) const fn required(self) -> Self {

@@ -56,23 +56,27 @@ fn merge_constants(schema: &mut Schema) {
     let Some(choices) = schema.get("oneOf").and_then(Value::as_array) else {
         return;
     };
-    let constants = choices
-        .iter()
-        .map(|one| Some((one["const"].as_str()?, one["description"].as_str()?)));
-    let Some(constants) = constants.collect::<Option<Vec<_>>>() else {
-        return;
-    };
-    let meanings = constants
-        .iter()
-        .map(|(name, meaning)| format!("- `{name}`: {meaning}"))
-        .collect::<Vec<_>>();
+
+    let mut names = Vec::new();
+    let mut meanings = Vec::new();
+    for choice in choices {
+        let Some(name) = choice["const"].as_str() else {
+            return;
+        };
+        let Some(meaning) = choice["description"].as_str() else {
+            return;
+        };
+        names.push(name);
+        meanings.push(format!("- `{name}`: {meaning}"));
+    }
+
     let summary = schema
         .get("description")
         .and_then(Value::as_str)
         .unwrap_or_default();
     *schema = json_schema!({
         "type": "string",
-        "enum": constants.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+        "enum": names,
         "description": format!("{summary}\n\n{}", meanings.join("\n")),
     });
 }
@@ -86,6 +90,7 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
         .with_transform(merge_constants)
         .for_serialize()
         .into_generator();
+
     let mut paths = Map::new();
     for route in routes.iter() {
         let (path, operation) = match route.handler {
@@ -101,6 +106,7 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
         };
         paths.entry(path).or_insert_with(|| json!({}))[method(route.method)] = operation;
     }
+
     let mut schemas = generator.take_definitions(true);
     schemas.insert("Fault".into(), fault());
     json!({
@@ -108,7 +114,8 @@ fn description(routes: &RouteTable, prefix: &str) -> Value {
         "info": {
             "title": "Roster over HTTP",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "In the Nacos API, parameters may be in the query or in a form. Console paths are also served at the root.",
+            "description": "In the Nacos API, parameters may be in the query or in a form. \
+                            Console paths are also served at the root.",
         },
         "paths": paths,
         "components": {"schemas": schemas},
@@ -181,6 +188,7 @@ fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value 
         &params,
         &responses(route, version, faults),
     );
+
     for Param { name, about, .. } in files {
         let file =
             json!({"type": "string", "contentMediaType": "application/zip", "description": about});
@@ -195,32 +203,47 @@ fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value 
 fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let error = schemas.subschema_for::<ErrorResponse>();
     let responses = json!({
-        "200": {"description": "Done.", "content": {route.content_type: {"schema": (route.response)(schemas)}}},
-        "default": {"description": "Refused, with the reason.", "content": {"application/json": {"schema": error}}},
+        "200": {
+            "description": "Done.",
+            "content": {route.content_type: {"schema": (route.response)(schemas)}},
+        },
+        "default": {
+            "description": "Refused, with the reason.",
+            "content": {"application/json": {"schema": error}},
+        },
     });
+
     let params: Vec<Value> = route
         .params
         .iter()
         .map(|param| parameter(route.path, param))
         .collect();
     let mut operation = common(route, "roster", &params, &responses);
-    if let Some(mut schema) = route.request_schema() {
-        // `check_names` refuses them. serde cannot, because requests have flattened parts.
-        schema.insert("additionalProperties".into(), false.into());
-        let members = schema
-            .get("properties")
-            .and_then(Value::as_object)
-            .into_iter()
-            .flatten();
-        let example: Map<String, Value> = members
-            .filter_map(|(name, member)| {
-                Some((name.clone(), member.pointer("/examples/0")?.clone()))
-            })
-            .collect();
-        let is_required = schema.get("required").is_some();
-        operation["requestBody"] = json!({"required": is_required, "content": {"application/json": {"schema": schema, "example": example}}});
+
+    if let Some(schema) = route.request_schema() {
+        operation["requestBody"] = request_body(schema);
     }
     operation
+}
+
+/// The OpenAPI object for a JSON body. Its example consists of the first example of each member.
+fn request_body(mut schema: Schema) -> Value {
+    // `check_names` refuses other members. serde cannot, because requests have flattened parts.
+    schema.insert("additionalProperties".into(), false.into());
+
+    let mut example = Map::new();
+    if let Some(Value::Object(members)) = schema.get("properties") {
+        for (name, member) in members {
+            if let Some(value) = member.pointer("/examples/0") {
+                example.insert(name.clone(), value.clone());
+            }
+        }
+    }
+
+    json!({
+        "required": schema.get("required").is_some(),
+        "content": {"application/json": {"schema": schema, "example": example}},
+    })
 }
 
 /// The parameters of the operation in the API version of this route.
@@ -278,41 +301,33 @@ fn read(example: &str) -> Value {
 /// status.
 fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let mut responses = Map::new();
-    let key = format!(
-        "{} /nacos{}",
-        method(route.method).to_uppercase(),
-        route.path
-    );
-    let done = match EXAMPLES.get(&key) {
-        Some(example) => {
-            let varies = params(route, version).any(|param| param.reshapes);
-            let schema = if varies {
-                json!({})
-            } else {
-                shape(&example.body)
-            };
-            let body = json!({"schema": schema, "example": example.body});
-            // With other parameters, the response may be JSON, a text or a file.
-            let mut content = if varies {
-                json!({"*/*": {}})
-            } else {
-                json!({})
-            };
-            content[&example.content_type] = body;
-            json!({"description": "Done.", "content": content})
-        }
-        None => json!({"description": "Done."}),
-    };
-    responses.insert("200".into(), done);
-    let refused = if route.params.is_empty() {
-        &[][..]
-    } else {
-        &[400][..]
-    };
-    for status in refused.iter().chain(faults) {
+    responses.insert("200".into(), success(route, version));
+    if !route.params.is_empty() {
+        responses.insert("400".into(), refusal(version));
+    }
+    for status in faults {
         responses.insert(status.to_string(), refusal(version));
     }
     Value::Object(responses)
+}
+
+/// The OpenAPI response object for status 200 of a Nacos route.
+fn success(route: &Route, version: ApiVersion) -> Value {
+    let method = method(route.method).to_uppercase();
+    let Some(example) = EXAMPLES.get(&format!("{method} /nacos{}", route.path)) else {
+        return json!({"description": "Done."});
+    };
+
+    let mut content = json!({});
+    let schema = if params(route, version).any(|param| param.reshapes) {
+        // With other parameters, the response may be JSON, a text or a file.
+        content["*/*"] = json!({});
+        json!({})
+    } else {
+        shape(&example.body)
+    };
+    content[&example.content_type] = json!({"schema": schema, "example": example.body});
+    json!({"description": "Done.", "content": content})
 }
 
 /// The OpenAPI response object for an error status of a Nacos route. The v1 API returns errors as

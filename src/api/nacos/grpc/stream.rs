@@ -116,6 +116,7 @@ impl InboundStream {
             return;
         };
         let body = payload.body.as_ref().map_or(&[][..], |body| &body.value);
+
         if metadata.r#type == "ConnectionSetupRequest" {
             self.set_up(body, &metadata.client_ip);
         } else if metadata.r#type.ends_with("Response") {
