@@ -12,7 +12,7 @@ use roster_wire::{Compression, EncodedList, room_for_hosts};
 
 use crate::{
     push::{
-        LargeList, Push, PushContent, PushEngine, PushNo, PushTask, ack_latency::Receipt,
+        LargeList, Push, PushAttempt, PushContent, PushEngine, PushTask, ack_latency::Receipt,
         pace::Burst,
     },
     registry::{
@@ -353,15 +353,15 @@ impl PushEngine {
         };
 
         if let Some(list) = self.check_size(now.tick, task, index, list, warning)
-            && let Some((number, supersedes)) =
-                self.send_list(now.tick, topic, client, list, pushes)
+            && let Some(attempt) = self.send_list(now.tick, topic, client, list, pushes)
         {
             let stamp = task.stamp(now, last_stamp);
             self.answered(service, client, stamp);
             return Some(Push {
                 client: subscription.client.id.clone(),
-                number,
-                supersedes,
+                number: attempt.number,
+                supersedes: attempt.supersedes,
+                is_retry: attempt.is_retry,
                 content: task.content(subscription, list.clone().stamped(stamp, self.cache)),
             });
         }
@@ -432,7 +432,7 @@ impl PushEngine {
         client: ClientNo,
         list: &EncodedHosts,
         pushes: &EncodedPushes,
-    ) -> Option<(PushNo, Option<PushNo>)> {
+    ) -> Option<PushAttempt> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         if let Some(in_flight) = &delivery.in_flight {
             if in_flight.fingerprint == list.fingerprint {

@@ -250,6 +250,7 @@ impl FuzzyWatches {
                     client,
                     number,
                     supersedes: None,
+                    is_retry: watcher.retry.has_failed(),
                     content: PushContent::Names(update),
                 };
                 out.push(push.into());

@@ -39,7 +39,7 @@ pub(super) struct FuzzyWatcher {
     again: BTreeSet<WatchedName>,
     /// Messages without an ack, and when they were sent.
     pub(super) sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
-    retry: Retry,
+    pub(super) retry: Retry,
     /// Nothing is sent before that, because the client failed to answer.
     paused: Tick,
 }

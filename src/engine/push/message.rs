@@ -19,8 +19,17 @@ pub struct Push {
     pub number: PushNo,
     /// The push before this one in the same subscription. If it still waits, it need not be sent.
     pub supersedes: Option<PushNo>,
+    /// Whether the push before this one was refused, or got no ack in time. Only for the log.
+    pub is_retry: bool,
     /// The list or notification to send.
     pub content: PushContent,
+}
+
+/// The place of a push among those of its subscription. [`Push`] describes the fields.
+pub(super) struct PushAttempt {
+    pub(super) number: PushNo,
+    pub(super) supersedes: Option<PushNo>,
+    pub(super) is_retry: bool,
 }
 
 /// The payload of a push.

@@ -30,6 +30,7 @@ pub use backlog::{Backlog, BacklogFull};
 pub use encode::{EncodeTask, EncodedPushes};
 pub(crate) use fuzzy_watch::{FuzzyWatches, WatchedSource};
 pub use large::LargeList;
+use message::PushAttempt;
 pub use message::{FuzzyUpdate, Push, PushContent, PushNo};
 use roster_model::{EventKind, HybridTime, Millis, Now, SharedClock, Switches, Tick, limits};
 pub use settings::PushSettings;
@@ -584,7 +585,7 @@ impl PushEngine {
     ) -> Option<Push> {
         let listened = registry.listened(config);
         let namespace = registry.listener_namespace(config, client)?;
-        let (number, supersedes) = self.send(
+        let attempt = self.send(
             now,
             Topic::Config(config),
             client,
@@ -596,8 +597,9 @@ impl PushEngine {
         let client = registry.client(client).id.clone();
         Some(Push {
             client,
-            number,
-            supersedes,
+            number: attempt.number,
+            supersedes: attempt.supersedes,
+            is_retry: attempt.is_retry,
             content: PushContent::Config {
                 key: listened.key.clone(),
                 namespace,
@@ -616,7 +618,7 @@ impl PushEngine {
         fingerprint: u64,
         revision: HybridTime,
         burst: Burst,
-    ) -> Option<(PushNo, Option<PushNo>)> {
+    ) -> Option<PushAttempt> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
         if delivery.seen == Some(fingerprint) {
             delivery.has = revision;
@@ -645,6 +647,10 @@ impl PushEngine {
             topic,
             now + delivery.retry.ack_timeout(&self.settings),
         );
-        Some((number, supersedes))
+        Some(PushAttempt {
+            number,
+            supersedes,
+            is_retry: delivery.retry.has_failed(),
+        })
     }
 }

@@ -125,6 +125,14 @@ impl Retry {
         }
     }
 
+    /// Whether a push has failed since the last ack.
+    pub(super) fn has_failed(&self) -> bool {
+        match self {
+            Self::Stream { failures, .. } => *failures > 0,
+            Self::Udp { failed } => failed.is_some(),
+        }
+    }
+
     /// Resets the failures after an ack.
     pub(super) fn succeed(&mut self) {
         match self {

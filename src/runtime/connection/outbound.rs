@@ -257,6 +257,7 @@ mod tests {
             client: "c".into(),
             number: PushNo(number),
             supersedes: supersedes.map(PushNo),
+            is_retry: false,
             content: PushContent::List {
                 service: Arc::new(ServiceKey::new("", "", "s").expect("legal")),
                 clusters: "".into(),

@@ -12,6 +12,7 @@ pub fn log_push(push: &Push, outcome: &'static str) {
         push = push.number.0,
         about = %Quoted(&subject(&push.content)),
         udp = push.client.is_address(),
+        retry = push.is_retry,
         "push {outcome}"
     );
 }
