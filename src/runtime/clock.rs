@@ -61,7 +61,7 @@ impl Clock {
     pub async fn sleep_until(&self, tick: Option<Tick>) {
         match tick {
             Some(tick) => {
-                tokio::time::sleep_until(self.start + Duration::from_millis(tick.0)).await
+                tokio::time::sleep_until(self.start + Duration::from_millis(tick.0)).await;
             }
             None => std::future::pending().await,
         }
