@@ -49,7 +49,7 @@ impl ClusterEvent {
             ClusterEvent::Down(peer) => tracing::warn!(%peer, "a node is down"),
             ClusterEvent::Up(peer) => tracing::warn!(%peer, "a node is up again"),
             ClusterEvent::Restarted(peer) => {
-                tracing::warn!(%peer, "a node restarted or was replaced by another one")
+                tracing::warn!(%peer, "a node restarted or was replaced by another one");
             }
             ClusterEvent::ClockDiffers(peer) => {
                 tracing::warn!(
@@ -58,7 +58,7 @@ impl ClusterEvent {
                 );
             }
             ClusterEvent::ClockAgrees(peer) => {
-                tracing::warn!(%peer, "the clock of a node is right again")
+                tracing::warn!(%peer, "the clock of a node is right again");
             }
             ClusterEvent::ExpiriesDelayed(tries) => {
                 tracing::warn!(
@@ -68,7 +68,7 @@ impl ClusterEvent {
             }
             ClusterEvent::Added(peer) => tracing::info!(%peer, "a node joined the cluster"),
             ClusterEvent::Removed(peer) => {
-                tracing::info!(%peer, "a node was removed from the cluster")
+                tracing::info!(%peer, "a node was removed from the cluster");
             }
             ClusterEvent::ExpiriesResumed => tracing::warn!("expiries are no longer delayed"),
         }

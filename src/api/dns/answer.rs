@@ -111,7 +111,7 @@ impl EncodedAnswer {
                 .collect();
             ips.dedup();
             answer.push_all(query, &ips, |records, ip| {
-                push_address(records, &ASKED, zone.ttl, *ip)
+                push_address(records, &ASKED, zone.ttl, *ip);
             });
         }
 

@@ -236,7 +236,7 @@ impl Params {
             BodyFormat::Form => self.read_pairs(&body)?,
             BodyFormat::Json if body.is_empty() => {}
             BodyFormat::Json => {
-                self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string()))
+                self.json = Some(serde_json::from_slice(&body).map_err(|error| error.to_string()));
             }
             BodyFormat::Multipart => {
                 let mut request = Request::new(Body::from(body));
