@@ -33,6 +33,7 @@ pub mod connections;
 pub mod dependencies;
 pub mod doctor;
 pub mod drain;
+pub mod endpoints;
 pub mod explain;
 pub mod losses;
 pub mod name_patterns;

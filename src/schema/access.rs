@@ -37,14 +37,11 @@ impl AccountList {
     /// The names of all roles that have a user or a permission, or that single sign-on gives,
     /// sorted.
     pub fn role_names(&self) -> BTreeSet<&str> {
-        let assigned = self
-            .roles
-            .iter()
-            .map(|one| &*one.role)
-            .chain(self.external_roles.iter().map(|one| &*one.role));
-        assigned
-            .chain(self.permissions.iter().map(|one| &*one.role))
-            .collect()
+        let mut names = BTreeSet::new();
+        names.extend(self.roles.iter().map(|assignment| &*assignment.role));
+        names.extend(self.external_roles.iter().map(|external| &*external.role));
+        names.extend(self.permissions.iter().map(|permission| &*permission.role));
+        names
     }
 
     /// The roles of a user.

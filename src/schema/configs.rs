@@ -74,41 +74,32 @@ pub struct ConfigVersion {
 }
 
 impl From<&Config> for ConfigVersion {
-    fn from(
-        Config {
-            key,
-            audience,
-            md5,
-            revision,
-            serial,
-            attributes,
-            changed,
-            content,
-        }: &Config,
-    ) -> Self {
-        let gray_clients = match audience {
+    fn from(config: &Config) -> Self {
+        let attributes = &config.attributes;
+        let gray_clients = match &config.audience {
             Audience::All => CompactString::default(),
             Audience::Beta(clients) | Audience::Tag(clients) => clients.clone(),
         };
+
         Self {
             config: ConfigReference {
-                namespace: key.namespace.clone(),
-                group: key.group.clone(),
-                data_id: key.id.clone(),
+                namespace: config.key.namespace.clone(),
+                group: config.key.group.clone(),
+                data_id: config.key.id.clone(),
             },
-            id: *serial,
-            gray: audience.gray_name(),
+            id: config.serial,
+            gray: config.audience.gray_name(),
             gray_clients,
             format: attributes.format.name().into(),
             description: attributes.description.clone().unwrap_or_default(),
             app: attributes.app.clone().unwrap_or_default(),
             tags: attributes.tags.clone().unwrap_or_default(),
-            md5: md5.clone(),
+            md5: config.md5.clone(),
             has_data_key: attributes.data_key.is_some(),
-            revision: *revision,
-            bytes: content.len(),
-            changed_at: changed.at,
-            by: changed.into(),
+            revision: config.revision,
+            bytes: config.content.len(),
+            changed_at: config.changed.at,
+            by: ChangeAuthor::from(&config.changed),
         }
     }
 }

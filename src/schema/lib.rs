@@ -1,10 +1,14 @@
-//! The bodies of the native API (`/roster/v1`). The handlers, the web console and the commands all
-//! use these types, and the OpenAPI description is derived from them, with their doc comments.
+//! The endpoints of the native API (`/roster/v1`), with their parameters and bodies. The handlers,
+//! the web console and the commands all use these declarations, and the OpenAPI description is
+//! derived from them, with the doc comments of the bodies.
 //!
-//! Follow a drain. `roster instance drain` fills in a [`DrainRequest`] and posts it. The route
-//! table in `roster-api` names that type and [`DrainResponse`], so the compiler checks that the
-//! handler takes the one and returns the other. If the node refuses, the command gets an
-//! [`ErrorResponse`], and reads its [`ErrorCode`].
+//! Follow a drain. [`endpoints::DRAIN_INSTANCE`] says that it takes a [`DrainRequest`], and returns
+//! a [`DrainResponse`]. `roster instance drain` calls that endpoint, and the route table in
+//! `roster-api` gives it a handler. Neither compiles with other types. If the node refuses, the
+//! command gets an [`ErrorResponse`], and reads its [`ErrorCode`].
+//!
+//! Start in `endpoints.rs`. `params.rs` has the queries, and the files named by topic have the
+//! bodies. `endpoint.rs` and `query.rs` encode and decode them.
 //!
 //! The API only grows. A new member of a response needs `#[serde(default)]` or an `Option`, so that
 //! the commands still work with a node of the previous release. Leave a new member out of a request
@@ -17,17 +21,21 @@ mod access;
 mod cluster;
 mod configs;
 mod diagnostics;
+mod endpoint;
+pub mod endpoints;
 mod error;
 mod instances;
 mod origins;
+mod params;
+mod query;
 mod services;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    access::*, cluster::*, configs::*, diagnostics::*, error::*, instances::*, origins::*,
-    services::*,
+    access::*, cluster::*, configs::*, diagnostics::*, endpoint::*, error::*, instances::*,
+    origins::*, params::*, query::*, services::*,
 };
 
 /// Confirms a change that has no other result.

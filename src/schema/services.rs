@@ -23,7 +23,9 @@ pub struct ServiceReference {
 }
 
 /// Names a service in a response.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceName {
     /// The id of the namespace.
@@ -32,6 +34,17 @@ pub struct ServiceName {
     pub group: CompactString,
     /// The name of the service, without its group.
     pub name: CompactString,
+}
+
+impl ServiceName {
+    /// Names the same service in a request.
+    pub fn reference(&self) -> ServiceReference {
+        ServiceReference {
+            namespace: self.namespace.clone(),
+            group: self.group.clone(),
+            service: self.name.clone(),
+        }
+    }
 }
 
 impl From<&ServiceKey> for ServiceName {

@@ -10,17 +10,18 @@ use compact_str::CompactString;
 use roster_auth::{AuthError, check_new_password};
 use roster_engine::acl::{AccessRules, AccessTarget};
 use roster_model::{
-    ADMIN_ROLE, AccessOperation, FIRST_ADMIN, Permission, Proposal, RoleMember, ServiceKey, User,
+    ADMIN_ROLE, AccessOperation, FIRST_ADMIN, Permission, Proposal, RoleMember, User,
     check_account_name, limits,
 };
 use roster_schema::{
-    AccountList, CHANGED, ChangeResponse, CreateUserRequest, ErrorCode, ExternalRole,
-    FirstAdminRequest, GrantRequest, PasswordRequest, RoleAssignment, RolePermission,
+    AccountList, CHANGED, ChangeResponse, CreateUserRequest, DeleteUserParams, ErrorCode,
+    ExternalRole, FirstAdminRequest, GrantRequest, NoInput, PasswordRequest,
+    RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission,
 };
 
 use crate::{
     http::{ApiError, ApiResult, bad_request, context::Context},
-    native::not_blank,
+    native::{namespace_id, not_blank},
 };
 
 impl Context {
@@ -64,75 +65,66 @@ fn account_name(what: &str, name: CompactString) -> ApiResult<CompactString> {
 }
 
 /// Validates and parses a permission.
-fn permission(
-    RolePermission {
-        role,
-        resource,
-        action,
-    }: RolePermission,
-) -> ApiResult<Permission> {
+fn parse_permission(role: &str, resource: &str, action: &str) -> ApiResult<Permission> {
     Ok(Permission {
-        role: account_name("role", role)?,
+        role: account_name("role", role.into())?,
         resource: resource.parse()?,
         action: action.parse().map_err(bad_request)?,
     })
 }
 
 /// `GET /roster/v1/access/accounts`: all users, roles and permissions.
-pub(super) async fn list(context: &Context) -> ApiResult<AccountList> {
+pub(super) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList> {
     let rules = context.reader()?.committed_access()?;
-    let assignment = |RoleMember { role, user }: &RoleMember| RoleAssignment {
-        role: role.clone(),
-        username: user.clone(),
-    };
-    let permission = |Permission {
-                          role,
-                          resource,
-                          action,
-                      }: &Permission| RolePermission {
-        role: role.clone(),
-        resource: resource.as_str().into(),
-        action: action.text().into(),
-    };
-    let external_roles = context
-        .api
-        .authorizer
-        .single_sign_on()
-        .into_iter()
-        .flat_map(|oidc| {
-            oidc.roles.iter().map(|one| ExternalRole {
-                role: one.role.clone(),
-                claim: (&oidc.roles_claim).into(),
-                value: one.value.clone(),
-            })
+    let mut accounts = AccountList::default();
+    accounts.users.extend(rules.users().cloned());
+
+    for member in rules.members() {
+        accounts.roles.push(RoleAssignment {
+            role: member.role.clone(),
+            username: member.user.clone(),
         });
-    Ok(AccountList {
-        users: rules.users().cloned().collect(),
-        roles: rules.members().map(assignment).collect(),
-        permissions: rules.permissions().map(permission).collect(),
-        external_roles: external_roles.collect(),
-    })
+    }
+
+    for permission in rules.permissions() {
+        accounts.permissions.push(RolePermission {
+            role: permission.role.clone(),
+            resource: permission.resource.as_str().into(),
+            action: permission.action.text().into(),
+        });
+    }
+
+    if let Some(oidc) = context.api.authorizer.single_sign_on() {
+        for mapping in &oidc.roles {
+            accounts.external_roles.push(ExternalRole {
+                role: mapping.role.clone(),
+                claim: (&oidc.roles_claim).into(),
+                value: mapping.value.clone(),
+            });
+        }
+    }
+
+    Ok(accounts)
 }
 
 /// `POST /roster/v1/access/admin`: creates the first admin. Fails if there is one.
 pub(super) async fn create_first_admin(
     context: &Context,
-    asked: FirstAdminRequest,
+    request: FirstAdminRequest,
 ) -> ApiResult<ChangeResponse> {
+    let admin = context.user_with(FIRST_ADMIN, &request.password).await?;
     context
-        .change_access(AccessOperation::CreateFirstAdmin(
-            context.user_with(FIRST_ADMIN, &asked.password).await?,
-        ))
+        .change_access(AccessOperation::CreateFirstAdmin(admin))
         .await
 }
 
 /// `POST /roster/v1/access/users`: creates a user without roles.
 pub(super) async fn create_user(
     context: &Context,
-    asked: CreateUserRequest,
+    request: CreateUserRequest,
 ) -> ApiResult<ChangeResponse> {
     let user = context
-        .user_with(&account_name("user", asked.user)?, &asked.password)
+        .user_with(&account_name("user", request.user)?, &request.password)
         .await?;
     context
         .change_access(AccessOperation::CreateUser(user))
@@ -140,8 +132,11 @@ pub(super) async fn create_user(
 }
 
 /// `DELETE /roster/v1/access/users?user=`: deletes a user, and takes away its roles.
-pub(super) async fn delete_user(context: &Context) -> ApiResult<ChangeResponse> {
-    let user = context.params.required("user")?;
+pub(super) async fn delete_user(
+    context: &Context,
+    params: DeleteUserParams,
+) -> ApiResult<ChangeResponse> {
+    let user = params.user.required()?;
     if current_rules(context).await?.password(user).is_none() {
         return Err(ApiError::not_found(ErrorCode::UserNotFound).with("user", user));
     }
@@ -165,18 +160,23 @@ pub(super) async fn add_role(
 }
 
 /// `DELETE /roster/v1/access/roles?role=&username=`: takes a role from a user.
-pub(super) async fn remove_role(context: &Context) -> ApiResult<ChangeResponse> {
-    let role = context.params.required("role")?;
-    let user = context.params.required("username")?;
-    if !current_rules(context)
+pub(super) async fn remove_role(
+    context: &Context,
+    params: RemoveRoleParams,
+) -> ApiResult<ChangeResponse> {
+    let role = params.role.required()?;
+    let user = params.username.required()?;
+
+    let is_assigned = current_rules(context)
         .await?
         .members()
-        .any(|member| member.role == role && member.user == user)
-    {
+        .any(|member| member.role == role && member.user == user);
+    if !is_assigned {
         return Err(ApiError::not_found(ErrorCode::RoleNotAssigned)
             .with("role", role)
             .with("user", user));
     }
+
     context
         .change_access(AccessOperation::RemoveRole(role.into(), Some(user.into())))
         .await
@@ -185,31 +185,30 @@ pub(super) async fn remove_role(context: &Context) -> ApiResult<ChangeResponse> 
 /// `POST /roster/v1/access/permissions`: lets the users of a role do something.
 pub(super) async fn add_permission(
     context: &Context,
-    asked: RolePermission,
+    request: RolePermission,
 ) -> ApiResult<ChangeResponse> {
-    context
-        .change_access(context.api.authorizer.add_permission(permission(asked)?))
-        .await
+    let permission = parse_permission(&request.role, &request.resource, &request.action)?;
+    let operation = context.api.authorizer.add_permission(permission);
+    context.change_access(operation).await
 }
 
 /// `DELETE /roster/v1/access/permissions?role=&resource=&action=`: takes a permission from a role.
-pub(super) async fn remove_permission(context: &Context) -> ApiResult<ChangeResponse> {
-    let [role, resource, action] =
-        ["role", "resource", "action"].map(|name| context.params.text(name).into());
-    let permission = permission(RolePermission {
-        role,
-        resource,
-        action,
-    })?;
-    if !current_rules(context)
+pub(super) async fn remove_permission(
+    context: &Context,
+    params: RemovePermissionParams,
+) -> ApiResult<ChangeResponse> {
+    let permission = parse_permission(&params.role, &params.resource, &params.action)?;
+
+    let is_granted = current_rules(context)
         .await?
         .permissions()
-        .any(|known| *known == permission)
-    {
+        .any(|granted| *granted == permission);
+    if !is_granted {
         return Err(
             ApiError::not_found(ErrorCode::PermissionNotFound).with("role", permission.role)
         );
     }
+
     context
         .change_access(AccessOperation::RemovePermission(permission))
         .await
@@ -219,31 +218,37 @@ pub(super) async fn remove_permission(context: &Context) -> ApiResult<ChangeResp
 /// must know their old one.
 pub(super) async fn set_password(
     context: &Context,
-    asked: PasswordRequest,
+    request: PasswordRequest,
 ) -> ApiResult<ChangeResponse> {
     let Context { api, principal, .. } = context;
-    let PasswordRequest {
-        user,
-        password,
-        old_password,
-    } = asked;
-    context.authorize(AccessTarget::Account(user.clone()))?;
-    check_new_password(&password)?;
-    if principal.user().is_some_and(|own| own == user) {
-        api.authorizer
-            .check_password(&user, &old_password, principal.address())
-            .await
-            .map_err(|why| match why {
-                AuthError::NoLogin => {
-                    ApiError::new(StatusCode::FORBIDDEN, ErrorCode::OldPasswordWrong)
-                }
-                other => other.into(),
-            })?;
+    context.authorize(AccessTarget::Account(request.user.clone()))?;
+    check_new_password(&request.password)?;
+
+    // A stolen token alone must not be enough to take over its account.
+    if principal
+        .user()
+        .is_some_and(|sender| sender == request.user)
+    {
+        let check = api.authorizer.check_password(
+            &request.user,
+            &request.old_password,
+            principal.address(),
+        );
+        match check.await {
+            Ok(_) => {}
+            Err(AuthError::NoLogin) => {
+                return Err(ApiError::new(
+                    StatusCode::FORBIDDEN,
+                    ErrorCode::OldPasswordWrong,
+                ));
+            }
+            Err(error) => return Err(error.into()),
+        }
     }
+
+    let user = context.user_with(&request.user, &request.password).await?;
     context
-        .change_access(AccessOperation::SetPassword(
-            context.user_with(&user, &password).await?,
-        ))
+        .change_access(AccessOperation::SetPassword(user))
         .await
 }
 
@@ -251,46 +256,37 @@ pub(super) async fn set_password(
 /// a password the user is created. It replaces what the role could do with the whole namespace
 /// before. These are several changes. If one fails, the request can be repeated without the
 /// password.
-pub(super) async fn grant(context: &Context, asked: GrantRequest) -> ApiResult<ChangeResponse> {
-    let GrantRequest {
-        role,
-        namespace,
-        action,
-        user,
-        password,
-    } = asked;
-    if role == ADMIN_ROLE {
-        return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", role));
+pub(super) async fn grant(context: &Context, request: GrantRequest) -> ApiResult<ChangeResponse> {
+    if request.role == ADMIN_ROLE {
+        return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", request.role));
     }
-    let namespace = ServiceKey::new(not_blank("namespace", &namespace)?, "", "")?.namespace;
-    let new = permission(RolePermission {
-        role,
-        resource: format!("{namespace}:*:*").into(),
-        action,
-    })?;
+    let namespace = namespace_id(not_blank("namespace", &request.namespace)?)?;
+    let permission = parse_permission(&request.role, &format!("{namespace}:*:*"), &request.action)?;
     let member = RoleMember {
-        role: new.role.clone(),
-        user: account_name("user", user)?,
+        role: permission.role.clone(),
+        user: account_name("user", request.user)?,
     };
+
     let mut changes = Vec::new();
-    if !password.is_empty() {
-        changes.push(AccessOperation::CreateUser(
-            context.user_with(&member.user, &password).await?,
-        ));
+    if !request.password.is_empty() {
+        let user = context.user_with(&member.user, &request.password).await?;
+        changes.push(AccessOperation::CreateUser(user));
     }
+
     let rules = context.api.authorizer.rules();
-    if !rules.members().any(|known| *known == member) {
+    if !rules.members().any(|existing| *existing == member) {
         changes.push(AccessOperation::AddRole(member));
     }
-    let replaced = rules
-        .permissions()
-        .filter(|old| (&old.role, &old.resource) == (&new.role, &new.resource) && **old != new);
-    let replaced: Vec<_> = replaced
-        .cloned()
-        .map(AccessOperation::RemovePermission)
-        .collect();
-    changes.push(AccessOperation::AddPermission(new));
-    changes.extend(replaced);
+
+    // The new permission comes first, so that the role is never without one.
+    changes.push(AccessOperation::AddPermission(permission.clone()));
+    for old in rules.permissions() {
+        if old.role == permission.role && old.resource == permission.resource && *old != permission
+        {
+            changes.push(AccessOperation::RemovePermission(old.clone()));
+        }
+    }
+
     for change in changes {
         context.change_access(change).await?;
     }

@@ -5,15 +5,15 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use roster_auth::{Authorizer, IssuedToken, KEY_BYTES, audit::AuditFilter, oidc::DevicePoll};
 use roster_ops::audit::AuditReport;
 use roster_schema::{
-    ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode, LoginRequest,
-    LoginResponse, LogoutResponse, RefusedRequests, TokenKeyRequest,
+    AuditParams, ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode,
+    LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests, TokenKeyRequest,
 };
 
 use crate::http::{ApiError, ApiResult, bad_request, context::Context};
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first.
 /// With `auth = observe`, these are the requests that would have been refused.
-pub(crate) async fn refusals(context: &Context) -> ApiResult<Vec<RefusedRequests>> {
+pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<Vec<RefusedRequests>> {
     let refusals = context
         .api
         .authorizer
@@ -33,21 +33,15 @@ pub(crate) async fn refusals(context: &Context) -> ApiResult<Vec<RefusedRequests
 /// `GET /roster/v1/access/audit?target=&user=&operation=&within=&limit=`: lists changes that people
 /// and tools made, the newest first. Each node has the changes that were requested from it, so this
 /// asks all nodes. Those that do not answer are named.
-pub(crate) async fn changes(context: &Context) -> ApiResult<AuditReport> {
-    let Context { api, params, .. } = context;
-    let [target, user, operation] =
-        ["target", "user", "operation"].map(|name| params.text(name).into());
-    let within = params.number("within")?.unwrap_or(0);
-    let limit = params.number("limit")?.unwrap_or(0);
-    Ok(api
-        .audit_trail(AuditFilter {
-            target,
-            user,
-            operation,
-            within,
-            limit,
-        })
-        .await?)
+pub(crate) async fn changes(context: &Context, params: AuditParams) -> ApiResult<AuditReport> {
+    let filter = AuditFilter {
+        target: params.target.as_str().into(),
+        user: params.user.as_str().into(),
+        operation: params.operation.as_str().into(),
+        within: params.within.parse()?.unwrap_or(0),
+        limit: params.limit.parse()?.unwrap_or(0),
+    };
+    Ok(context.api.audit_trail(filter).await?)
 }
 
 /// `POST /roster/v1/access/key`: signs tokens with another key from now on, either a random one or
@@ -55,37 +49,44 @@ pub(crate) async fn changes(context: &Context) -> ApiResult<AuditReport> {
 /// tokens stay valid unless `revoke` is true.
 pub(crate) async fn change_key(
     context: &Context,
-    asked: TokenKeyRequest,
+    request: TokenKeyRequest,
 ) -> ApiResult<ChangeResponse> {
     let Context { api, .. } = context;
-    let key = match asked.key {
+    let key = match request.key {
         Some(key) => BASE64_STANDARD.decode(key.trim()).map_err(bad_request)?,
         None => Authorizer::random_key()
             .map_err(ApiError::unavailable)?
             .to_vec(),
     };
+
     if key.len() < KEY_BYTES {
         return Err(bad_request(format!(
             "the key must have {KEY_BYTES} bytes or more"
         )));
     }
-    if asked.revoke
-        && api.authorizer.rules().keys().is_some_and(|keys| {
-            *keys.current == *key || keys.previous.iter().any(|(old, _)| **old == *key)
-        })
-    {
+    if request.revoke && is_key_in_use(&api.authorizer, &key) {
         return Err(bad_request(
             "this key is in use; to revoke its tokens, set another one",
         ));
     }
+
     context
-        .change_access(api.authorizer.new_key(key, asked.revoke))
+        .change_access(api.authorizer.new_key(key, request.revoke))
         .await
+}
+
+/// Whether `key` is the current key for tokens, or a previous one that is still stored.
+fn is_key_in_use(authorizer: &Authorizer, key: &[u8]) -> bool {
+    let rules = authorizer.rules();
+    let Some(keys) = rules.keys() else {
+        return false;
+    };
+    *keys.current == *key || keys.previous.iter().any(|(previous, _)| **previous == *key)
 }
 
 /// `POST /roster/v1/access/logout`: revokes the request's token on all nodes, through Raft. Fails
 /// with status 409 if the request was not authenticated by a token.
-pub(crate) async fn log_out(context: &Context) -> ApiResult<LogoutResponse> {
+pub(crate) async fn log_out(context: &Context, _: NoInput) -> ApiResult<LogoutResponse> {
     let Some(logout) = context
         .principal
         .session()
@@ -98,35 +99,26 @@ pub(crate) async fn log_out(context: &Context) -> ApiResult<LogoutResponse> {
     Ok(LogoutResponse { logged_out: true })
 }
 
-fn login_response(
-    IssuedToken {
-        token,
-        user,
-        lifetime,
-        ..
-    }: IssuedToken,
-) -> LoginResponse {
+fn login_response(issued: IssuedToken) -> LoginResponse {
     LoginResponse {
-        token,
-        user,
-        expires_in: lifetime,
+        token: issued.token,
+        user: issued.user,
+        expires_in: issued.lifetime,
     }
 }
 
 /// `POST /roster/v1/access/login`: checks a password, and returns a token. Unlike the login of
 /// Nacos, a wrong password is an error even while authentication is off.
-pub(crate) async fn log_in(context: &Context, asked: LoginRequest) -> ApiResult<LoginResponse> {
-    Ok(login_response(
-        context
-            .api
-            .authorizer
-            .log_in(&asked.user, &asked.password, &context.principal)
-            .await?,
-    ))
+pub(crate) async fn log_in(context: &Context, request: LoginRequest) -> ApiResult<LoginResponse> {
+    let authorizer = &context.api.authorizer;
+    let issued = authorizer
+        .log_in(&request.user, &request.password, &context.principal)
+        .await?;
+    Ok(login_response(issued))
 }
 
 /// `POST /roster/v1/access/login/device`: begins a sign-in at the provider of single sign-on.
-pub(crate) async fn begin_device_login(context: &Context) -> ApiResult<DeviceLogin> {
+pub(crate) async fn begin_device_login(context: &Context, _: NoInput) -> ApiResult<DeviceLogin> {
     let begun = context
         .api
         .authorizer
@@ -147,27 +139,18 @@ pub(crate) async fn begin_device_login(context: &Context) -> ApiResult<DeviceLog
 /// `POST /roster/v1/access/login/device/token`: asks the provider whether that sign-in is complete.
 pub(crate) async fn poll_device_login(
     context: &Context,
-    asked: DevicePollRequest,
+    request: DevicePollRequest,
 ) -> ApiResult<DevicePollResponse> {
-    Ok(
-        match context
-            .api
-            .authorizer
-            .poll_device_login(&asked.device_code, &context.principal)
-            .await?
-        {
-            DevicePoll::Pending => DevicePollResponse {
-                login: None,
-                slow_down: false,
-            },
-            DevicePoll::SlowDown => DevicePollResponse {
-                login: None,
-                slow_down: true,
-            },
-            DevicePoll::Done(token) => DevicePollResponse {
-                login: Some(login_response(token)),
-                slow_down: false,
-            },
-        },
-    )
+    let authorizer = &context.api.authorizer;
+    let poll = authorizer
+        .poll_device_login(&request.device_code, &context.principal)
+        .await?;
+
+    let mut response = DevicePollResponse::default();
+    match poll {
+        DevicePoll::Pending => {}
+        DevicePoll::SlowDown => response.slow_down = true,
+        DevicePoll::Done(token) => response.login = Some(login_response(token)),
+    }
+    Ok(response)
 }

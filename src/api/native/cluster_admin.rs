@@ -6,8 +6,9 @@ use roster_cluster::raft::{Backup, GroupError, MemberChange};
 use roster_model::{HostPort, Proposal, Suffrage};
 use roster_ops::configs::batch::BatchError;
 use roster_schema::{
-    CHANGED, ChangeResponse, MemberRequest, MemberResponse, RebalanceReport,
-    RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse, TransferRequest,
+    CHANGED, ChangeResponse, MemberRequest, MemberResponse, NoInput, RebalanceReport,
+    RemoveNodeParams, RestoreNamespaceRequest, RestoreNamespaceResponse, SnapshotResponse,
+    TransferRequest,
 };
 use roster_wire::raft::decode_values;
 
@@ -47,13 +48,12 @@ pub(crate) async fn demote(context: &Context, node: MemberRequest) -> ApiResult<
 }
 
 /// `DELETE /roster/v1/cluster/members?address=host:port`: removes a node from the cluster.
-pub(crate) async fn remove(context: &Context) -> ApiResult<MemberResponse> {
-    let Context { api, params, .. } = context;
-    change(
-        api,
-        MemberChange::Remove(address(params.required("address")?)?),
-    )
-    .await
+pub(crate) async fn remove(
+    context: &Context,
+    params: RemoveNodeParams,
+) -> ApiResult<MemberResponse> {
+    let member = address(params.address.required()?)?;
+    change(&context.api, MemberChange::Remove(member)).await
 }
 
 /// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes
@@ -86,35 +86,30 @@ async fn change(api: &Api, change: MemberChange) -> ApiResult<MemberResponse> {
 /// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many
 /// connections, or until that stops helping, and answers with a report. Fails with status 503 if a
 /// node that is not down is silent or not ready.
-pub(crate) async fn rebalance(context: &Context) -> ApiResult<RebalanceReport> {
+pub(crate) async fn rebalance(context: &Context, _: NoInput) -> ApiResult<RebalanceReport> {
     context.api.rebalance().await.map_err(ApiError::unavailable)
 }
 
 /// `POST /roster/v1/cluster/snapshot`: starts writing a Raft snapshot on this node, so that its log
 /// can be purged. Does not wait until the snapshot is written.
-pub(crate) async fn snapshot(context: &Context) -> ApiResult<SnapshotResponse> {
+pub(crate) async fn snapshot(context: &Context, _: NoInput) -> ApiResult<SnapshotResponse> {
     context.api.group.snapshot().await?;
     Ok(SnapshotResponse { begun: true })
 }
 
 /// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file.
 /// If it may lack acknowledged changes, the header `Roster-Warning` says why.
-pub(crate) async fn backup(context: &Context) -> ApiResult<RawResponse> {
+pub(crate) async fn backup(context: &Context, _: NoInput) -> ApiResult<RawResponse> {
     let Backup { chunks, warning } = context.api.group.backup().await.map_err(no_backup)?;
     let warning = warning.map(|why| [(Backup::WARNING_HEADER, why.replace(char::is_control, " "))]);
-    Ok(RawResponse(
-        (
-            [(header::CONTENT_TYPE, "application/octet-stream")],
-            warning,
-            Body::from_stream(chunks),
-        )
-            .into_response(),
-    ))
+    let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
+    let response = (content_type, warning, Body::from_stream(chunks)).into_response();
+    Ok(RawResponse(response))
 }
 
 /// `POST /roster/v1/cluster/backup/confirm`: records on all nodes that a backup was checked and
 /// stored just now. A node cannot know that from a download.
-pub(crate) async fn confirm_backup(context: &Context) -> ApiResult<ChangeResponse> {
+pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<ChangeResponse> {
     let now = context.api.connections.runtime().clock().now().wall;
     context
         .propose(context.authorize(Proposal::ConfirmBackup(now))?)
@@ -126,26 +121,27 @@ pub(crate) async fn confirm_backup(context: &Context) -> ApiResult<ChangeRespons
 /// cluster, and with `apply` writes those that differ. If a write fails, the restore stops there.
 pub(crate) async fn restore(
     context: &Context,
-    asked: RestoreNamespaceRequest,
+    request: RestoreNamespaceRequest,
 ) -> ApiResult<RestoreNamespaceResponse> {
-    let RestoreNamespaceRequest {
-        namespace,
-        content,
-        apply,
-    } = asked;
-    let values = decode_values(&BASE64_STANDARD.decode(content).map_err(bad_request)?)
+    let encoded = BASE64_STANDARD
+        .decode(request.content)
         .map_err(bad_request)?;
+    let values = decode_values(&encoded).map_err(bad_request)?;
+
     let sender = context.batch_sender("restored from a backup");
-    let values = context
+    let result = context
         .api
-        .restore_values(&sender, &namespace, values, apply)
-        .await
-        .map_err(|error| match error {
-            BatchError::Group(error) => ApiError::of_group(&error)
-                .because(format!("the restore stopped at one value: {error}")),
-            other => other.into(),
-        })?;
-    Ok(RestoreNamespaceResponse { values })
+        .restore_values(&sender, &request.namespace, values, request.apply)
+        .await;
+
+    match result {
+        Ok(values) => Ok(RestoreNamespaceResponse { values }),
+        Err(BatchError::Group(error)) => {
+            let reason = format!("the restore stopped at one value: {error}");
+            Err(ApiError::of_group(&error).because(reason))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// The error of a failed backup. The texts of [`GroupError`] are about changes and do not fit.

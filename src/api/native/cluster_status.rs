@@ -7,7 +7,7 @@ use roster_engine::{
 };
 use roster_model::{ClusterVersion, Incarnation};
 use roster_schema::{
-    ClusterStatus, LocalNodeStatus, NodePhase, NodeReport, PeerNodeStatus, PeerState,
+    ClusterStatus, LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus, PeerState,
     RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
 };
 use roster_wire::peer::{MemberState, Phase};
@@ -32,6 +32,7 @@ fn peer_status(detail: MemberDetail) -> PeerNodeStatus {
         skewed,
         ..
     } = detail.peer;
+
     PeerNodeStatus {
         address,
         id: incarnation.map(|incarnation| incarnation.node.to_string()),
@@ -53,22 +54,18 @@ fn peer_status(detail: MemberDetail) -> PeerNodeStatus {
     }
 }
 
+fn raft_member_entry(member: KnownMember) -> RaftMemberEntry {
+    RaftMemberEntry {
+        id: member.id,
+        address: member.address,
+        node: member.node.to_string(),
+        votes: member.votes,
+        non_voter: member.suffrage.is_non_voter(),
+        matched: member.matched,
+    }
+}
+
 fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
-    let entry = |KnownMember {
-                     id,
-                     address,
-                     node,
-                     votes,
-                     suffrage,
-                     matched,
-                 }| RaftMemberEntry {
-        id,
-        address,
-        node: node.to_string(),
-        votes,
-        non_voter: suffrage.is_non_voter(),
-        matched,
-    };
     RaftMemberStatus {
         group: format!("{:032x}", status.group),
         id: status.id,
@@ -85,24 +82,26 @@ fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
         hash: format!("{:016x}", status.hash),
         pairs: status.pairs,
         version: Some(status.version.0),
-        voters: status.members.into_iter().map(entry).collect(),
+        voters: status.members.into_iter().map(raft_member_entry).collect(),
+    }
+}
+
+fn raft_group_status(status: Status) -> RaftGroupStatus {
+    let problems = status.problems.iter().map(|problem| RaftProblem {
+        kind: problem.kind().into(),
+        text: problem.to_string(),
+    });
+    RaftGroupStatus {
+        part: status.part.into(),
+        why: Some(status.why).filter(|why| !why.is_empty()),
+        problems: problems.collect(),
+        member: status.member.map(raft_member_status),
     }
 }
 
 /// The status of this node, of the other members and of the Raft group.
 fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> ClusterStatus {
     let Incarnation { node, since } = cluster.this;
-    let Status {
-        part,
-        why,
-        member,
-        problems,
-        ..
-    } = raft;
-    let problems = problems.iter().map(|problem| RaftProblem {
-        kind: problem.kind().into(),
-        text: problem.to_string(),
-    });
     ClusterStatus {
         node: LocalNodeStatus {
             id: node.to_string(),
@@ -113,17 +112,12 @@ fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -
             newest_version: Some(ClusterVersion::NEWEST.0),
         },
         members: members.into_iter().map(peer_status).collect(),
-        raft: RaftGroupStatus {
-            part: part.into(),
-            why: Some(why).filter(|why| !why.is_empty()),
-            problems: problems.collect(),
-            member: member.map(raft_member_status),
-        },
+        raft: raft_group_status(raft),
     }
 }
 
 /// `GET /roster/v1/cluster`: the members and the Raft group, as this node sees them.
-pub(crate) async fn show(context: &Context) -> ApiResult<ClusterStatus> {
+pub(crate) async fn show(context: &Context, _: NoInput) -> ApiResult<ClusterStatus> {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
     Ok(cluster_status(&api.cluster(), members, api.group.status()))
@@ -131,7 +125,7 @@ pub(crate) async fn show(context: &Context) -> ApiResult<ClusterStatus> {
 
 /// `GET /roster/v1/cluster/nodes`: the version, the load and the progress of each node that
 /// answers.
-pub(crate) async fn nodes(context: &Context) -> ApiResult<Vec<NodeReport>> {
+pub(crate) async fn nodes(context: &Context, _: NoInput) -> ApiResult<Vec<NodeReport>> {
     Ok(context.api.node_reports().await)
 }
 
@@ -193,8 +187,9 @@ mod tests {
         );
         assert_eq!(
             shown["members"][0],
-            json!({"address": "n2:1", "id": id('2'), "since": 9, "state": "suspect", "phase": "leaving", "skewed": true,
-                "nonVoter": true, "linked": true, "heard": 5, "owns": 3, "behind": 2, "verified": 10, "hasAll": null})
+            json!({"address": "n2:1", "id": id('2'), "since": 9, "state": "suspect",
+                "phase": "leaving", "skewed": true, "nonVoter": true, "linked": true, "heard": 5,
+                "owns": 3, "behind": 2, "verified": 10, "hasAll": null})
         );
         assert_eq!(shown["members"][1]["id"], json!(null));
         assert_eq!(shown["members"][1]["state"], "down");

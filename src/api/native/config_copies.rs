@@ -16,7 +16,7 @@ use roster_schema::{
 
 use crate::{
     http::{ApiError, ApiResult, bad_request, context::Context},
-    native::{config_key, configs::find},
+    native::{config_key, configs::find_current},
 };
 
 impl Context {
@@ -45,30 +45,25 @@ fn policy(overwrite: bool) -> ConflictPolicy {
 
 /// `POST /roster/v1/configs/clone`: copies a config. The sender must be allowed to read it, and to
 /// write the copy.
-pub(super) async fn clone(context: &Context, asked: CloneRequest) -> ApiResult<ChangeResponse> {
-    let CloneRequest {
-        config,
-        to_namespace,
-        to_group,
-        to_data_id,
-        overwrite,
-    } = asked;
+pub(super) async fn clone(context: &Context, request: CloneRequest) -> ApiResult<ChangeResponse> {
     let key = context
         .principal
-        .authorize(OperationId::GetConfig, config_key(&config)?)?;
+        .authorize(OperationId::GetConfig, config_key(&request.config)?)?;
     context.api.group.catch_up().await?;
-    let source = find(&context.api, &key, "", None)?;
-    let namespace = if to_namespace.is_empty() {
+    let source = find_current(&context.api, &key, "")?;
+
+    let namespace = if request.to_namespace.is_empty() {
         &key.namespace
     } else {
-        &to_namespace
+        &request.to_namespace
     };
     let sender = context.batch_sender(&format!("cloned from {key}"));
-    let wanted = vec![(source.serial, to_group, to_data_id)];
+    let copies = vec![(source.serial, request.to_group, request.to_data_id)];
     let report = context
         .api
-        .clone_configs(&sender, namespace, wanted, policy(overwrite))
+        .clone_configs(&sender, namespace, copies, policy(request.overwrite))
         .await?;
+
     match report.skipped.first() {
         Some(existing) => Err(ApiError::conflict(ErrorCode::ConfigExists).with("config", existing)),
         None => Ok(CHANGED),
@@ -80,19 +75,21 @@ pub(super) async fn clone(context: &Context, asked: CloneRequest) -> ApiResult<C
 async fn unpack(
     context: &Context,
     sender: &BatchSender,
-    asked: ImportRequest,
+    request: ImportRequest,
 ) -> ApiResult<(CompactString, ConfigArchive)> {
-    let namespace = ConfigFilter::all_of(&asked.namespace)?.namespace;
-    let into = namespace.clone();
-    let by = sender.by.clone();
-    let read = move || {
-        let zip = BASE64_STANDARD.decode(asked.content).map_err(bad_request)?;
-        archive::read(&zip, &into, &by, ArchiveLimits::UPLOAD).map_err(bad_request)
-    };
-    let archive = context
-        .api
-        .work_on_configs(&sender.principal, read)
-        .await??;
+    let namespace = ConfigFilter::all_of(&request.namespace)?.namespace;
+
+    // Unpacking takes too long for a worker of the runtime.
+    let target_namespace = namespace.clone();
+    let author = sender.by.clone();
+    let unpacking = context.api.work_on_configs(&sender.principal, move || {
+        let zip = BASE64_STANDARD
+            .decode(request.content)
+            .map_err(bad_request)?;
+        archive::read(&zip, &target_namespace, &author, ArchiveLimits::UPLOAD).map_err(bad_request)
+    });
+    let archive = unpacking.await??;
+
     if archive.configs.is_empty() {
         return Err(bad_request(
             "the zip has no configs; it needs files GROUP/dataId that its index names",
@@ -105,11 +102,11 @@ async fn unpack(
 /// nothing.
 pub(super) async fn preview_import(
     context: &Context,
-    asked: ImportRequest,
+    request: ImportRequest,
 ) -> ApiResult<ImportPreview> {
     let sender = context.batch_sender("");
-    let overwrite = asked.overwrite;
-    let (namespace, archive) = unpack(context, &sender, asked).await?;
+    let overwrite = request.overwrite;
+    let (namespace, archive) = unpack(context, &sender, request).await?;
     let configs =
         context
             .api
@@ -122,10 +119,10 @@ pub(super) async fn preview_import(
 
 /// `POST /roster/v1/configs/import`: publishes the configs of a zip file, after checking all of
 /// them.
-pub(super) async fn import(context: &Context, asked: ImportRequest) -> ApiResult<ImportResponse> {
+pub(super) async fn import(context: &Context, request: ImportRequest) -> ApiResult<ImportResponse> {
     let sender = context.batch_sender("imported");
-    let policy = policy(asked.overwrite);
-    let (namespace, archive) = unpack(context, &sender, asked).await?;
+    let policy = policy(request.overwrite);
+    let (namespace, archive) = unpack(context, &sender, request).await?;
     let report = context
         .api
         .import_configs(&sender, &namespace, archive.configs, policy)

@@ -1,5 +1,7 @@
 //! Configs in Roster's own API, which the console and the command line use.
 
+use std::net::IpAddr;
+
 use compact_str::CompactString;
 use roster_auth::Authorized;
 use roster_model::{
@@ -8,9 +10,10 @@ use roster_model::{
 };
 use roster_ops::configs::{compare::compare, search::ConfigFilter, syntax};
 use roster_schema::{
-    CompareRequest, ConfigDocument, ConfigListenerList, ConfigRemoval, ConfigVersion,
-    DraftComparison, ErrorCode, HistoricalVersion, PromoteRequest, PublishRequest, PublishResponse,
-    RemoveConfigResponse, RestoreConfigRequest, RestoreConfigResponse,
+    CompareRequest, ConfigContentParams, ConfigDocument, ConfigListParams, ConfigListenerList,
+    ConfigParams, ConfigRemoval, ConfigVersion, DraftComparison, ErrorCode, HistoricalVersion,
+    PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams, RemoveConfigResponse,
+    RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
 use crate::{
@@ -18,86 +21,91 @@ use crate::{
     native::{EncodedJson, not_blank},
 };
 
-/// Finds the version of a config with this `revision`. Without a revision, finds the current one,
-/// or that of the gray release `gray` unless that is empty. Fails with status 404 if there is none.
-pub(super) fn find(
+/// Finds the current version of a config, or that of the gray release `gray` unless that is empty.
+/// Fails with status 404 if there is none.
+pub(super) fn find_current(
     api: &Api,
     key: &Authorized<ConfigKey>,
     gray: &str,
-    revision: Option<u64>,
 ) -> ApiResult<Config> {
-    let missing = |code| ApiError::not_found(code).with("config", key);
-    match revision {
-        None if gray.is_empty() => api
-            .config(key, gray)?
-            .ok_or_else(|| missing(ErrorCode::ConfigNotFound)),
-        None => api
-            .config(key, gray)?
-            .ok_or_else(|| missing(ErrorCode::GrayReleaseNotFound).with("gray", gray)),
-        Some(revision) => {
-            let found = api
-                .versions(key)?
-                .into_iter()
-                .map(|(config, _)| config)
-                .find(|config| config.revision == revision);
-            found.ok_or_else(|| missing(ErrorCode::RevisionNotFound).with("revision", revision))
+    match api.config(key, gray)? {
+        Some(config) => Ok(config),
+        None if gray.is_empty() => {
+            Err(ApiError::not_found(ErrorCode::ConfigNotFound).with("config", key))
+        }
+        None => Err(ApiError::not_found(ErrorCode::GrayReleaseNotFound)
+            .with("config", key)
+            .with("gray", gray)),
+    }
+}
+
+/// Finds a version in the history of a config. Fails with status 404 if there is none.
+fn find_revision(api: &Api, key: &Authorized<ConfigKey>, revision: u64) -> ApiResult<Config> {
+    for (config, _) in api.versions(key)? {
+        if config.revision == revision {
+            return Ok(config);
         }
     }
+    Err(ApiError::not_found(ErrorCode::RevisionNotFound)
+        .with("config", key)
+        .with("revision", revision))
 }
 
 /// `GET /roster/v1/configs`: lists the configs that match the filters and that the user may read,
 /// without their contents. The namespace `*` stands for all namespaces.
-pub(crate) async fn list(context: &Context) -> ApiResult<EncodedJson<Vec<ConfigVersion>>> {
-    let Context { api, params, .. } = context;
-    let [group, id, app, tags, formats, content] =
-        ["group", "dataId", "app", "tags", "format", "text"]
-            .map(|name| params.text(name).trim().into());
-    let all = match params.text("namespace") {
+pub(crate) async fn list(
+    context: &Context,
+    params: ConfigListParams,
+) -> ApiResult<EncodedJson<Vec<ConfigVersion>>> {
+    let api = &context.api;
+    let filter = config_filter(&params)?;
+    let principal = context.authorize_each();
+    let limit = params.limit.parse()?.unwrap_or(usize::MAX);
+    let (_, configs) = api.find_configs(&principal, filter, 0..limit).await?;
+
+    // The list may be too long to encode on a worker of the runtime.
+    let encoding = api.work_on_configs(&principal, move || {
+        EncodedJson::of(&configs.iter().map(ConfigVersion::from).collect())
+    });
+    Ok(encoding.await?)
+}
+
+/// Converts the parameters of a list to a filter. Fails if the namespace is invalid.
+fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
+    let whole_namespace = match params.namespace.as_str() {
         "*" => ConfigFilter {
             namespace: "*".into(),
             ..ConfigFilter::default()
         },
         namespace => ConfigFilter::all_of(namespace)?,
     };
-    let words = params
-        .text("words")
-        .split_whitespace()
-        .map(str::to_lowercase)
-        .collect();
-    let principal = context.authorize_each();
-    let filter = ConfigFilter {
-        words,
-        group,
-        id,
-        app,
-        tags,
-        formats,
-        content,
-        ..all
-    };
-    let (_, found) = api
-        .find_configs(
-            &principal,
-            filter,
-            0..params.number("limit")?.unwrap_or(usize::MAX),
-        )
-        .await?;
-    Ok(api
-        .work_on_configs(&principal, move || {
-            EncodedJson::of(&found.iter().map(Into::into).collect())
-        })
-        .await?)
+
+    Ok(ConfigFilter {
+        words: params
+            .words
+            .split_whitespace()
+            .map(str::to_lowercase)
+            .collect(),
+        group: params.group.trim().into(),
+        id: params.data_id.trim().into(),
+        app: params.app.trim().into(),
+        tags: params.tags.trim().into(),
+        formats: params.format.trim().into(),
+        content: params.text.trim().into(),
+        ..whole_namespace
+    })
 }
 
 /// `GET /roster/v1/configs/content`: returns a config, a gray release or a former version.
-pub(crate) async fn get(context: &Context) -> ApiResult<ConfigDocument> {
-    let Context { api, params, .. } = context;
-    let config = find(
-        api,
-        &context.config_in_query()?,
-        params.text("gray"),
-        params.number("revision")?,
-    )?;
+pub(crate) async fn get(
+    context: &Context,
+    params: ConfigContentParams,
+) -> ApiResult<ConfigDocument> {
+    let key = context.config(&params.config)?;
+    let config = match params.revision.parse()? {
+        Some(revision) => find_revision(&context.api, &key, revision)?,
+        None => find_current(&context.api, &key, &params.gray)?,
+    };
     Ok(ConfigDocument {
         version: (&config).into(),
         content: config.content.text(),
@@ -106,9 +114,12 @@ pub(crate) async fn get(context: &Context) -> ApiResult<ConfigDocument> {
 
 /// `GET /roster/v1/configs/versions`: lists the versions of a config and of its gray releases, the
 /// newest first.
-pub(crate) async fn history(context: &Context) -> ApiResult<Vec<HistoricalVersion>> {
-    let all = context.api.versions(&context.config_in_query()?)?;
-    let versions = all.into_iter().map(|(config, end)| HistoricalVersion {
+pub(crate) async fn history(
+    context: &Context,
+    params: ConfigParams,
+) -> ApiResult<Vec<HistoricalVersion>> {
+    let history = context.api.versions(&context.config(&params.config)?)?;
+    let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
         version: (&config).into(),
         current: end.is_none(),
         removed: end.filter(|end| end.is_removal).map(|end| ConfigRemoval {
@@ -121,11 +132,12 @@ pub(crate) async fn history(context: &Context) -> ApiResult<Vec<HistoricalVersio
 
 /// `GET /roster/v1/configs/listeners`: lists the clients on all nodes that listen to a config.
 /// Clients that lack the content that they should have come first.
-pub(crate) async fn listeners(context: &Context) -> ApiResult<ConfigListenerList> {
-    Ok(context
-        .api
-        .config_listeners(&context.config_in_query()?)
-        .await?)
+pub(crate) async fn listeners(
+    context: &Context,
+    params: ConfigParams,
+) -> ApiResult<ConfigListenerList> {
+    let key = context.config(&params.config)?;
+    Ok(context.api.config_listeners(&key).await?)
 }
 
 /// The compare-and-set condition for `expectedMd5`. Without an MD5 the change is unconditional.
@@ -174,71 +186,73 @@ impl Context {
 /// `expectedMd5` makes the change a compare-and-set.
 pub(crate) async fn publish(
     context: &Context,
-    change: PublishRequest,
+    request: PublishRequest,
 ) -> ApiResult<PublishResponse> {
-    let key = context.config(&change.config)?;
-    let by = context.author(change.message);
-    let PublishRequest {
-        content,
-        description,
-        app,
-        tags,
-        skip_check,
-        ..
-    } = change;
-    let audience = Audience::new(&change.beta_ips, &change.tag).map_err(bad_request)?;
-    let is_address = |text: &str| text.trim().parse::<std::net::IpAddr>().is_ok();
-    if !change.beta_ips.is_empty() && !change.beta_ips.split(',').all(is_address) {
-        return Err(bad_request("betaIps are IP addresses, separated by commas"));
-    } else if !change.tag.is_empty() && audience == Audience::All {
-        return Err(bad_request("the tag is blank"));
-    }
-    let known = context
-        .api
-        .config(&key, "")?
-        .map(|known| known.attributes)
-        .unwrap_or_default();
-    let format = chosen_format(&change.format, known.format, &key)?;
-    let description = description
-        .or(known.description)
-        .filter(|text| !text.is_empty());
-    let attributes = ConfigAttributes {
-        format,
-        description,
-        app,
-        tags,
-        data_key: None,
-        ..known
-    };
-    let named = ConfigKey::clone(&key);
-    let check = move || {
-        let checked = if skip_check {
-            Ok(())
-        } else {
-            syntax::check(format, &content)
-        };
-        checked.map(|()| Config {
+    let key = context.config(&request.config)?;
+    let author = context.author(request.message.clone());
+    let audience = parse_audience(&request.beta_ips, &request.tag)?;
+    let attributes = published_attributes(&context.api, &key, &request)?;
+
+    // Parsing and hashing a content takes too long for a worker of the runtime.
+    let config_key = ConfigKey::clone(&key);
+    let preparation = context.api.work_on_configs(&context.principal, move || {
+        if !request.skip_check {
+            syntax::check(attributes.format, &request.content)?;
+        }
+        Ok::<_, SyntaxError>(Config {
             audience,
-            ..Config::new(named, &content, attributes, by)
+            ..Config::new(config_key, &request.content, attributes, author)
         })
-    };
-    let config = context
-        .api
-        .work_on_configs(&context.principal, check)
-        .await??;
+    });
+    let config = preparation.await??;
     config.check()?;
-    let published = PublishResponse {
+
+    let response = PublishResponse {
         published: key.to_string(),
         gray: config.audience.gray_name(),
         md5: config.md5.clone(),
     };
-    context
-        .change_config(
-            &key,
-            ConfigOperation::publish(config).expecting(precondition(change.expected_md5)),
-        )
-        .await?;
-    Ok(published)
+    let operation = ConfigOperation::publish(config).expecting(precondition(request.expected_md5));
+    context.change_config(&key, operation).await?;
+    Ok(response)
+}
+
+/// Validates which clients get a new content. Without addresses and a tag, all do.
+fn parse_audience(beta_ips: &str, tag: &str) -> ApiResult<Audience> {
+    let audience = Audience::new(beta_ips, tag).map_err(bad_request)?;
+
+    let are_addresses = beta_ips
+        .split(',')
+        .all(|ip| ip.trim().parse::<IpAddr>().is_ok());
+    if !beta_ips.is_empty() && !are_addresses {
+        return Err(bad_request("betaIps are IP addresses, separated by commas"));
+    }
+    if !tag.is_empty() && audience == Audience::All {
+        return Err(bad_request("the tag is blank"));
+    }
+    Ok(audience)
+}
+
+/// The attributes of a new content: those in the request, and for the rest the stored ones.
+fn published_attributes(
+    api: &Api,
+    key: &Authorized<ConfigKey>,
+    request: &PublishRequest,
+) -> ApiResult<ConfigAttributes> {
+    let stored = match api.config(key, "")? {
+        Some(config) => config.attributes,
+        None => ConfigAttributes::default(),
+    };
+
+    let description = request.description.clone().or(stored.description);
+    Ok(ConfigAttributes {
+        format: chosen_format(&request.format, stored.format, key)?,
+        description: description.filter(|text| !text.is_empty()),
+        app: request.app.clone(),
+        tags: request.tags.clone(),
+        data_key: None,
+        ..stored
+    })
 }
 
 /// `POST /roster/v1/configs/compare`: how a draft differs from the current version of a config, and
@@ -249,12 +263,14 @@ pub(crate) async fn compare_draft(
 ) -> ApiResult<EncodedJson<DraftComparison>> {
     let key = context.config(&draft.config)?;
     let current = context.api.config(&key, "")?;
-    let known = current
-        .as_ref()
-        .map(|config| config.attributes.format)
-        .unwrap_or_default();
-    let format = chosen_format(&draft.format, known, &key)?;
-    let work = move || {
+    let stored_format = match &current {
+        Some(config) => config.attributes.format,
+        None => ConfigFormat::default(),
+    };
+    let format = chosen_format(&draft.format, stored_format, &key)?;
+
+    // A diff takes too long for a worker of the runtime.
+    let comparison = context.api.work_on_configs(&context.principal, move || {
         let before = current
             .as_ref()
             .map(|config| config.content.text())
@@ -265,42 +281,32 @@ pub(crate) async fn compare_draft(
             diff: compare(&before, &draft.content),
             syntax_error: syntax::check(format, &draft.content).err(),
         })
-    };
-    Ok(context
-        .api
-        .work_on_configs(&context.principal, work)
-        .await?)
+    });
+    Ok(comparison.await?)
 }
 
 /// `POST /roster/v1/configs/restore`: makes a former version the current one. The config may have
 /// been removed meanwhile. A version of a gray release is refused.
 pub(crate) async fn restore(
     context: &Context,
-    asked: RestoreConfigRequest,
+    request: RestoreConfigRequest,
 ) -> ApiResult<RestoreConfigResponse> {
-    let RestoreConfigRequest {
-        config,
-        revision,
-        expected_md5,
-        message,
-    } = asked;
-    let key = context.config(&config)?;
-    let mut former = find(&context.api, &key, "", Some(revision))?;
+    let key = context.config(&request.config)?;
+    let revision = request.revision;
+    let mut former = find_revision(&context.api, &key, revision)?;
     if former.audience != Audience::All {
         return Err(bad_request(format!(
             "revision {revision} is of a gray release; start a new one with its content"
         )));
     }
-    // Without a value, these would stay as they are now.
+
+    // A missing application or tags would keep their current values, so make them empty.
     former.attributes.app.get_or_insert_default();
     former.attributes.tags.get_or_insert_default();
-    let publish = ConfigOperation::publish(Config {
-        changed: context.author(message),
-        ..former
-    });
-    context
-        .change_config(&key, publish.expecting(precondition(expected_md5)))
-        .await?;
+    former.changed = context.author(request.message);
+
+    let operation = ConfigOperation::publish(former).expecting(precondition(request.expected_md5));
+    context.change_config(&key, operation).await?;
     Ok(RestoreConfigResponse {
         restored: key.to_string(),
         revision,
@@ -312,55 +318,33 @@ pub(crate) async fn restore(
 /// content.
 pub(crate) async fn promote(
     context: &Context,
-    change: PromoteRequest,
+    request: PromoteRequest,
 ) -> ApiResult<PublishResponse> {
-    let key = context.config(&change.config)?;
-    let by = context.author(change.message);
-    not_blank("gray", &change.gray)?;
+    let key = context.config(&request.config)?;
+    let author = context.author(request.message);
+    not_blank("gray", &request.gray)?;
+
     context.api.group.catch_up().await?;
-    let gray = find(&context.api, &key, &change.gray, None)?;
-    let md5 = gray.md5.clone();
-    if change.expected_md5.is_some_and(|expected| expected != md5) {
+    let mut config = find_current(&context.api, &key, &request.gray)?;
+    let md5 = config.md5.clone();
+    if request.expected_md5.is_some_and(|expected| expected != md5) {
         return Err(ConfigError::Changed(key.into_inner()).into());
     }
-    let known = context
-        .api
-        .config(&key, "")?
-        .map_or_else(|| gray.attributes.clone(), |known| known.attributes);
-    let ConfigAttributes {
-        format,
-        description,
-        app,
-        tags,
-        data_key,
-        ..
-    } = gray.attributes;
-    let format = format.or(known.format);
-    let description = description.or(known.description);
-    let attributes = ConfigAttributes {
-        format,
-        description,
-        app,
-        tags,
-        data_key,
-        ..known
-    };
-    let promoted = Config {
-        audience: Audience::All,
-        attributes,
-        changed: by.clone(),
-        ..gray
-    };
-    context
-        .change_config(
-            &key,
-            ConfigOperation::publish(promoted).expecting(precondition(change.replaced_md5)),
-        )
-        .await?;
-    let stop = ConfigOperation::remove(ConfigKey::clone(&key), &change.gray, by);
-    context
-        .change_config(&key, stop.expecting(Precondition::Md5OrAbsent(md5.clone())))
-        .await?;
+
+    // Publish the content of the gray release to all clients.
+    config.audience = Audience::All;
+    config.changed = author.clone();
+    if let Some(replaced) = context.api.config(&key, "")? {
+        config.attributes = promoted_attributes(config.attributes, replaced.attributes);
+    }
+    let publish = ConfigOperation::publish(config).expecting(precondition(request.replaced_md5));
+    context.change_config(&key, publish).await?;
+
+    // Stop the gray release, unless somebody has given it another content meanwhile.
+    let stop = ConfigOperation::remove(ConfigKey::clone(&key), &request.gray, author)
+        .expecting(Precondition::Md5OrAbsent(md5.clone()));
+    context.change_config(&key, stop).await?;
+
     Ok(PublishResponse {
         published: key.to_string(),
         gray: CompactString::default(),
@@ -368,26 +352,37 @@ pub(crate) async fn promote(
     })
 }
 
+/// The attributes of a promoted gray release. What it lacks comes from the version it replaces.
+fn promoted_attributes(gray: ConfigAttributes, replaced: ConfigAttributes) -> ConfigAttributes {
+    ConfigAttributes {
+        format: gray.format.or(replaced.format),
+        description: gray.description.or(replaced.description),
+        app: gray.app,
+        tags: gray.tags,
+        data_key: gray.data_key,
+        ..replaced
+    }
+}
+
 /// `DELETE /roster/v1/configs/content`: removes a config, or only stops the gray release in `gray`.
 /// The history of versions stays. A missing config is answered with `removed: false`. `expectedMd5`
 /// makes the change a compare-and-set.
-pub(crate) async fn remove(context: &Context) -> ApiResult<RemoveConfigResponse> {
-    let Context { api, params, .. } = context;
-    let key = context.config_in_query()?;
-    let gray = params.text("gray");
-    let by = context.author(params.text("message").into());
-    api.group.catch_up().await?;
-    let is_meant = |config: &Config| gray.is_empty() || config.audience.gray_name() == gray;
-    let existed = api
-        .versions(&key)?
-        .iter()
-        .any(|(config, end)| end.is_none() && is_meant(config));
-    let remove = ConfigOperation::remove(ConfigKey::clone(&key), gray, by);
-    context
-        .change_config(
-            &key,
-            remove.expecting(precondition(params.get("expectedMd5"))),
-        )
-        .await?;
+pub(crate) async fn remove(
+    context: &Context,
+    params: RemoveConfigParams,
+) -> ApiResult<RemoveConfigResponse> {
+    let key = context.config(&params.config)?;
+    let gray = params.gray.as_str();
+    let author = context.author(params.message.as_str().into());
+
+    context.api.group.catch_up().await?;
+    let existed = context.api.versions(&key)?.iter().any(|(config, end)| {
+        let is_current = end.is_none();
+        is_current && (gray.is_empty() || config.audience.gray_name() == gray)
+    });
+
+    let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
+        .expecting(precondition(params.expected_md5.optional()));
+    context.change_config(&key, operation).await?;
     Ok(RemoveConfigResponse { removed: existed })
 }

@@ -4,16 +4,15 @@
 use roster_engine::timeline::{Timeline, TimelineEvent};
 use roster_model::{ClientId, EventKind, Millis};
 use roster_ops::{
-    clients::{ClientMatch, MAX_CLIENTS},
-    doctor::{Diagnosis, Finding},
+    clients::MAX_CLIENTS,
+    doctor::Diagnosis,
     explain::{ExplainQuery, MAX_EVENTS},
-    subscribers::PushStatus,
 };
 use roster_schema::{
-    ClientSearchResult, DoctorFinding, DoctorReport, ExplainResponse, FoundClient, RecordedEvent,
-    RegisteredInstance, ReplacedValues, ServiceSubscriber, SubscriberList,
+    ClientSearchParams, ClientSearchResult, DoctorFinding, DoctorParams, DoctorReport,
+    ExplainParams, ExplainResponse, FoundClient, RecordedEvent, RegisteredInstance, ReplacedValues,
+    ServiceParams, ServiceSubscriber, SubscriberList,
 };
-use roster_wire::proto::operator::ServiceReader;
 
 use crate::http::{ApiResult, bad_request, context::Context};
 
@@ -22,86 +21,80 @@ const DAY: Millis = 24 * 3_600_000;
 
 /// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only
 /// with this node, and what to do.
-pub(crate) async fn doctor(context: &Context) -> ApiResult<DoctorReport> {
-    let recorded = context.params.flag("recorded", true)?;
-    let here = context.params.flag("here", false)?;
+pub(crate) async fn doctor(context: &Context, params: DoctorParams) -> ApiResult<DoctorReport> {
+    let recorded = params.recorded.parse_or(true)?;
+    let here = params.here.parse_or(false)?;
     let Diagnosis { findings, nodes } = context
         .api
         .diagnose(context.language(), here, recorded)
         .await?;
-    let finding = |(
-        Finding {
-            serious,
-            kind,
-            problem,
-            advice,
-        },
-        nodes,
-    )| DoctorFinding {
-        serious,
-        kind,
-        problem,
-        advice,
-        nodes,
-    };
+
+    let findings = findings
+        .into_iter()
+        .map(|(finding, found_by)| DoctorFinding {
+            serious: finding.serious,
+            kind: finding.kind,
+            problem: finding.problem,
+            advice: finding.advice,
+            nodes: found_by,
+        });
     Ok(DoctorReport {
-        findings: findings.into_iter().map(finding).collect(),
+        findings: findings.collect(),
         nodes,
     })
 }
 
 /// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: what happened to
 /// the matching instances and why, from the flight recorders of all nodes.
-pub(crate) async fn explain(context: &Context) -> ApiResult<ExplainResponse> {
-    let Context {
-        api,
-        params,
-        principal,
-        ..
-    } = context;
-    let text = |name| Some(params.text(name)).filter(|text| !text.is_empty());
+pub(crate) async fn explain(
+    context: &Context,
+    params: ExplainParams,
+) -> ApiResult<ExplainResponse> {
+    let service = if params.service.service.is_empty() {
+        None
+    } else {
+        Some(context.service(&params.service)?)
+    };
     let query = ExplainQuery {
-        service: text("service")
-            .map(|_| context.service_in_query())
-            .transpose()?,
-        ip: text("ip").map(str::to_owned),
-        port: params.number("port")?,
-        within: params.number("within")?.unwrap_or(DAY),
-        limit: params.number("limit")?.unwrap_or(MAX_EVENTS),
+        service,
+        ip: params.ip.non_empty().map(str::to_owned),
+        port: params.port.parse()?,
+        within: params.within.parse()?.unwrap_or(DAY),
+        limit: params.limit.parse()?.unwrap_or(MAX_EVENTS),
         language: context.language(),
     };
-    let found = api.explain(principal, query).await?;
-    let instances =
-        found
-            .instances
-            .iter()
-            .take(MAX_EVENTS)
-            .map(|((service, address), instance)| RegisteredInstance {
-                namespace: service.namespace.clone(),
-                group: service.group.clone(),
-                service: service.name.clone(),
-                ip: address.ip.clone(),
-                port: address.port,
-                cluster_name: address.cluster.clone(),
-                healthy: instance.healthy,
-                enabled: instance.enabled,
-                origin: instance.origin.clone(),
-                weight: instance.weight,
-            });
+    let explanation = context.api.explain(&context.principal, query).await?;
+
+    let mut instances = Vec::new();
+    for ((service, address), instance) in explanation.instances.iter().take(MAX_EVENTS) {
+        instances.push(RegisteredInstance {
+            namespace: service.namespace.clone(),
+            group: service.group.clone(),
+            service: service.name.clone(),
+            ip: address.ip.clone(),
+            port: address.port,
+            cluster_name: address.cluster.clone(),
+            healthy: instance.healthy,
+            enabled: instance.enabled,
+            origin: instance.origin.clone(),
+            weight: instance.weight,
+        });
+    }
+
+    let mut events = Vec::new();
+    for moment in &explanation.timeline.moments {
+        events.push(recorded_event(&explanation.timeline, moment));
+    }
+
     Ok(ExplainResponse {
-        instances: instances.collect(),
-        events: found
-            .timeline
-            .moments
-            .iter()
-            .map(|moment| event(&found.timeline, moment))
-            .collect(),
-        answer: found.answer,
-        begins: found.begins,
-        now: found.now,
-        cut: found.is_cut,
-        silent_nodes: found.silent,
-        down_nodes: found.down,
+        instances,
+        events,
+        answer: explanation.answer,
+        begins: explanation.begins,
+        now: explanation.now,
+        cut: explanation.is_cut,
+        silent_nodes: explanation.silent,
+        down_nodes: explanation.down,
     })
 }
 
@@ -128,9 +121,10 @@ fn replaced_values(kind: &EventKind) -> Option<ReplacedValues> {
 }
 
 /// An event of the timeline, with a sentence that describes it.
-fn event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
+fn recorded_event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
     let service = moment.service.as_deref();
     let address = moment.address.as_ref();
+
     RecordedEvent {
         at: moment.clock(),
         namespace: service.map(|service| service.namespace.clone()),
@@ -154,88 +148,68 @@ fn event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
 
 /// `GET /roster/v1/clients?text=&ip=`: finds subscribing clients on all nodes by address or
 /// application.
-pub(crate) async fn clients(context: &Context) -> ApiResult<ClientSearchResult> {
-    let Context {
-        api,
-        params,
-        principal,
-        ..
-    } = context;
-    let text = params.text("text").to_owned();
-    let ip = params.text("ip").to_owned();
+pub(crate) async fn clients(
+    context: &Context,
+    params: ClientSearchParams,
+) -> ApiResult<ClientSearchResult> {
+    let text = params.text.to_string();
+    let ip = params.ip.to_string();
     if text.trim().is_empty() && ip.is_empty() {
         return Err(bad_request(
             "name an IP address, or a part of the name of an application",
         ));
     }
-    let found = api.find_clients(principal, text, ip).await?;
-    let cut = found.entries.len() >= MAX_CLIENTS;
-    let clients = found.entries.into_iter().map(
-        |(
+
+    let matches = context
+        .api
+        .find_clients(&context.principal, text, ip)
+        .await?;
+    let mut clients = Vec::new();
+    for (node, entry) in matches.entries {
+        clients.push(FoundClient {
             node,
-            ClientMatch {
-                client,
-                agent,
-                app,
-                services,
-                count,
-            },
-        )| {
-            FoundClient {
-                node,
-                client,
-                agent,
-                app,
-                services: services.iter().map(Into::into).collect(),
-                count,
-            }
-        },
-    );
+            client: entry.client,
+            agent: entry.agent,
+            app: entry.app,
+            services: entry.services.iter().map(Into::into).collect(),
+            count: entry.count,
+        });
+    }
+
     Ok(ClientSearchResult {
-        clients: clients.collect(),
-        cut,
-        silent_nodes: found.silent,
+        cut: clients.len() >= MAX_CLIENTS,
+        clients,
+        silent_nodes: matches.silent,
     })
 }
 
 /// `GET /roster/v1/services/subscribers?namespace=&group=&service=`: the subscribers of a service
 /// on all nodes, and which of them lack its newest list.
-pub(crate) async fn subscribers(context: &Context) -> ApiResult<SubscriberList> {
-    let PushStatus {
-        listed,
-        count,
-        late,
-    } = context
-        .api
-        .push_status(&context.service_in_query()?)
-        .await?;
-    let subscribers = listed.entries.into_iter().map(
-        |(
+pub(crate) async fn subscribers(
+    context: &Context,
+    params: ServiceParams,
+) -> ApiResult<SubscriberList> {
+    let service = context.service(&params.service)?;
+    let status = context.api.push_status(&service).await?;
+
+    let mut subscribers = Vec::new();
+    for (node, reader) in status.listed.entries {
+        subscribers.push(ServiceSubscriber {
             node,
-            ServiceReader {
-                client,
-                agent,
-                app,
-                clusters,
-                late,
-            },
-        )| {
-            let polls = ClientId::from(client.as_str()).is_address();
-            ServiceSubscriber {
-                node,
-                client,
-                agent,
-                app,
-                clusters,
-                polls,
-                late,
-            }
-        },
-    );
+            // Only clients over HTTP are known by their address.
+            polls: ClientId::from(reader.client.as_str()).is_address(),
+            client: reader.client,
+            agent: reader.agent,
+            app: reader.app,
+            clusters: reader.clusters,
+            late: reader.late,
+        });
+    }
+
     Ok(SubscriberList {
-        count,
-        late,
-        subscribers: subscribers.collect(),
-        silent_nodes: listed.silent,
+        count: status.count,
+        late: status.late,
+        subscribers,
+        silent_nodes: status.listed.silent,
     })
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use roster_model::Proposal;
 use roster_ops::{
-    drain::DrainTarget,
+    drain::{DrainReport, DrainTarget},
     origins::{StatusDepth, frozen_notice},
 };
 use roster_schema::{DrainProgress, DrainRequest, DrainResponse, WaitingClient};
-use roster_wire::proto::operator::Waiting;
 
 use crate::http::{ApiResult, bad_request, context::Context};
 
@@ -22,22 +21,42 @@ const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 
 /// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The
 /// response names the clients that still may. With `undo` it puts the instance back.
-pub(crate) async fn drain(context: &Context, asked: DrainRequest) -> ApiResult<DrainResponse> {
-    let DrainRequest {
-        service,
-        ip,
-        port,
-        timeout,
-        grace_millis,
-        undo,
-    } = asked;
+pub(crate) async fn drain(context: &Context, request: DrainRequest) -> ApiResult<DrainResponse> {
     let target = DrainTarget {
-        service: context.service(&service)?,
-        ip: &ip,
-        port,
+        service: context.service(&request.service)?,
+        ip: &request.ip,
+        port: request.port,
     };
-    let timeout = timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
-    let grace = grace_millis.map_or(DEFAULT_GRACE, Duration::from_millis);
+    let timeout = request.timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
+    let grace = request
+        .grace_millis
+        .map_or(DEFAULT_GRACE, Duration::from_millis);
+    check_durations(timeout, grace)?;
+
+    // A drain may take minutes, so the permission is checked again for each proposal.
+    let propose = |proposal: Proposal| {
+        async move { context.propose(context.authorize(proposal)?).await }.boxed()
+    };
+
+    if request.undo {
+        let instances = context.api.undrain(&target, &propose).await?;
+        return Ok(DrainResponse {
+            drained: false,
+            instances,
+            progress: None,
+        });
+    }
+
+    let report = context.api.drain(&target, timeout, grace, &propose).await?;
+    Ok(DrainResponse {
+        drained: report.drained,
+        instances: report.instances,
+        progress: Some(describe_progress(context, report).await),
+    })
+}
+
+/// Fails if the timeout or the grace period of a drain is too long.
+fn check_durations(timeout: Duration, grace: Duration) -> ApiResult<()> {
     if timeout > MAX_TIMEOUT {
         return Err(bad_request(format!(
             "timeout must be at most {} seconds",
@@ -50,59 +69,34 @@ pub(crate) async fn drain(context: &Context, asked: DrainRequest) -> ApiResult<D
             MAX_GRACE.as_secs()
         )));
     }
-    // A drain may take minutes, so each proposal needs the permission of its own moment.
-    let propose = |proposal: Proposal| {
-        async move { context.propose(context.authorize(proposal)?).await }.boxed()
-    };
-    if undo {
-        let instances = context.api.undrain(&target, &propose).await?;
-        return Ok(DrainResponse {
-            drained: false,
-            instances,
-            progress: None,
+    Ok(())
+}
+
+/// Says who may still use a drained instance, in this cluster and in other registries.
+async fn describe_progress(context: &Context, report: DrainReport) -> DrainProgress {
+    let statuses = context.api.origin_statuses(StatusDepth::Progress).await;
+    let frozen_until = statuses.iter().find_map(|status| status.frozen_until);
+    let origins = context.api.bridges.origins();
+
+    let mut waiting = Vec::new();
+    for (node, entry) in report.waiting {
+        waiting.push(WaitingClient {
+            node,
+            client: entry.client,
+            agent: entry.agent,
+            app: entry.app,
+            millis: entry.millis,
         });
     }
-    let report = context.api.drain(&target, timeout, grace, &propose).await?;
-    let frozen = context
-        .api
-        .origin_statuses(StatusDepth::Progress)
-        .await
-        .into_iter()
-        .find_map(|origin| origin.frozen_until);
-    let waiting = |(
-        node,
-        Waiting {
-            client,
-            agent,
-            app,
-            millis,
-        },
-    )| WaitingClient {
-        node,
-        client,
-        agent,
-        app,
-        millis,
-    };
-    let progress = DrainProgress {
+
+    DrainProgress {
         millis: report.elapsed.as_millis() as u64,
-        waiting: report.waiting.into_iter().map(waiting).collect(),
+        waiting,
         waiting_count: report.waiting_count,
         readers_millis: report.readers_millis,
         silent_nodes: report.silent_nodes,
         down_nodes: report.down_nodes,
-        unseen_origins: context
-            .api
-            .bridges
-            .origins()
-            .into_iter()
-            .map(|origin| origin.name)
-            .collect(),
-        warning: frozen.map(|until| frozen_notice(context.language(), until)),
-    };
-    Ok(DrainResponse {
-        drained: report.drained,
-        instances: report.instances,
-        progress: Some(progress),
-    })
+        unseen_origins: origins.into_iter().map(|origin| origin.name).collect(),
+        warning: frozen_until.map(|until| frozen_notice(context.language(), until)),
+    }
 }

@@ -1,5 +1,6 @@
-//! Roster's own API below `/roster/v1`. `routes.rs` lists its operations, from which the router and
-//! the description are made. The bodies of requests and responses are the types of `roster_schema`.
+//! Roster's own API below `/roster/v1`. `roster_schema::endpoints` declares what each endpoint
+//! takes and returns. `routes.rs` adds the handlers, and the router and the OpenAPI description are
+//! made from that.
 //!
 //! A POST has its parameters in a JSON object, and other requests have them in the query. Each has
 //! one spelling. A request with a parameter that its operation does not have is refused, so nothing
@@ -33,12 +34,14 @@ use std::{
 };
 
 use axum::{body::Bytes, response::Response};
+use compact_str::CompactString;
 use roster_auth::Authorized;
 use roster_model::{ConfigKey, ParamError, ServiceKey};
-use roster_schema::{ConfigReference, ErrorCode, ServiceReference};
+use roster_schema::{
+    ConfigReference, Endpoint, EndpointInput, ErrorCode, QueryParamError, RawBody, ServiceReference,
+};
 use roster_wire::peer::Phase;
 pub(super) use routes::ROUTES;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
@@ -49,17 +52,17 @@ use crate::http::{
     route::{Method, Route},
 };
 
-/// What a handler returns. The OpenAPI description gets the schema from the same type.
-trait ResponseBody {
-    fn schema(generator: &mut SchemaGenerator) -> Schema;
+/// What the handler of an endpoint with the output `O` may return.
+trait ResponseBody<O> {
     fn into_response(self) -> Response;
 }
 
-impl<T: Serialize + JsonSchema> ResponseBody for T {
-    fn schema(generator: &mut SchemaGenerator) -> Schema {
-        generator.subschema_for::<T>()
-    }
+/// Encodes what a handler has returned. The endpoint only serves to check its type.
+fn respond<I, O>(_: Endpoint<I, O>, output: impl ResponseBody<O>) -> Response {
+    output.into_response()
+}
 
+impl<T: Serialize> ResponseBody<T> for T {
     fn into_response(self) -> Response {
         json_response(&self)
     }
@@ -80,11 +83,7 @@ impl<T: Serialize> EncodedJson<T> {
     }
 }
 
-impl<T: JsonSchema> ResponseBody for EncodedJson<T> {
-    fn schema(generator: &mut SchemaGenerator) -> Schema {
-        generator.subschema_for::<T>()
-    }
-
+impl<T> ResponseBody<T> for EncodedJson<T> {
     fn into_response(self) -> Response {
         json_bytes(self.0)
     }
@@ -94,13 +93,15 @@ impl<T: JsonSchema> ResponseBody for EncodedJson<T> {
 /// itself.
 pub(crate) struct RawResponse(pub(crate) Response);
 
-impl ResponseBody for RawResponse {
-    fn schema(_: &mut SchemaGenerator) -> Schema {
-        Schema::default()
-    }
-
+impl ResponseBody<RawBody> for RawResponse {
     fn into_response(self) -> Response {
         self.0
+    }
+}
+
+impl From<QueryParamError> for ApiError {
+    fn from(QueryParamError(message): QueryParamError) -> Self {
+        bad_request(message)
     }
 }
 
@@ -123,57 +124,73 @@ pub(super) fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
 
 /// The names of the members of each JSON body, by the path of its operation.
 static BODY_MEMBERS: LazyLock<BTreeMap<&str, Vec<String>>> = LazyLock::new(|| {
-    let members = |route: &Route| {
-        let schema = route.request_schema()?;
-        Some((
-            route.path,
-            schema
-                .get("properties")?
-                .as_object()?
-                .keys()
-                .cloned()
-                .collect(),
-        ))
-    };
-    ROUTES.iter().filter_map(members).collect()
+    let mut members = BTreeMap::new();
+    for route in ROUTES {
+        if let Some(schema) = route.request_schema()
+            && let Some(Value::Object(properties)) = schema.get("properties")
+        {
+            members.insert(route.path, properties.keys().cloned().collect());
+        }
+    }
+    members
 });
 
 /// Refuses parameters that are unknown, in the wrong place, or repeated.
 pub(super) fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
-    let has_body = route.method == Method::Post;
-    let members = BODY_MEMBERS
-        .get(route.path)
-        .filter(|_| has_body)
-        .into_iter()
-        .flatten();
-    let known = members
-        .map(String::as_str)
-        .chain(route.params.iter().map(|param| param.name));
-    let body = context.members()?.into_iter().flat_map(Map::keys);
-    let in_query = context
-        .params
-        .names()
-        .filter(|name| *name != "accessToken")
-        .map(|name| (name, false));
+    let takes_body = route.method == Method::Post;
+    let body = context.members()?;
+
     let mut seen = BTreeSet::new();
-    for (name, is_in_body) in in_query.chain(body.map(|name| (name.as_str(), true))) {
-        if !known.clone().any(|one| one == name) {
-            let known = known.collect::<Vec<_>>().join(", ");
-            return Err(ApiError::invalid(ErrorCode::UnknownParameter)
-                .with("name", name)
-                .with("known", known));
-        } else if is_in_body != has_body {
-            let place = if has_body { "JSON body" } else { "query" };
+    for name in context.params.names() {
+        // Any request may carry its token in the query.
+        if name == "accessToken" {
+            continue;
+        }
+        check_declared(route, name)?;
+        if takes_body {
             return Err(bad_request(format!(
-                "the parameter `{name}` belongs in the {place}"
+                "the parameter `{name}` belongs in the JSON body"
             )));
-        } else if !seen.insert(name) {
+        }
+        if !seen.insert(name) {
             return Err(bad_request(format!(
                 "the parameter `{name}` is given twice"
             )));
         }
     }
+
+    for name in body.into_iter().flat_map(Map::keys) {
+        check_declared(route, name)?;
+        if !takes_body {
+            return Err(bad_request(format!(
+                "the parameter `{name}` belongs in the query"
+            )));
+        }
+    }
     Ok(())
+}
+
+/// Fails unless the route has a parameter or a member of its body with this name.
+fn check_declared(route: &Route, name: &str) -> ApiResult<()> {
+    // Other methods may share the path of a POST, but not its body.
+    let members = match BODY_MEMBERS.get(route.path) {
+        Some(members) if route.method == Method::Post => members.as_slice(),
+        _ => &[],
+    };
+    let params = route.params.iter().map(|param| param.name);
+    let declared_names = members.iter().map(String::as_str).chain(params);
+
+    if declared_names.clone().any(|declared| declared == name) {
+        return Ok(());
+    }
+    Err(ApiError::invalid(ErrorCode::UnknownParameter)
+        .with("name", name)
+        .with("known", declared_names.collect::<Vec<_>>().join(", ")))
+}
+
+/// Validates the id of a namespace. An empty id means the default namespace.
+fn namespace_id(id: &str) -> ApiResult<CompactString> {
+    Ok(ServiceKey::new(id, "", "")?.namespace)
 }
 
 /// Returns `value`, or the error that the parameter `name` is blank.
@@ -188,46 +205,31 @@ fn not_blank<'a>(name: &'static str, value: &'a str) -> ApiResult<&'a str> {
 impl Context {
     /// The members of the JSON body. `None` without a body, and an error if it is no JSON object.
     fn members(&self) -> ApiResult<Option<&Map<String, Value>>> {
-        let body = self.params.json().map_err(bad_request)?;
-        body.map(|body| {
-            body.as_object()
-                .ok_or_else(|| bad_request("the body must be a JSON object"))
-        })
-        .transpose()
+        match self.params.json().map_err(bad_request)? {
+            None => Ok(None),
+            Some(Value::Object(members)) => Ok(Some(members)),
+            Some(_) => Err(bad_request("the body must be a JSON object")),
+        }
     }
 
-    /// Decodes the JSON body. No body is like an empty object.
-    fn body<T: DeserializeOwned>(&self) -> ApiResult<T> {
-        T::deserialize(self.members()?.unwrap_or(&Map::new())).map_err(bad_request)
+    /// Reads the input of an endpoint from the query or the body. No body is like an empty object.
+    fn decode_input<I: EndpointInput, O>(&self, _: Endpoint<I, O>) -> ApiResult<I> {
+        let no_members = Map::new();
+        let body = self.members()?.unwrap_or(&no_members);
+        I::decode(&self.query_lookup(), body).map_err(bad_request)
+    }
+
+    /// Finds parameters by name. Inside `decode_input`, it would be compiled for each endpoint.
+    fn query_lookup<'a>(&'a self) -> impl Fn(&str) -> Option<&'a str> {
+        |name| self.params.get(name)
     }
 
     /// Validates the names of a service, and checks the sender's permission for it. The service
     /// need not exist.
-    fn service(
-        &self,
-        ServiceReference {
-            namespace,
-            group,
-            service,
-        }: &ServiceReference,
-    ) -> ApiResult<Authorized<ServiceKey>> {
-        Ok(self.authorize(ServiceKey::new(
-            namespace,
-            group,
-            not_blank("service", service)?,
-        )?)?)
-    }
-
-    /// Like [`Context::service`], for the parameters `namespace`, `group` and `service` in the
-    /// query.
-    fn service_in_query(&self) -> ApiResult<Authorized<ServiceKey>> {
-        let [namespace, group, service] =
-            ["namespace", "group", "service"].map(|name| self.params.text(name).into());
-        self.service(&ServiceReference {
-            namespace,
-            group,
-            service,
-        })
+    fn service(&self, names: &ServiceReference) -> ApiResult<Authorized<ServiceKey>> {
+        let name = not_blank("service", &names.service)?;
+        let key = ServiceKey::new(&names.namespace, &names.group, name)?;
+        Ok(self.authorize(key)?)
     }
 
     /// Validates the names of a config, and checks the sender's permission for it. The config need
@@ -235,30 +237,10 @@ impl Context {
     fn config(&self, names: &ConfigReference) -> ApiResult<Authorized<ConfigKey>> {
         Ok(self.authorize(config_key(names)?)?)
     }
-
-    /// Like [`Context::config`], for the parameters `namespace`, `group` and `dataId` in the query.
-    fn config_in_query(&self) -> ApiResult<Authorized<ConfigKey>> {
-        let [namespace, group, data_id] =
-            ["namespace", "group", "dataId"].map(|name| self.params.text(name).into());
-        self.config(&ConfigReference {
-            namespace,
-            group,
-            data_id,
-        })
-    }
 }
 
 /// Validates the names of a config.
-fn config_key(
-    ConfigReference {
-        namespace,
-        group,
-        data_id,
-    }: &ConfigReference,
-) -> ApiResult<ConfigKey> {
-    Ok(ConfigKey::new(
-        namespace,
-        group,
-        not_blank("dataId", data_id)?,
-    )?)
+fn config_key(names: &ConfigReference) -> ApiResult<ConfigKey> {
+    let data_id = not_blank("dataId", &names.data_id)?;
+    Ok(ConfigKey::new(&names.namespace, &names.group, data_id)?)
 }

@@ -4,7 +4,10 @@ use roster_model::{
     DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal, check_param,
     is_namespace, limits,
 };
-use roster_schema::{CHANGED, ChangeResponse, CreateNamespaceRequest, ErrorCode, NamespaceEntry};
+use roster_schema::{
+    CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
+    NamespaceEntry, NoInput,
+};
 use uuid::Uuid;
 
 use crate::{
@@ -14,44 +17,49 @@ use crate::{
 
 /// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the
 /// default one first.
-pub(super) async fn list(context: &Context) -> ApiResult<Vec<NamespaceEntry>> {
-    let visible = context.api.visible_namespaces(&context.principal)?;
-    let entries = visible.into_iter().map(|(id, created)| match created {
-        Some(Namespace {
-            name, description, ..
-        }) => NamespaceEntry {
-            id,
-            name,
-            description,
-            created: true,
-        },
-        None => NamespaceEntry {
-            name: id.clone(),
-            id,
-            description: None,
-            created: false,
-        },
-    });
-    let mut all: Vec<NamespaceEntry> = entries.collect();
-    all.sort_by_key(|entry| entry.id != DEFAULT_NAMESPACE);
-    Ok(all)
+pub(super) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<NamespaceEntry>> {
+    let mut entries = Vec::new();
+    for (id, created) in context.api.visible_namespaces(&context.principal)? {
+        let entry = match created {
+            Some(namespace) => NamespaceEntry {
+                id,
+                name: namespace.name,
+                description: namespace.description,
+                created: true,
+            },
+            None => NamespaceEntry {
+                name: id.clone(),
+                id,
+                description: None,
+                created: false,
+            },
+        };
+
+        if entry.id == DEFAULT_NAMESPACE {
+            entries.insert(0, entry);
+        } else {
+            entries.push(entry);
+        }
+    }
+    Ok(entries)
 }
 
 /// `POST /roster/v1/namespaces`: creates a namespace, with a random id unless one is given.
 pub(super) async fn create(
     context: &Context,
-    asked: CreateNamespaceRequest,
+    request: CreateNamespaceRequest,
 ) -> ApiResult<ChangeResponse> {
     let CreateNamespaceRequest {
         id,
         name,
         description,
-    } = asked;
+    } = request;
     let id = if id.trim().is_empty() {
         Uuid::new_v4().to_string().into()
     } else {
         id
     };
+
     check_param(ParamName::Namespace, &id)?;
     if !is_namespace(&id) {
         return Err(ParamError::Characters("id").into());
@@ -60,21 +68,22 @@ pub(super) async fn create(
     if description.chars().count() > limits::NAMESPACE_DESCRIPTION {
         return Err(ParamError::Length("description", limits::NAMESPACE_DESCRIPTION).into());
     }
-    change(
-        context,
-        NamespaceOperation::Create(Namespace {
-            id,
-            name,
-            description: Some(description),
-        }),
-    )
-    .await
+
+    let namespace = Namespace {
+        id,
+        name,
+        description: Some(description),
+    };
+    change(context, NamespaceOperation::Create(namespace)).await
 }
 
 /// `DELETE /roster/v1/namespaces?id=`: removes a namespace that somebody created. Its services and
 /// configs stay.
-pub(super) async fn remove(context: &Context) -> ApiResult<ChangeResponse> {
-    let id = context.params.required("id")?;
+pub(super) async fn remove(
+    context: &Context,
+    params: DeleteNamespaceParams,
+) -> ApiResult<ChangeResponse> {
+    let id = params.id.required()?;
     context.api.group.catch_up().await?;
     if !context.reader()?.namespaces()?.contains_key(id) {
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));

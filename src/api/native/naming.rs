@@ -7,54 +7,64 @@ use std::marker::PhantomData;
 
 use roster_engine::{
     node::{Input, Reply, WriteOperation},
-    registry::Selection,
+    registry::{Selection, ServiceView},
 };
 use roster_model::{
-    Address, CONSISTENCY, ClientId, ClusterFilter, Instance, InstanceId, Metadata,
-    MetadataOperation, ParamName, PersistentOperation, Proposal, Published, ServiceKey,
-    check_param, check_port, limits,
+    Address, ClientId, ClusterFilter, Instance, InstanceId, Metadata, MetadataOperation, ParamName,
+    PersistentOperation, Proposal, Published, check_param, check_port, limits,
 };
 use roster_ops::reads::AllServices;
 use roster_schema::{
-    DeregistrationResponse, InstanceList, ListedHost, ProtectionRequest, ProtectionResponse,
-    RegistrationRequest, RegistrationResponse, ServiceListEntry,
+    DeregistrationParams, DeregistrationResponse, InstanceList, InstanceListParams,
+    ProtectionRequest, ProtectionResponse, RegistrationRequest, RegistrationResponse,
+    ServiceListEntry, ServiceListParams, endpoints,
 };
 use roster_wire::ServiceInfo;
 
 use crate::{
     http::{ApiError, ApiResult, bad_request, context::Context},
-    native::{EncodedJson, not_blank, probes},
+    native::{EncodedJson, namespace_id, not_blank, probes},
 };
 
 /// `GET /roster/v1/services?namespace=`: lists all services of a namespace.
-pub(crate) async fn services(context: &Context) -> ApiResult<Vec<ServiceListEntry>> {
-    let Context { api, params, .. } = context;
-    let namespace = ServiceKey::new(params.text("namespace"), "", "")?;
-    let namespace = context.authorize(AllServices(Some(namespace.namespace)))?;
-    let entries = api.services(&namespace)?.filter_map(|service| {
+pub(crate) async fn services(
+    context: &Context,
+    params: ServiceListParams,
+) -> ApiResult<Vec<ServiceListEntry>> {
+    let namespace = namespace_id(&params.namespace)?;
+    let namespace = context.authorize(AllServices(Some(namespace)))?;
+
+    let mut entries = Vec::new();
+    for service in context.api.services(&namespace)? {
         let view = service.view();
-        view.listed.then(|| ServiceListEntry {
-            service: (&*service.key).into(),
-            instances: view.local_instances(),
-            subscribers: view.subscribers.len(),
-        })
-    });
-    Ok(entries.collect())
+        if view.listed {
+            entries.push(ServiceListEntry {
+                service: (&*service.key).into(),
+                instances: view.local_instances(),
+                subscribers: view.subscribers.len(),
+            });
+        }
+    }
+    Ok(entries)
 }
 
 /// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists
 /// the instances of a service, as clients see them. An instance with a health status from probes
 /// also has `healthReason` and `healthSince`.
-pub(crate) async fn instances(context: &Context) -> ApiResult<EncodedJson<InstanceList>> {
-    let Context { api, params, .. } = context;
-    let service = context.service_in_query()?;
-    let clusters = params.text("clusters");
-    clusters
-        .split(',')
-        .try_for_each(|name| check_param(ParamName::Cluster, name))?;
-    let healthy_only = params.flag("healthyOnly", false)?;
-    api.catch_up(params.text(CONSISTENCY).parse().map_err(bad_request)?)
-        .await?;
+pub(crate) async fn instances(
+    context: &Context,
+    params: InstanceListParams,
+) -> ApiResult<EncodedJson<InstanceList>> {
+    let api = &context.api;
+    let service = context.service(&params.service)?;
+    let clusters = params.clusters.as_str();
+    for cluster in clusters.split(',') {
+        check_param(ParamName::Cluster, cluster)?;
+    }
+    let healthy_only = params.healthy_only.parse_or(false)?;
+    let consistency = params.consistency.parse().map_err(bad_request)?;
+
+    api.catch_up(consistency).await?;
     let selection = Selection {
         filter: ClusterFilter::parse(clusters),
         healthy_only,
@@ -67,31 +77,32 @@ pub(crate) async fn instances(context: &Context) -> ApiResult<EncodedJson<Instan
         list: &list,
     }
     .to_json();
-    let Some((_, view)) = api
-        .service(&service)?
-        .filter(|(_, view)| view.has_statuses())
-    else {
-        return Ok(EncodedJson(encoded, PhantomData));
-    };
-    let mut list: InstanceList =
-        serde_json::from_slice(&encoded).expect("both types describe the same JSON");
-    for ListedHost {
-        host,
-        health_reason,
-        health_since,
-    } in &mut list.hosts
-    {
+
+    // Most services have no probes, so the list that Nacos clients get is complete.
+    match api.service(&service)? {
+        Some((_, view)) if view.has_statuses() => Ok(add_health_statuses(&encoded, &view)),
+        _ => Ok(EncodedJson(encoded, PhantomData)),
+    }
+}
+
+/// Adds the results of probes to an encoded list of instances.
+fn add_health_statuses(encoded: &[u8], view: &ServiceView) -> EncodedJson<InstanceList> {
+    let mut list = endpoints::LIST_INSTANCES
+        .decode(encoded)
+        .expect("both types describe the same JSON");
+
+    for listed in &mut list.hosts {
         let address = Address {
-            ip: host.ip.clone(),
-            port: host.port,
-            cluster: host.cluster_name.clone(),
+            ip: listed.host.ip.clone(),
+            port: listed.host.port,
+            cluster: listed.host.cluster_name.clone(),
         };
         if let Some(status) = view.status_at(&address) {
-            *health_reason = Some(status.reason.clone());
-            *health_since = Some(status.since.millis());
+            listed.health_reason = Some(status.reason.clone());
+            listed.health_since = Some(status.since.millis());
         }
     }
-    Ok(EncodedJson::of(&list))
+    EncodedJson::of(&list)
 }
 
 /// Fails unless an instance may have this weight.
@@ -108,88 +119,79 @@ pub(super) fn check_weight(weight: f64) -> ApiResult<()> {
 /// is deregistered. With `ephemeral: false` it is stored through Raft.
 pub(crate) async fn register(
     context: &Context,
-    asked: RegistrationRequest,
+    request: RegistrationRequest,
 ) -> ApiResult<RegistrationResponse> {
-    let RegistrationRequest {
-        service,
-        ip,
-        port,
-        cluster,
-        weight,
-        healthy,
-        enabled,
-        ephemeral,
-        metadata,
-    } = asked;
-    let service = context.service(&service)?;
-    check_param(ParamName::Ip, not_blank("ip", &ip)?)?;
-    let weight = weight.unwrap_or(1.0);
-    check_weight(weight)?;
-    let healthy = healthy != Some(false);
-    let enabled = enabled != Some(false);
-    let metadata = Metadata::from_iter(metadata);
-    metadata.check_length(context.api.connections.settings().metadata)?;
-    let cluster = probes::cluster_name(&cluster)?;
-    let id = InstanceId::generated(&metadata).map_err(bad_request)?;
-    let instance = Box::new(Instance {
-        ip,
-        port,
-        cluster,
-        weight,
-        healthy,
-        enabled,
-        metadata,
-        id,
-    });
-    instance.check_legal().map_err(bad_request)?;
-    if ephemeral != Some(false) {
+    let service = context.service(&request.service)?;
+    let is_ephemeral = request.ephemeral.unwrap_or(true);
+    let instance = build_instance(context, request)?;
+
+    if is_ephemeral {
         let client = ClientId::address(&instance.ip, instance.port);
-        let register = WriteOperation::Register(Published::One(*instance));
-        context
-            .api
-            .write(service.map(|service| Input::write(client, service, register)))
-            .await?;
+        let operation = WriteOperation::Register(Published::One(instance));
+        let input = service.map(|service| Input::write(client, service, operation));
+        context.api.write(input).await?;
     } else {
         // Applications register over the Nacos API, so this comes from a person or a tool.
         context.audit(&*service);
-        let register =
-            |service| Proposal::Instance(PersistentOperation::Register { service, instance });
-        context.propose(service.map(register)).await?;
+        let instance = Box::new(instance);
+        let proposal = service
+            .map(|service| Proposal::Instance(PersistentOperation::Register { service, instance }));
+        context.propose(proposal).await?;
     }
+
     Ok(RegistrationResponse { registered: true })
+}
+
+/// Validates the instance in a registration, and fills in the defaults.
+fn build_instance(context: &Context, request: RegistrationRequest) -> ApiResult<Instance> {
+    check_param(ParamName::Ip, not_blank("ip", &request.ip)?)?;
+    let weight = request.weight.unwrap_or(1.0);
+    check_weight(weight)?;
+    let metadata = Metadata::from_iter(request.metadata);
+    metadata.check_length(context.api.connections.settings().metadata)?;
+
+    let instance = Instance {
+        ip: request.ip,
+        port: request.port,
+        cluster: probes::cluster_name(&request.cluster)?,
+        weight,
+        healthy: request.healthy.unwrap_or(true),
+        enabled: request.enabled.unwrap_or(true),
+        id: InstanceId::generated(&metadata).map_err(bad_request)?,
+        metadata,
+    };
+    instance.check_legal().map_err(bad_request)?;
+    Ok(instance)
 }
 
 /// `DELETE /roster/v1/instances?service=&group=&namespace=&ip=&port=&ephemeral=`: deregisters an
 /// instance that was registered with this API, or any persistent instance. The instances of
 /// connected clients cannot be deregistered here.
-pub(crate) async fn deregister(context: &Context) -> ApiResult<DeregistrationResponse> {
-    let params = &context.params;
-    let service = context.service_in_query()?;
-    let ip = params.required("ip")?;
+pub(crate) async fn deregister(
+    context: &Context,
+    params: DeregistrationParams,
+) -> ApiResult<DeregistrationResponse> {
+    let service = context.service(&params.service)?;
+    let ip = params.ip.required()?;
     check_param(ParamName::Ip, ip)?;
-    let port = params
-        .required("port")?
-        .parse()
-        .map_err(|_| bad_request("port must be a number"))?;
-    let port = check_port(port)?;
-    let reply = if params.flag("ephemeral", true)? {
-        let by = context.principal.requester();
-        context
-            .api
-            .write(
-                service.map(|service| Input::deregister(ClientId::address(ip, port), service, by)),
-            )
-            .await?
+    let port = check_port(params.port.parse_required()?)?;
+
+    let reply = if params.ephemeral.parse_or(true)? {
+        let client = ClientId::address(ip, port);
+        let requester = context.principal.requester();
+        let input = service.map(|service| Input::deregister(client, service, requester));
+        context.api.write(input).await?
     } else {
-        let deregister = |service| {
+        let proposal = service.map(|service| {
             Proposal::Instance(PersistentOperation::Deregister {
                 service,
                 ip: ip.into(),
                 port,
             })
-        };
-        context.propose(service.map(deregister)).await?
+        });
+        context.propose(proposal).await?
     };
+
     Ok(DeregistrationResponse {
         deregistered: matches!(reply, Reply::Deregistered(true)),
     })
@@ -205,13 +207,10 @@ pub(crate) async fn protect(
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::out_of_range("threshold", 0, 1));
     }
-    context
-        .propose(
-            service.map(|service| {
-                Proposal::Metadata(MetadataOperation::Protect { service, threshold })
-            }),
-        )
-        .await?;
+
+    let proposal = service
+        .map(|service| Proposal::Metadata(MetadataOperation::Protect { service, threshold }));
+    context.propose(proposal).await?;
     Ok(ProtectionResponse {
         protected: threshold.is_some(),
     })

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use roster_schema::ErrorResponse;
+use roster_schema::{ErrorResponse, NoInput};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -39,7 +39,7 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 
 /// `GET /roster/v1/openapi.json`: returns the OpenAPI description, which is built at the first
 /// request.
-pub(crate) async fn serve(context: &Context) -> ApiResult<RawResponse> {
+pub(crate) async fn serve(context: &Context, _: NoInput) -> ApiResult<RawResponse> {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| {
         description(&api.routes, api.settings.context.prefix())

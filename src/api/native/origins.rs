@@ -11,26 +11,15 @@ use roster_model::{
 use roster_ops::origins::{OriginStatus, StatusDepth, Waiver};
 use roster_schema::{
     BlockerWaiver, CHANGED, ChangeResponse, MigrationRequest, MigrationStartResponse,
-    RemoteServers, SiteLinkRequest, SitePolicyRequest, SwitchConfigsRequest,
+    OriginListParams, RemoteServers, SiteLinkRequest, SitePolicyRequest, SwitchConfigsRequest,
+    UnlinkSiteParams,
 };
 use strum::VariantNames;
 
-use crate::http::{ApiError, ApiResult, bad_request, context::Context, route::Param};
+use crate::http::{ApiError, ApiResult, bad_request, context::Context};
 
 /// A check and each later step read all of Nacos.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3_600);
-
-pub(super) const SITE: Param = Param::text("site", "west", "Name of the site.").required();
-pub(super) const WAIVE: Param = Param::text(
-    "waive",
-    "",
-    "Do it despite these blockers, separated by commas.",
-);
-pub(super) const CLIENTS: Param = Param::boolean(
-    "clients",
-    "true",
-    "Also find the clients of Nacos, moved services, failovers and blockers.",
-);
 
 /// Fails with status 400 and the text `rule` unless the condition holds.
 fn require(holds: bool, rule: &str) -> Result<(), ApiError> {
@@ -58,113 +47,113 @@ fn waived_kinds(names: &str) -> Result<Waiver, ApiError> {
 }
 
 /// The blockers that the operator accepts: all with `force`, otherwise those in `waive`.
-fn waiver(asked: &BlockerWaiver) -> ApiResult<Waiver> {
-    if asked.force {
+fn parse_waiver(request: &BlockerWaiver) -> ApiResult<Waiver> {
+    if request.force {
         Ok(Waiver::All)
     } else {
-        waived_kinds(&asked.waive)
+        waived_kinds(&request.waive)
     }
 }
 
 /// Validates how to reach the other registry: addresses, credentials and CA.
-fn remote(asked: &RemoteServers) -> ApiResult<Remote> {
-    let urls: Vec<String> = asked
+fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
+    let urls: Vec<String> = request
         .urls
         .split(',')
         .map(|url| url.trim().to_owned())
         .collect();
-    let login = asked
+    require(urls.len() <= 32, "name 32 addresses at most")?;
+
+    let login = request
         .login
         .split_once(':')
         .map(|(user, password)| (user.to_owned(), password.to_owned()));
-    require(urls.len() <= 32, "name 32 addresses at most")?;
     require(
-        asked.login.is_empty() || (login.is_some() && asked.login.len() <= 1_024),
+        request.login.is_empty() || (login.is_some() && request.login.len() <= 1_024),
         "the login must be user:password",
     )?;
+
     require(
-        asked.ca.len() <= 64 << 10 && !asked.ca.contains("PRIVATE KEY"),
+        request.ca.len() <= 64 << 10 && !request.ca.contains("PRIVATE KEY"),
         "the CA must be 64 KiB of certificates at most",
     )?;
+
     Ok(Remote {
         urls,
         login,
-        ca: Some(asked.ca.clone()).filter(|ca| !ca.is_empty()),
+        ca: Some(request.ca.clone()).filter(|ca| !ca.is_empty()),
     })
 }
 
 /// Validates the parameter `holdMillis`, and fills in its default.
-fn hold(asked: Option<Millis>, default: Millis) -> ApiResult<Millis> {
+fn parse_hold(hold: Option<Millis>, default: Millis) -> ApiResult<Millis> {
     require(
-        asked <= Some(86_400_000),
+        hold <= Some(86_400_000),
         "the hold time must be a day at most",
     )?;
-    Ok(asked.unwrap_or(default))
+    Ok(hold.unwrap_or(default))
 }
 
 /// Validates the settings of a migration from Nacos, and fills in the defaults.
-fn migration(asked: &MigrationRequest) -> ApiResult<Migration> {
-    let MigrationRequest {
-        grpc_tls,
-        read_only,
-        overwrite,
-        skip_users,
-        ..
-    } = *asked;
-    let rate = asked.rate.unwrap_or(5_000);
+fn parse_migration(request: &MigrationRequest) -> ApiResult<Migration> {
+    let rate = request.rate.unwrap_or(5_000);
     require(
         (50..=1_000_000).contains(&rate),
         "the rate must be from 50 to 1000000",
     )?;
-    let hold = hold(asked.hold_millis, 45_000)?;
+    let hold = parse_hold(request.hold_millis, 45_000)?;
+
     Ok(Migration {
-        remote: remote(&asked.remote)?,
-        grpc_tls,
+        remote: parse_remote(&request.remote)?,
+        grpc_tls: request.grpc_tls,
         rate,
         hold,
-        read_only,
-        overwrite,
-        skip_users,
+        read_only: request.read_only,
+        overwrite: request.overwrite,
+        skip_users: request.skip_users,
     })
 }
 
-/// Validates the site's name and the settings of its link, and fills in the defaults.
-fn site_link(asked: &SiteLinkRequest) -> ApiResult<SiteLink> {
-    let is_word = asked
-        .site
+/// Fails unless a linked site may have this name.
+fn check_site_name(name: &str) -> ApiResult<()> {
+    let is_word = name
         .bytes()
         .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    let is_name = is_word && (1..=32).contains(&asked.site.len()) && Origin::is_site(&asked.site);
+    let is_name = is_word && (1..=32).contains(&name.len()) && Origin::is_site(name);
     require(
         is_name,
         "a site has 1 to 32 lower-case letters, digits and hyphens, and is not called nacos or \
          kubernetes",
-    )?;
-    let parts: Vec<String> = asked
-        .services
-        .as_deref()
-        .unwrap_or("*:*:*")
-        .splitn(3, ':')
-        .map(Into::into)
-        .collect();
-    let services = <[String; 3]>::try_from(parts).ok().filter(|all| {
-        all.iter()
-            .all(|part| !part.trim_end_matches('*').contains(['*', ',']))
-    });
-    let services = services.ok_or_else(|| {
-        bad_request(
-            "the services must be one namespace:group:service, with * only at the end of a part",
-        )
-    })?;
-    let priority = asked.priority.unwrap_or(1);
-    let hold = hold(asked.hold_millis, 30_000)?;
-    let budget = asked.budget.unwrap_or(200_000);
+    )
+}
+
+/// Splits `namespace:group:service` into its parts, each of which may end with `*`.
+fn parse_service_pattern(pattern: &str) -> ApiResult<[String; 3]> {
+    const RULE: &str =
+        "the services must be one namespace:group:service, with * only at the end of a part";
+
+    let mut parts = Vec::new();
+    for part in pattern.splitn(3, ':') {
+        require(!part.trim_end_matches('*').contains(['*', ',']), RULE)?;
+        parts.push(part.to_owned());
+    }
+    parts.try_into().map_err(|_| bad_request(RULE))
+}
+
+/// Validates the site's name and the settings of its link, and fills in the defaults.
+fn parse_site_link(request: &SiteLinkRequest) -> ApiResult<SiteLink> {
+    check_site_name(&request.site)?;
+    let services = parse_service_pattern(request.services.as_deref().unwrap_or("*:*:*"))?;
+    let priority = request.priority.unwrap_or(1);
+    let hold = parse_hold(request.hold_millis, 30_000)?;
+    let budget = request.budget.unwrap_or(200_000);
     require(
         (1..=limits::IMPORTS).contains(&budget),
         &format!("the budget must be from 1 to {}", limits::IMPORTS),
     )?;
+
     Ok(SiteLink {
-        remote: remote(&asked.remote)?,
+        remote: parse_remote(&request.remote)?,
         services,
         priority,
         hold,
@@ -183,10 +172,13 @@ async fn propose(context: &Context, operation: OriginOperation) -> ApiResult<Cha
 /// `GET /roster/v1/origins`: the status of all registries from which instances are imported,
 /// gathered from all nodes. With `clients` it also has their clients, failovers and blockers. Fails
 /// while this node does not have all data.
-pub(super) async fn list(context: &Context) -> ApiResult<Vec<OriginStatus>> {
+pub(super) async fn list(
+    context: &Context,
+    params: OriginListParams,
+) -> ApiResult<Vec<OriginStatus>> {
     // A node that is catching up may not know all origins.
     context.reader()?.complete()?;
-    let depth = if context.params.flag(CLIENTS.name, false)? {
+    let depth = if params.clients.parse_or(false)? {
         StatusDepth::Blockers
     } else {
         StatusDepth::Progress
@@ -198,20 +190,23 @@ pub(super) async fn list(context: &Context) -> ApiResult<Vec<OriginStatus>> {
 /// starting one.
 pub(super) async fn check(
     context: &Context,
-    asked: MigrationRequest,
+    request: MigrationRequest,
 ) -> ApiResult<SourceInventory> {
-    Ok(context.api.check_migration(&migration(&asked)?).await?)
+    Ok(context
+        .api
+        .check_migration(&parse_migration(&request)?)
+        .await?)
 }
 
 /// `POST /roster/v1/migration/start`: starts a migration from Nacos, or changes the settings of the
 /// running one.
 pub(super) async fn start(
     context: &Context,
-    asked: MigrationRequest,
+    request: MigrationRequest,
 ) -> ApiResult<MigrationStartResponse> {
     let (operation, source) = context
         .api
-        .start_migration(&migration(&asked)?, &waived_kinds(&asked.waive)?)
+        .start_migration(&parse_migration(&request)?, &waived_kinds(&request.waive)?)
         .await?;
     propose(context, operation).await?;
     Ok(MigrationStartResponse {
@@ -224,60 +219,49 @@ pub(super) async fn start(
 /// or Nacos with `back`.
 pub(super) async fn switch_configs(
     context: &Context,
-    asked: SwitchConfigsRequest,
+    request: SwitchConfigsRequest,
 ) -> ApiResult<ChangeResponse> {
-    propose(
-        context,
-        context
-            .api
-            .switch_configs(!asked.back, &waiver(&asked.waiver)?)
-            .await?,
-    )
-    .await
+    let waiver = parse_waiver(&request.waiver)?;
+    let operation = context.api.switch_configs(!request.back, &waiver).await?;
+    propose(context, operation).await
 }
 
 /// `POST /roster/v1/migration/finish`: completes the migration, unless a blocker remains.
-pub(super) async fn finish(context: &Context, asked: BlockerWaiver) -> ApiResult<ChangeResponse> {
-    propose(
-        context,
-        context.api.finish_migration(&waiver(&asked)?).await?,
-    )
-    .await
+pub(super) async fn finish(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
+    let operation = context
+        .api
+        .finish_migration(&parse_waiver(&request)?)
+        .await?;
+    propose(context, operation).await
 }
 
 /// `POST /roster/v1/migration/abort`: gives up the migration, unless a blocker remains.
-pub(super) async fn abort(context: &Context, asked: BlockerWaiver) -> ApiResult<ChangeResponse> {
-    propose(
-        context,
-        context.api.abort_migration(&waiver(&asked)?).await?,
-    )
-    .await
+pub(super) async fn abort(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
+    let operation = context
+        .api
+        .abort_migration(&parse_waiver(&request)?)
+        .await?;
+    propose(context, operation).await
 }
 
 /// `POST /roster/v1/sites`: links another site, whose instances are then imported, or changes its
 /// link.
-pub(super) async fn link(context: &Context, asked: SiteLinkRequest) -> ApiResult<ChangeResponse> {
-    propose(
-        context,
-        context
-            .api
-            .link_site(&asked.site, &site_link(&asked)?, &waiver(&asked.waiver)?)
-            .await?,
-    )
-    .await
+pub(super) async fn link(context: &Context, request: SiteLinkRequest) -> ApiResult<ChangeResponse> {
+    let link = parse_site_link(&request)?;
+    let waiver = parse_waiver(&request.waiver)?;
+    let operation = context.api.link_site(&request.site, &link, &waiver).await?;
+    propose(context, operation).await
 }
 
 /// `DELETE /roster/v1/sites`: ends the link to a site, unless a blocker remains.
-pub(super) async fn unlink(context: &Context) -> ApiResult<ChangeResponse> {
-    let waiver = waived_kinds(context.params.text(WAIVE.name))?;
-    propose(
-        context,
-        context
-            .api
-            .unlink_site(context.params.required(SITE.name)?, &waiver)
-            .await?,
-    )
-    .await
+pub(super) async fn unlink(
+    context: &Context,
+    params: UnlinkSiteParams,
+) -> ApiResult<ChangeResponse> {
+    let waiver = waived_kinds(&params.waive)?;
+    let site = params.site.required()?;
+    let operation = context.api.unlink_site(site, &waiver).await?;
+    propose(context, operation).await
 }
 
 /// `POST /roster/v1/services/sites`: sets when the callers of a service get the instances of linked
@@ -291,6 +275,8 @@ pub(super) async fn set_policy(
         policy.len() <= 16 && SitePolicy::parse(&policy).is_some(),
         "the policy must be reserve, reserve:N, local or merge",
     )?;
+
+    // The update replaces all settings of the service, so it must start from the newest ones.
     context.api.group.catch_up().await?;
     let mut metadata = context
         .api
@@ -298,6 +284,7 @@ pub(super) async fn set_policy(
         .map(|(_, view)| view.detail().metadata)
         .unwrap_or_default();
     metadata.metadata = metadata.metadata.with(SitePolicy::LABEL, &policy);
+
     let update = MetadataOperation::Update {
         service: service.into_inner(),
         metadata,

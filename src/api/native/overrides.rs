@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_engine::registry::address;
+use roster_auth::Authorized;
+use roster_engine::registry::{ServiceView, address};
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, Instance, Metadata, MetadataOperation, Proposal,
+    ServiceKey,
 };
 use roster_schema::{ErrorCode, OverridableValues, OverrideRequest, OverrideResponse};
 
@@ -42,12 +44,14 @@ fn overriding_metadata(
         .collect())
 }
 
-fn values(instance: &Instance) -> OverridableValues {
-    OverridableValues {
+/// The values that clients see of the instance at `target`. `None` if there is no such instance.
+fn values_at(view: &ServiceView, target: &Address) -> Option<OverridableValues> {
+    let (_, instance) = view.instance(target)?;
+    Some(OverridableValues {
         weight: instance.weight,
         enabled: instance.enabled,
         metadata: instance.metadata.to_map(),
-    }
+    })
 }
 
 /// `POST /roster/v1/instances/override`: overrides the weight, `enabled` or the metadata of an
@@ -56,77 +60,117 @@ fn values(instance: &Instance) -> OverridableValues {
 /// removes the overrides of the weight and of `enabled`.
 pub(crate) async fn change(
     context: &Context,
-    asked: OverrideRequest,
+    request: OverrideRequest,
 ) -> ApiResult<OverrideResponse> {
-    let OverrideRequest {
-        service,
-        ip,
-        port,
-        cluster,
-        weight,
-        enabled,
-        metadata,
-        undo,
-    } = asked;
-    let service = context.service(&service)?;
-    let is_reset = weight.is_none() && enabled.is_none() && metadata.is_none();
-    if is_reset && !undo {
+    let service = context.service(&request.service)?;
+    if sets_nothing(&request) && !request.undo {
         return Err(bad_request("set weight, enabled or metadata"));
     }
-    weight.map_or(Ok(()), check_weight)?;
-    let at = match context.api.addresses_at(&service, &ip, port)?.as_slice() {
-        [(only, _)] if cluster.is_empty() => only.clone(),
-        _ => Address {
-            ip,
-            port,
-            cluster: probes::cluster_name(&cluster)?,
-        },
-    };
-    let view = || Ok::<_, ApiError>(context.api.service(&service)?.map(|(_, view)| view));
-    let missing = || {
-        ApiError::not_found(ErrorCode::InstanceNotFound)
-            .with("address", at.host_port())
-            .with("cluster", &at.cluster)
-    };
-    let before = view()?.ok_or_else(missing)?;
-    let (_, shown) = before.instance(&at).ok_or_else(missing)?;
-    let published = before
-        .publisher_at(&at)
-        .and_then(|one| one.instances().iter().rfind(|one| address(one) == at));
-    let restored = published.filter(|_| undo);
-    let mut amendment = Amendment {
-        weight: amended(weight, restored.map(|one| one.weight)),
-        // Only an explicit value ends a drain.
-        enabled: amended(
-            enabled,
-            restored
-                .filter(|_| before.drained(&at).is_none())
-                .map(|one| one.enabled),
-        ),
-        ..Amendment::default()
-    };
-    if let Some(wanted) = metadata {
-        let metadata = overriding_metadata(wanted, &published.ok_or_else(missing)?.metadata)?;
-        metadata.check_length(context.api.connections.settings().metadata)?;
-        amendment.metadata = AmendedMetadata::Replace(metadata);
+    if let Some(weight) = request.weight {
+        check_weight(weight)?;
     }
-    if is_reset {
-        amendment.weight = Amended::Unset;
-        amendment.enabled = Amended::Unset;
-    }
-    let amendments = vec![(at.clone(), amendment)];
-    let operation = |service| {
+
+    let target = resolve_address(context, &service, &request)?;
+    let Some((_, view)) = context.api.service(&service)? else {
+        return Err(instance_not_found(&target));
+    };
+    let Some(before) = values_at(&view, &target) else {
+        return Err(instance_not_found(&target));
+    };
+
+    let amendment = build_amendment(context, &view, &target, request)?;
+    let amendments = vec![(target.clone(), amendment)];
+    let proposal = service.clone().map(|service| {
         Proposal::Metadata(MetadataOperation::Override {
             service,
             amendments,
         })
-    };
-    context.propose(service.clone().map(operation)).await?;
-    let after = view()?
-        .and_then(|view| view.instance(&at))
-        .map(|(_, instance)| values(&instance));
-    Ok(OverrideResponse {
-        before: values(&shown),
-        after,
+    });
+    context.propose(proposal).await?;
+
+    let after = context
+        .api
+        .service(&service)?
+        .and_then(|(_, view)| values_at(&view, &target));
+    Ok(OverrideResponse { before, after })
+}
+
+fn sets_nothing(request: &OverrideRequest) -> bool {
+    request.weight.is_none() && request.enabled.is_none() && request.metadata.is_none()
+}
+
+fn instance_not_found(target: &Address) -> ApiError {
+    ApiError::not_found(ErrorCode::InstanceNotFound)
+        .with("address", target.host_port())
+        .with("cluster", &target.cluster)
+}
+
+/// The address that a request means. It need not name the cluster if only one instance has its IP
+/// address and port.
+fn resolve_address(
+    context: &Context,
+    service: &Authorized<ServiceKey>,
+    request: &OverrideRequest,
+) -> ApiResult<Address> {
+    let candidates = context
+        .api
+        .addresses_at(service, &request.ip, request.port)?;
+    if request.cluster.is_empty()
+        && let [(only, _)] = candidates.as_slice()
+    {
+        return Ok(only.clone());
+    }
+
+    Ok(Address {
+        ip: request.ip.clone(),
+        port: request.port,
+        cluster: probes::cluster_name(&request.cluster)?,
     })
+}
+
+/// The instance at `target` as its client publishes it, without overrides.
+fn published_instance<'a>(view: &'a ServiceView, target: &'a Address) -> Option<&'a Instance> {
+    let instances = view.publisher_at(target)?.instances();
+    instances
+        .iter()
+        .rfind(|instance| address(instance) == *target)
+}
+
+/// Decides which overrides of the instance at `target` a request sets, and which it removes.
+fn build_amendment(
+    context: &Context,
+    view: &ServiceView,
+    target: &Address,
+    request: OverrideRequest,
+) -> ApiResult<Amendment> {
+    let mut amendment = Amendment::default();
+    if sets_nothing(&request) {
+        amendment.weight = Amended::Unset;
+        amendment.enabled = Amended::Unset;
+        return Ok(amendment);
+    }
+
+    // An undo that returns to a published value needs no override for it.
+    let published = published_instance(view, target);
+    let mut restored_weight = None;
+    let mut restored_enabled = None;
+    if request.undo
+        && let Some(published) = published
+    {
+        restored_weight = Some(published.weight);
+        // Only an explicit value ends a drain.
+        if view.drained(target).is_none() {
+            restored_enabled = Some(published.enabled);
+        }
+    }
+    amendment.weight = amended(request.weight, restored_weight);
+    amendment.enabled = amended(request.enabled, restored_enabled);
+
+    if let Some(wanted) = request.metadata {
+        let published = published.ok_or_else(|| instance_not_found(target))?;
+        let metadata = overriding_metadata(wanted, &published.metadata)?;
+        metadata.check_length(context.api.connections.settings().metadata)?;
+        amendment.metadata = AmendedMetadata::Replace(metadata);
+    }
+    Ok(amendment)
 }

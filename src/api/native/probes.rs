@@ -2,12 +2,13 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, Proposal,
-    check_param,
+    ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, ProbePace,
+    Proposal, check_param,
 };
 use roster_runtime::probe::parse_header;
 use roster_schema::{
-    CHANGED, ChangeResponse, ClusterHealthCheck, ErrorCode, HealthCheckRequest, HealthCheckSettings,
+    CHANGED, ChangeResponse, ClusterHealthCheck, ErrorCode, HealthCheckParams, HealthCheckRequest,
+    HealthCheckSettings,
 };
 use roster_wire::{CheckerJson, decode_checker};
 use serde_json::{Map, Value};
@@ -30,27 +31,30 @@ pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
 
 /// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of
 /// one cluster of a service. The MySQL password is never shown, and other secrets only to admins.
-pub(crate) async fn show(context: &Context) -> ApiResult<ClusterHealthCheck> {
-    let Context { api, params, .. } = context;
-    let service = context.service_in_query()?;
-    let cluster = cluster_name(params.text("cluster"))?;
-    let found = api.service(&service)?.filter(|(_, view)| view.listed);
-    let Some((_, view)) = found else {
-        return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service));
+pub(crate) async fn show(
+    context: &Context,
+    params: HealthCheckParams,
+) -> ApiResult<ClusterHealthCheck> {
+    let service = context.service(&params.service)?;
+    let cluster = cluster_name(&params.cluster)?;
+    let settings = match context.api.service(&service)? {
+        Some((_, view)) if view.listed => view.settings(&cluster),
+        _ => return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service)),
     };
-    let ClusterMetadata {
-        checker,
-        check_port,
-        use_instance_port,
-        pace,
-        ..
-    } = view.settings(&cluster);
-    let shown =
-        transcode(&CheckerJson::new(&checker, pace).with_secrets(context.principal.is_admin()));
-    let port = (!use_instance_port).then_some(check_port);
+
+    let nacos_form = CheckerJson::new(&settings.checker, settings.pace)
+        .with_secrets(context.principal.is_admin());
+    let mut checker: HealthCheckSettings = transcode(&nacos_form);
+    checker.pwd = None;
+
+    let port = if settings.use_instance_port {
+        None
+    } else {
+        Some(settings.check_port)
+    };
     Ok(ClusterHealthCheck {
         cluster,
-        checker: HealthCheckSettings { pwd: None, ..shown },
+        checker,
         port,
     })
 }
@@ -59,19 +63,49 @@ pub(crate) async fn show(context: &Context) -> ApiResult<ClusterHealthCheck> {
 /// its default.
 pub(crate) async fn change(
     context: &Context,
-    asked: HealthCheckRequest,
+    request: HealthCheckRequest,
 ) -> ApiResult<ChangeResponse> {
-    let service = context.service(&asked.service)?;
-    let cluster = cluster_name(asked.cluster.as_deref().unwrap_or_default())?;
-    let given: Map<String, Value> = transcode(&asked.checker);
-    let (checker, pace) =
-        decode_checker(&Value::from(given.clone()).to_string()).map_err(bad_request)?;
-    let used: Map<String, Value> = transcode(&CheckerJson::new(&checker, pace));
-    if let Some(name) = given.keys().find(|name| !used.contains_key(*name)) {
+    let service = context.service(&request.service)?;
+    let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
+    let (checker, pace) = parse_checker(&request.checker)?;
+
+    let defaults = ClusterMetadata::default();
+    let metadata = ClusterMetadata {
+        checker,
+        pace,
+        check_port: request.port.unwrap_or(defaults.check_port),
+        use_instance_port: request.port.is_none(),
+        ..defaults
+    };
+
+    let proposal = service.map(|service| {
+        Proposal::Metadata(MetadataOperation::HealthCheck {
+            service,
+            cluster,
+            metadata,
+        })
+    });
+    context.propose(proposal).await?;
+    Ok(CHANGED)
+}
+
+/// Parses a health check with the decoder of the Nacos API, but refuses what that would ignore.
+fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, ProbePace)> {
+    let sent_members: Map<String, Value> = transcode(settings);
+    let json = Value::from(sent_members.clone()).to_string();
+    let (checker, pace) = decode_checker(&json).map_err(bad_request)?;
+
+    // A member that is lost on the way back to JSON belongs to another type of checker.
+    let used_members: Map<String, Value> = transcode(&CheckerJson::new(&checker, pace));
+    if let Some(name) = sent_members
+        .keys()
+        .find(|name| !used_members.contains_key(*name))
+    {
         return Err(bad_request(format!(
             "a checker of this type has no member `{name}`"
         )));
     }
+
     if let HealthChecker::Http { headers, .. } = &checker
         && let Some(wrong) = headers
             .split('|')
@@ -81,21 +115,6 @@ pub(crate) async fn change(
             "'{wrong}' is no header; write NAME:VALUE, and | between two of them"
         )));
     }
-    let port = asked.port;
-    let metadata = ClusterMetadata {
-        checker,
-        pace,
-        check_port: port.unwrap_or(ClusterMetadata::default().check_port),
-        use_instance_port: port.is_none(),
-        ..ClusterMetadata::default()
-    };
-    let change = |service| {
-        Proposal::Metadata(MetadataOperation::HealthCheck {
-            service,
-            cluster,
-            metadata,
-        })
-    };
-    context.propose(service.map(change)).await?;
-    Ok(CHANGED)
+
+    Ok((checker, pace))
 }

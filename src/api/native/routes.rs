@@ -1,286 +1,176 @@
-//! The operations of Roster's own API, with their parameters and the types of their bodies.
+//! Gives each endpoint of Roster's own API its handler, its permission and its limits.
 
-use roster_bridge::nacos::check::SourceInventory;
 use roster_engine::acl::OperationId;
 use roster_model::limits::{
     BATCH_TIMEOUT, CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT,
 };
-use roster_ops::{audit::AuditReport, origins::OriginStatus};
-use roster_schema::*;
-use schemars::JsonSchema;
+use roster_ops::endpoints::*;
+use roster_schema::{
+    Endpoint, EndpointInput, EndpointMethod, QueryParam, QueryParamKind, endpoints::*,
+};
+use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::{
-    http::route::{
-        Method, Param, Route, RouteHandler,
-        param::{self, EPHEMERAL, HEALTHY_ONLY, IP, PAGE, PAGE_SIZE, PORT, STRONG},
-    },
+    http::route::{Method, Param, Route, RouteHandler},
     native::{
-        EncodedJson, RawResponse, ResponseBody, accounts, auth, cluster_admin, cluster_status,
-        config_copies, configs, diagnostics, drain, insight, namespaces, naming, openapi, origins,
-        overrides, probes, search, service_instances, watch_sse,
+        accounts, auth, cluster_admin, cluster_status, config_copies, configs, diagnostics, drain,
+        insight, namespaces, naming, openapi, origins, overrides, probes, respond, search,
+        service_instances, watch_sse,
     },
 };
-
-const NAMESPACE: Param = Param {
-    name: "namespace",
-    ..param::NAMESPACE
-};
-const GROUP: Param = Param {
-    name: "group",
-    ..param::GROUP
-};
-const ANY_SERVICE: Param = Param::text(
-    "service",
-    "orders",
-    "Name of the service, without its group.",
-);
-const SERVICE: Param = ANY_SERVICE.required();
-const CLUSTER: Param = Param {
-    name: "cluster",
-    ..param::CLUSTER
-};
-const CLUSTERS: Param = Param::text(
-    "clusters",
-    "DEFAULT",
-    "Only these clusters, separated by commas.",
-);
-const ANY_IP: Param = Param {
-    required: false,
-    about: "Only this IP address.",
-    ..IP
-};
-const ANY_PORT: Param = Param {
-    required: false,
-    about: "Only this port.",
-    ..PORT
-};
-const ADDRESSES: Param = Param::text(
-    "address",
-    "10.0.",
-    "Parts of `ip:port` to look for, separated by commas.",
-);
-const WORDS: Param = Param::text("text", "10.0.", "Beginnings of words.");
-const FAILING: Param = Param::boolean(
-    "failing",
-    "false",
-    "Only services that lack usable instances.",
-);
-const UNHEALTHY: Param = Param::boolean(
-    "unhealthy",
-    "false",
-    "Only services with unhealthy instances, which are named.",
-);
-const NAME_WORDS: Param = Param::text(
-    "words",
-    "orders",
-    "Parts of the name or the group, in any case.",
-);
-const ROLE: Param = Param::text("role", "team-b", "Name of a role.").required();
-const ACTION: Param =
-    Param::text("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
-const AFTER: Param = Param::text("after", "", "The value `next` of the page before.");
-const SIZE: Param = Param::integer("size", "50", "Entries per page.");
-const SINCE: Param = Param::text(
-    "revision",
-    "",
-    "The last revision that the caller got, or `now`.",
-);
-const WITHIN: Param = Param::integer("within", "3600000", "Milliseconds until now.");
-const LIMIT: Param = Param::integer("limit", "100", "The most entries.");
-const DATA_ID: Param = Param::text("dataId", "orders.yaml", "Name of the config.").required();
-const PATTERN: Param = Param::text(
-    "dataId",
-    "orders*",
-    "`*` stands for any text, here and in `group`.",
-);
-const REVISION: Param = Param::integer("revision", "1", "A version of the config.");
-const FORMATS: Param = Param::text("format", "yaml", "Only these formats, separated by commas.");
-const APP: Param = Param::text("app", "", "Its application.");
-const TAGS: Param = Param::text(
-    "tags",
-    "",
-    "Its tags, separated by commas. A search needs one of them.",
-);
-const CONTAINS: Param = Param::text("text", "*", "Only this content. `*` stands for any text.");
-const GRAY: Param = Param::text(
-    "gray",
-    "",
-    "Name of a gray release: `beta`, or `tag_` and its tag.",
-);
-const MESSAGE: Param = Param::text(
-    "message",
-    "More time for the bank",
-    "The reason for the change.",
-);
-const EXPECTED: Param = Param::text(
-    "expectedMd5",
-    "",
-    "Only if the content has this MD5. Empty: only if there is none.",
-);
-const NODE: Param = Param::text("address", "127.0.0.1:1", "Main address of a node.");
-const HERE: Param = Param::boolean("here", "true", "Ask no other nodes.");
-const RECORDED: Param = Param::boolean(
-    "recorded",
-    "true",
-    "Also look at the events of the last hour.",
-);
-const USER: Param = Param::text("user", "bob", "Name of a user.");
-const TARGET: Param = Param::text("target", "orders", "A part of what was changed.");
-const MEMBER: Param = Param {
-    name: "username",
-    ..USER
-}
-.required();
-const RESOURCE: Param =
-    Param::text("resource", "dev:*:*", "What the permission is for.").required();
-const NAMESPACE_ID: Param = Param::text("id", "staging", "Id of the namespace.").required();
-const KIND: Param = Param::text("operation", "updateService", "Name of an operation.");
 
 /// Limit for the bodies that anybody may send.
 const LOGIN_BYTES: usize = 32 * 1024;
 
-/// Builds the route of one entry of [`routes!`]. Its input is either the parameters in the query,
-/// or the type of the JSON body, which the handler gets as its second argument.
-macro_rules! route {
-    ($method:ident $path:literal $id:ident $handler:path, [$($param:expr),*] => $response:ty) => {
-        Route { params: &[$($param),*], ..route!($method $path $id |context| $handler(context) => $response) }
-    };
-    ($method:ident $path:literal $id:ident $handler:path, $request:ident => $response:ty) => {
-        Route {
-            request: Some(<$request>::json_schema),
-            ..route!($method $path $id |context| $handler(context, context.body::<$request>()?) => $response)
-        }
-    };
-    ($method:ident $path:literal $id:ident |$context:ident| $call:expr => $response:ty) => {
-        Route {
-            response: <$response as ResponseBody>::schema,
-            ..Route::new(
-                Method::$method,
-                concat!("/roster/v1", $path),
-                OperationId::$id,
-                RouteHandler::Native(|$context| Box::pin(async move {
-                    let body: $response = $call.await?;
-                    Ok(body.into_response())
-                })),
-            )
-        }
-    };
-}
-
-/// Each entry: method, path, operation, handler, input, the type of the response, and what else
-/// differs from most routes.
+/// Each entry has an endpoint, its handler, the operation that decides the permission, and the
+/// fields of [`Route`] that differ from most routes. It compiles only if the handler takes the
+/// input of the endpoint, and returns its output.
 macro_rules! routes {
-    ($($method:ident $path:literal $id:ident $handler:path, $input:tt => $response:ty $(, $field:ident: $value:expr)*;)*) => {
-        /// All operations.
+    ($($endpoint:ident => $handler:path, $operation:ident $(, $field:ident: $value:expr)*;)*) => {
+        /// The routes of all endpoints.
         pub(crate) const ROUTES: &[Route] = &[$({
             // The compiler checks each constant on its own. All async blocks in one constant need
             // 1.4 GB of its memory.
-            const ROUTE: Route = Route { $($field: $value,)* ..route!($method $path $id $handler, $input => $response) };
-            ROUTE
+            const HANDLER: RouteHandler = RouteHandler::Native(|context| Box::pin(async move {
+                let input = context.decode_input($endpoint)?;
+                let output = $handler(context, input).await?;
+                Ok(respond($endpoint, output))
+            }));
+            const PARAMS: [Param; $endpoint.params.len()] = route_params($endpoint.params);
+            Route {
+                params: &PARAMS,
+                $($field: $value,)*
+                ..route($endpoint, OperationId::$operation, HANDLER)
+            }
         }),*];
     };
 }
 
 routes! {
-    Get "/services" ListServices naming::services, [NAMESPACE] => Vec<ServiceListEntry>;
-    Get "/services/search" SearchServices search::search,
-        [NAMESPACE, WORDS, FAILING, UNHEALTHY, AFTER, SIZE] => ServiceSearchResult;
-    Post "/services/protection" ProtectService naming::protect, ProtectionRequest => ProtectionResponse;
-    Get "/services/check" GetHealthCheck probes::show, [NAMESPACE, GROUP, SERVICE, CLUSTER] => ClusterHealthCheck;
-    Post "/services/check" SetHealthCheck probes::change, HealthCheckRequest => ChangeResponse;
-    Get "/services/instances" ListAllInstances service_instances::list,
-        [NAMESPACE, GROUP, SERVICE, ADDRESSES, PAGE, PAGE_SIZE] => InstancePage;
-    Get "/services/subscribers" ListSubscribingClients diagnostics::subscribers, [NAMESPACE, GROUP, SERVICE] => SubscriberList;
-    Get "/services/dependencies" ListDependencies insight::dependencies, [NAMESPACE, GROUP, SERVICE] => DependencyList;
-    Get "/services/trend" GetServiceTrend insight::service_trend, [NAMESPACE, GROUP, SERVICE, WITHIN] => ServiceTrendReport;
-    Get "/losses" ListLosses insight::losses, [] => IncidentList;
-    Get "/namespaces" ListVisibleNamespaces namespaces::list, [] => Vec<NamespaceEntry>;
-    Post "/namespaces" CreateNamespace namespaces::create, CreateNamespaceRequest => ChangeResponse;
-    Delete "/namespaces" DeleteNamespace namespaces::remove, [NAMESPACE_ID] => ChangeResponse;
-    Get "/instances" ListInstances naming::instances,
-        [NAMESPACE, GROUP, SERVICE, CLUSTERS, HEALTHY_ONLY, STRONG] => EncodedJson<InstanceList>;
-    Post "/instances" RegisterInstance naming::register, RegistrationRequest => RegistrationResponse;
-    Delete "/instances" DeregisterInstance naming::deregister,
-        [NAMESPACE, GROUP, SERVICE, IP, PORT, EPHEMERAL] => DeregistrationResponse;
-    Post "/instances/override" OverrideInstance overrides::change, OverrideRequest => OverrideResponse;
-    Post "/instances/drain" DrainInstance drain::drain, DrainRequest => DrainResponse,
+    LIST_SERVICES => naming::services, ListServices;
+    SEARCH_SERVICES => search::search, SearchServices;
+    PROTECT_SERVICE => naming::protect, ProtectService;
+    GET_HEALTH_CHECK => probes::show, GetHealthCheck;
+    SET_HEALTH_CHECK => probes::change, SetHealthCheck;
+    LIST_ALL_INSTANCES => service_instances::list, ListAllInstances;
+    LIST_SUBSCRIBERS => diagnostics::subscribers, ListSubscribingClients;
+    LIST_DEPENDENCIES => insight::dependencies, ListDependencies;
+    GET_SERVICE_TREND => insight::service_trend, GetServiceTrend;
+    LIST_LOSSES => insight::losses, ListLosses;
+    LIST_NAMESPACES => namespaces::list, ListVisibleNamespaces;
+    CREATE_NAMESPACE => namespaces::create, CreateNamespace;
+    DELETE_NAMESPACE => namespaces::remove, DeleteNamespace;
+    LIST_INSTANCES => naming::instances, ListInstances;
+    REGISTER_INSTANCE => naming::register, RegisterInstance;
+    DEREGISTER_INSTANCE => naming::deregister, DeregisterInstance;
+    OVERRIDE_INSTANCE => overrides::change, OverrideInstance;
+    DRAIN_INSTANCE => drain::drain, DrainInstance,
         timeout: drain::LONGEST.saturating_add(OPERATION_TIMEOUT);
-    Get "/watch" WatchServices watch_sse::watch, [NAMESPACE, GROUP, ANY_SERVICE, SINCE] => RawResponse,
-        content_type: "text/event-stream";
-    Get "/explain" Explain diagnostics::explain,
-        [NAMESPACE, GROUP, ANY_SERVICE, ANY_IP, ANY_PORT, WITHIN, LIMIT] => ExplainResponse;
-    Get "/clients" FindClients diagnostics::clients, [WORDS, ANY_IP] => ClientSearchResult;
+    WATCH_SERVICES => watch_sse::watch, WatchServices, content_type: "text/event-stream";
+    EXPLAIN => diagnostics::explain, Explain;
+    FIND_CLIENTS => diagnostics::clients, FindClients;
 
-    Get "/configs" ListConfigs configs::list,
-        [NAMESPACE, GROUP, PATTERN, NAME_WORDS, APP, TAGS, FORMATS, CONTAINS, LIMIT] => EncodedJson<Vec<ConfigVersion>>;
-    Get "/configs/content" GetConfig configs::get, [NAMESPACE, GROUP, DATA_ID, GRAY, REVISION] => ConfigDocument;
-    Post "/configs/content" PublishConfig configs::publish, PublishRequest => PublishResponse, body_bytes: CONFIG_BODY_BYTES;
-    Delete "/configs/content" RemoveConfig configs::remove,
-        [NAMESPACE, GROUP, DATA_ID, GRAY, EXPECTED, MESSAGE] => RemoveConfigResponse;
-    Post "/configs/compare" CompareConfig configs::compare_draft, CompareRequest => EncodedJson<DraftComparison>,
-        body_bytes: CONFIG_BODY_BYTES;
-    Post "/configs/promote" PromoteGrayRelease configs::promote, PromoteRequest => PublishResponse;
-    Get "/configs/versions" ListConfigVersions configs::history, [NAMESPACE, GROUP, DATA_ID] => Vec<HistoricalVersion>;
-    Post "/configs/restore" RestoreConfig configs::restore, RestoreConfigRequest => RestoreConfigResponse;
-    Get "/configs/listeners" ListConfigListeners configs::listeners, [NAMESPACE, GROUP, DATA_ID] => ConfigListenerList;
-    Post "/configs/clone" CloneConfigs config_copies::clone, CloneRequest => ChangeResponse;
-    Post "/configs/import" ImportConfigs config_copies::import, ImportRequest => ImportResponse,
+    LIST_CONFIGS => configs::list, ListConfigs;
+    GET_CONFIG => configs::get, GetConfig;
+    PUBLISH_CONFIG => configs::publish, PublishConfig, body_bytes: CONFIG_BODY_BYTES;
+    REMOVE_CONFIG => configs::remove, RemoveConfig;
+    COMPARE_CONFIG => configs::compare_draft, CompareConfig, body_bytes: CONFIG_BODY_BYTES;
+    PROMOTE_GRAY_RELEASE => configs::promote, PromoteGrayRelease;
+    LIST_CONFIG_VERSIONS => configs::history, ListConfigVersions;
+    RESTORE_CONFIG => configs::restore, RestoreConfig;
+    LIST_CONFIG_LISTENERS => configs::listeners, ListConfigListeners;
+    CLONE_CONFIGS => config_copies::clone, CloneConfigs;
+    IMPORT_CONFIGS => config_copies::import, ImportConfigs,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
-    Post "/configs/import/preview" ImportConfigs config_copies::preview_import, ImportRequest => ImportPreview,
-        body_bytes: CONFIG_BODY_BYTES;
+    PREVIEW_IMPORT => config_copies::preview_import, ImportConfigs, body_bytes: CONFIG_BODY_BYTES;
 
-    Get "/cluster" GetCluster cluster_status::show, [] => ClusterStatus, while_loading: true;
-    Get "/cluster/nodes" GetCluster cluster_status::nodes, [] => Vec<NodeReport>, while_loading: true;
-    Get "/cluster/trend" GetClusterTrend insight::cluster_trend, [WITHIN] => ClusterTrendReport, while_loading: true;
-    Post "/cluster/members" JoinCluster cluster_admin::join, MemberRequest => MemberResponse,
+    GET_CLUSTER => cluster_status::show, GetCluster, while_loading: true;
+    LIST_NODES => cluster_status::nodes, GetCluster, while_loading: true;
+    GET_CLUSTER_TREND => insight::cluster_trend, GetClusterTrend, while_loading: true;
+    JOIN_CLUSTER => cluster_admin::join, JoinCluster,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
-    Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()] => MemberResponse,
+    REMOVE_NODE => cluster_admin::remove, RemoveNode,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/cluster/promote" PromoteNode cluster_admin::promote, MemberRequest => MemberResponse,
+    PROMOTE_NODE => cluster_admin::promote, PromoteNode,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/cluster/demote" DemoteNode cluster_admin::demote, MemberRequest => MemberResponse,
+    DEMOTE_NODE => cluster_admin::demote, DemoteNode,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/cluster/leader" TransferLeadership cluster_admin::transfer, TransferRequest => MemberResponse,
+    TRANSFER_LEADERSHIP => cluster_admin::transfer, TransferLeadership,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/cluster/rebalance" BalanceConnections cluster_admin::rebalance, [] => RebalanceReport,
+    BALANCE_CONNECTIONS => cluster_admin::rebalance, BalanceConnections,
         timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [] => SnapshotResponse,
+    WRITE_SNAPSHOT => cluster_admin::snapshot, WriteSnapshot,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
-    Get "/cluster/backup" DownloadBackup cluster_admin::backup, [] => RawResponse,
+    DOWNLOAD_BACKUP => cluster_admin::backup, DownloadBackup,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT, content_type: "application/octet-stream";
-    Post "/cluster/backup/confirm" ConfirmBackup cluster_admin::confirm_backup, [] => ChangeResponse;
-    Post "/cluster/restore" RestoreNamespace cluster_admin::restore, RestoreNamespaceRequest => RestoreNamespaceResponse,
+    CONFIRM_BACKUP => cluster_admin::confirm_backup, ConfirmBackup;
+    RESTORE_NAMESPACE => cluster_admin::restore, RestoreNamespace,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
-    Get "/origins" ListOrigins origins::list, [origins::CLIENTS] => Vec<OriginStatus>;
-    Post "/migration/check" CheckMigration origins::check, MigrationRequest => SourceInventory, timeout: origins::CHECK_TIMEOUT;
-    Post "/migration/start" StartMigration origins::start, MigrationRequest => MigrationStartResponse,
-        timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/migration/switch-config" SwitchConfigs origins::switch_configs, SwitchConfigsRequest => ChangeResponse,
-        timeout: origins::CHECK_TIMEOUT;
-    Post "/migration/finish" FinishMigration origins::finish, BlockerWaiver => ChangeResponse, timeout: origins::CHECK_TIMEOUT;
-    Post "/migration/abort" AbortMigration origins::abort, BlockerWaiver => ChangeResponse, timeout: origins::CHECK_TIMEOUT;
-    Post "/sites" LinkSite origins::link, SiteLinkRequest => ChangeResponse, timeout: OPERATION_REQUEST_TIMEOUT;
-    Delete "/sites" UnlinkSite origins::unlink, [origins::SITE, origins::WAIVE] => ChangeResponse;
-    Post "/services/sites" SetSitePolicy origins::set_policy, SitePolicyRequest => ChangeResponse;
-    Get "/doctor" Examine diagnostics::doctor, [HERE, RECORDED] => DoctorReport, while_loading: true;
+    LIST_ORIGINS => origins::list, ListOrigins;
+    CHECK_MIGRATION => origins::check, CheckMigration, timeout: origins::CHECK_TIMEOUT;
+    START_MIGRATION => origins::start, StartMigration, timeout: OPERATION_REQUEST_TIMEOUT;
+    SWITCH_CONFIGS => origins::switch_configs, SwitchConfigs, timeout: origins::CHECK_TIMEOUT;
+    FINISH_MIGRATION => origins::finish, FinishMigration, timeout: origins::CHECK_TIMEOUT;
+    ABORT_MIGRATION => origins::abort, AbortMigration, timeout: origins::CHECK_TIMEOUT;
+    LINK_SITE => origins::link, LinkSite, timeout: OPERATION_REQUEST_TIMEOUT;
+    UNLINK_SITE => origins::unlink, UnlinkSite;
+    SET_SITE_POLICY => origins::set_policy, SetSitePolicy;
+    DOCTOR => diagnostics::doctor, Examine, while_loading: true;
 
-    Get "/access/accounts" ListUsers accounts::list, [] => AccountList;
-    Post "/access/admin" CreateFirstAdmin accounts::create_first_admin, FirstAdminRequest => ChangeResponse;
-    Post "/access/users" CreateUser accounts::create_user, CreateUserRequest => ChangeResponse;
-    Delete "/access/users" DeleteUser accounts::delete_user, [Param { example: "carol", ..USER }.required()] => ChangeResponse;
-    Post "/access/roles" AddRole accounts::add_role, RoleAssignment => ChangeResponse;
-    Delete "/access/roles" RemoveRole accounts::remove_role, [ROLE, MEMBER] => ChangeResponse;
-    Post "/access/permissions" AddPermission accounts::add_permission, RolePermission => ChangeResponse;
-    Delete "/access/permissions" RemovePermission accounts::remove_permission, [ROLE, RESOURCE, ACTION] => ChangeResponse;
-    Post "/access/password" SetPassword accounts::set_password, PasswordRequest => ChangeResponse, while_loading: true;
-    Post "/access/grant" GrantNamespace accounts::grant, GrantRequest => ChangeResponse;
-    Get "/access/refusals" ListRefusals auth::refusals, [] => Vec<RefusedRequests>, while_loading: true;
-    Get "/access/audit" ListChanges auth::changes, [TARGET, USER, KIND, WITHIN, LIMIT] => AuditReport, while_loading: true;
-    Post "/access/key" ChangeTokenKey auth::change_key, TokenKeyRequest => ChangeResponse, while_loading: true;
-    Post "/access/login" Login auth::log_in, LoginRequest => LoginResponse, while_loading: true, body_bytes: LOGIN_BYTES;
-    Post "/access/login/device" BeginDeviceLogin auth::begin_device_login, [] => DeviceLogin, while_loading: true;
-    Post "/access/login/device/token" PollDeviceLogin auth::poll_device_login, DevicePollRequest => DevicePollResponse,
+    LIST_ACCOUNTS => accounts::list, ListUsers;
+    CREATE_FIRST_ADMIN => accounts::create_first_admin, CreateFirstAdmin;
+    CREATE_USER => accounts::create_user, CreateUser;
+    DELETE_USER => accounts::delete_user, DeleteUser;
+    ADD_ROLE => accounts::add_role, AddRole;
+    REMOVE_ROLE => accounts::remove_role, RemoveRole;
+    ADD_PERMISSION => accounts::add_permission, AddPermission;
+    REMOVE_PERMISSION => accounts::remove_permission, RemovePermission;
+    SET_PASSWORD => accounts::set_password, SetPassword, while_loading: true;
+    GRANT_NAMESPACE => accounts::grant, GrantNamespace;
+    LIST_REFUSALS => auth::refusals, ListRefusals, while_loading: true;
+    GET_AUDIT_TRAIL => auth::changes, ListChanges, while_loading: true;
+    CHANGE_TOKEN_KEY => auth::change_key, ChangeTokenKey, while_loading: true;
+    LOGIN => auth::log_in, Login, while_loading: true, body_bytes: LOGIN_BYTES;
+    BEGIN_DEVICE_LOGIN => auth::begin_device_login, BeginDeviceLogin, while_loading: true;
+    POLL_DEVICE_LOGIN => auth::poll_device_login, PollDeviceLogin,
         while_loading: true, body_bytes: LOGIN_BYTES;
-    Post "/access/logout" Logout auth::log_out, [] => LogoutResponse, while_loading: true;
-    Get "/openapi.json" GetDescription openapi::serve, [] => RawResponse, while_loading: true;
+    LOGOUT => auth::log_out, Logout, while_loading: true;
+    GET_OPENAPI => openapi::serve, GetDescription, while_loading: true;
+}
+
+/// The route of an endpoint, with the schemas of its bodies and the usual limits.
+const fn route<I: EndpointInput, O: JsonSchema>(
+    endpoint: Endpoint<I, O>,
+    operation: OperationId,
+    handler: RouteHandler,
+) -> Route {
+    let method = match endpoint.method {
+        EndpointMethod::Get => Method::Get,
+        EndpointMethod::Post => Method::Post,
+        EndpointMethod::Delete => Method::Delete,
+    };
+    Route {
+        request: I::BODY_SCHEMA,
+        response: SchemaGenerator::subschema_for::<O>,
+        ..Route::new(method, endpoint.path, operation, handler)
+    }
+}
+
+/// Converts the `N` parameters of an endpoint to the form that the routes of all APIs share.
+const fn route_params<const N: usize>(declared: &[QueryParam]) -> [Param; N] {
+    let mut params = [Param::text("", "", ""); N];
+
+    // A `const fn` cannot use iterators.
+    let mut index = 0;
+    while index < N {
+        let param = declared[index];
+        params[index] = match param.kind {
+            QueryParamKind::Text => Param::text(param.name, param.example, param.about),
+            QueryParamKind::Integer => Param::integer(param.name, param.example, param.about),
+            QueryParamKind::Boolean => Param::boolean(param.name, param.example, param.about),
+        };
+        params[index].required = param.required;
+        index += 1;
+    }
+    params
 }

@@ -1,14 +1,21 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
+use roster_auth::Principal;
 use roster_engine::acl::OperationId;
-use roster_model::{Address, ResourceKind, ServiceKey, limits};
+use roster_model::{Address, ResourceKind, limits};
 use roster_ops::{
     reads::AllServices,
-    search::{CursorError, SearchHit, SearchPage, SearchQuery},
+    search::{CursorError, SearchHit, SearchIndex, SearchQuery},
 };
-use roster_schema::{AddressInCluster, ErrorCode, FoundService, ServiceSearchResult};
+use roster_schema::{
+    AddressInCluster, ErrorCode, FoundService, ServiceSearchParams, ServiceSearchResult,
+    ServiceTotals,
+};
 
-use crate::http::{ApiError, ApiResult, context::Context};
+use crate::{
+    http::{ApiError, ApiResult, context::Context},
+    native::namespace_id,
+};
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
@@ -16,83 +23,96 @@ const PAGE: usize = 50;
 /// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds
 /// services by the beginnings of words. Without `text` it lists all. The namespace `*` stands for
 /// all of them. The totals are those of the namespaces that the user may list.
-pub(crate) async fn search(context: &Context) -> ApiResult<ServiceSearchResult> {
-    let Context { api, params, .. } = context;
-    let namespace = match params.text("namespace") {
-        "*" => None,
-        given => Some(ServiceKey::new(given, "", "")?.namespace),
-    };
-    let mut query = SearchQuery {
-        skipped: Default::default(),
-        namespace,
-        text: params.text("text").to_owned(),
-        failing: params.flag("failing", false)?,
-        unhealthy: params.flag("unhealthy", false)?,
-        after: params
-            .get("after")
-            .filter(|after| !after.is_empty())
-            .map(str::to_owned),
-        size: params.number("size")?.unwrap_or(PAGE),
-    };
-    if !(1..=limits::FOUND).contains(&query.size) {
-        return Err(ApiError::out_of_range("size", 1, limits::FOUND));
-    }
+pub(crate) async fn search(
+    context: &Context,
+    params: ServiceSearchParams,
+) -> ApiResult<ServiceSearchResult> {
+    let mut query = parse_query(&params)?;
+    let has_words = !query.text.trim().is_empty();
+
     let principal = context.principal.clone();
-    let for_words = !query.text.trim().is_empty();
-    let found = api.with_index(&context.principal, for_words, move |search, _| {
-        let is_foreign = |id: &str| !principal.reads_some(ResourceKind::Services, Some(id));
-        query
-            .skipped
-            .extend(search.namespaces().filter(|id| is_foreign(id)).cloned());
-        let page = search.find(&query, |service| principal.may_read(service))?;
-        let may_list = |id: &str| {
-            principal
-                .filter(OperationId::ListServices, AllServices(Some(id.into())))
-                .is_some()
-        };
-        let is_wanted =
-            |id: &str| query.namespace.as_ref().is_none_or(|wanted| wanted == id) && may_list(id);
-        let totals = search.totals(&is_wanted);
-        Ok((
-            page,
-            (may_list(query.namespace.as_deref().unwrap_or("*")) || totals.services > 0)
-                .then_some(totals),
-        ))
-    });
-    let (SearchPage { found, next }, totals) = found
+    let search = context
+        .api
+        .with_index(&context.principal, has_words, move |index, _| {
+            for namespace in index.namespaces() {
+                if !principal.reads_some(ResourceKind::Services, Some(namespace)) {
+                    query.skipped.insert(namespace.clone());
+                }
+            }
+            let page = index.find(&query, |service| principal.may_read(service))?;
+            let totals = visible_totals(index, &principal, query.namespace.as_deref());
+            Ok((page, totals))
+        });
+    let (page, totals) = search
         .await?
         .map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))?;
+
     Ok(ServiceSearchResult {
-        services: found.into_iter().map(found_service).collect(),
-        next,
+        services: page.found.into_iter().map(found_service).collect(),
+        next: page.next,
         totals,
     })
 }
 
+/// Validates the parameters of a search, and fills in the defaults.
+fn parse_query(params: &ServiceSearchParams) -> ApiResult<SearchQuery> {
+    let namespace = match params.namespace.as_str() {
+        "*" => None,
+        id => Some(namespace_id(id)?),
+    };
+    let query = SearchQuery {
+        skipped: Default::default(),
+        namespace,
+        text: params.text.to_string(),
+        failing: params.failing.parse_or(false)?,
+        unhealthy: params.unhealthy.parse_or(false)?,
+        after: params.after.non_empty().map(str::to_owned),
+        size: params.size.parse()?.unwrap_or(PAGE),
+    };
+
+    if !(1..=limits::FOUND).contains(&query.size) {
+        return Err(ApiError::out_of_range("size", 1, limits::FOUND));
+    }
+    Ok(query)
+}
+
+/// The totals of `namespace`, or of all namespaces, as far as the user may list them. `None` if
+/// zeros would only mean that the user lacks the permission.
+fn visible_totals(
+    index: &SearchIndex,
+    principal: &Principal,
+    namespace: Option<&str>,
+) -> Option<ServiceTotals> {
+    let totals = index
+        .totals(&|id: &str| namespace.is_none_or(|wanted| wanted == id) && may_list(principal, id));
+    if may_list(principal, namespace.unwrap_or("*")) || totals.services > 0 {
+        Some(totals)
+    } else {
+        None
+    }
+}
+
+fn may_list(principal: &Principal, namespace: &str) -> bool {
+    let services = AllServices(Some(namespace.into()));
+    principal
+        .filter(OperationId::ListServices, services)
+        .is_some()
+}
+
 fn found_service(hit: SearchHit) -> FoundService {
-    let SearchHit {
-        service,
-        instances,
-        healthy,
-        callable,
-        is_listed,
-        is_failing,
-        lost,
-        unhealthy,
-        matching,
-    } = hit;
-    let unhealthy = unhealthy
+    let unhealthy = hit
+        .unhealthy
         .into_iter()
         .map(|Address { ip, port, cluster }| AddressInCluster { ip, port, cluster });
     FoundService {
-        service: (&*service).into(),
-        instances,
-        healthy,
-        callable,
-        failing: is_failing,
-        lost,
-        vanished: !is_listed,
+        service: (&*hit.service).into(),
+        instances: hit.instances,
+        healthy: hit.healthy,
+        callable: hit.callable,
+        failing: hit.is_failing,
+        lost: hit.lost,
+        vanished: !hit.is_listed,
         unhealthy: unhealthy.collect(),
-        matching,
+        matching: hit.matching,
     }
 }

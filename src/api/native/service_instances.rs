@@ -13,12 +13,13 @@ use roster_model::{
 };
 use roster_ops::losses::Departure;
 use roster_schema::{
-    ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, MissingInstance,
+    ErrorCode, Host, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals,
+    MissingInstance,
 };
 use roster_wire::SelectorJson;
 
 use crate::{
-    http::{Api, ApiError, ApiResult, bad_request, context::Context, params::Params},
+    http::{Api, ApiError, ApiResult, context::Context},
     native::transcode,
 };
 
@@ -33,17 +34,100 @@ struct PagedInstance {
     address: Address,
 }
 
-/// Parses the parameter `name`, with `default` if it is missing or empty. Fails unless it is a
-/// positive integer.
-fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError> {
-    match params.text(name) {
-        "" => Ok(default),
-        text => match text.parse() {
-            Ok(number) if number > 0 => Ok(number),
-            _ => Err(bad_request(format!(
-                "{name} must be a number from 1, not '{text}'"
-            ))),
-        },
+/// Which instances a request asks for.
+struct InstancePageFilter<'a> {
+    /// Texts of which `ip:port` must contain one. Empty for all instances.
+    address_parts: Vec<&'a str>,
+    /// The number of the page, from 1.
+    page: usize,
+    page_size: usize,
+}
+
+/// The instances of one page, and the numbers of those around it.
+struct SelectedInstances {
+    on_page: Vec<PagedInstance>,
+    /// The number of instances that match the filter, on all pages.
+    matching: usize,
+    totals: InstanceTotals,
+}
+
+impl<'a> InstancePageFilter<'a> {
+    fn parse(params: &'a InstancePageParams) -> ApiResult<Self> {
+        let parts = params.address.split(',').map(str::trim);
+        Ok(Self {
+            address_parts: parts.filter(|part| !part.is_empty()).collect(),
+            page: params.page.parse_positive_or(1)?,
+            page_size: params
+                .page_size
+                .parse_positive_or(DEFAULT_PAGE_SIZE)?
+                .min(MAX_PAGE_SIZE),
+        })
+    }
+
+    fn matches(&self, ip: &str, port: u16) -> bool {
+        if self.address_parts.is_empty() {
+            return true;
+        }
+        let address = format!("{ip}:{port}");
+        self.address_parts.iter().any(|part| address.contains(part))
+    }
+
+    /// Counts all instances of a service, and picks those of the page. Unhealthy ones come first.
+    fn select(&self, view: &ServiceView) -> SelectedInstances {
+        let mut instances = Vec::from_iter(view.visible());
+        let mut totals = InstanceTotals::default();
+        for (_, instance) in &instances {
+            totals.instances += 1;
+            totals.healthy += usize::from(instance.healthy);
+            totals.enabled += usize::from(instance.enabled);
+            totals.callable += usize::from(instance.is_callable());
+        }
+
+        instances.retain(|(_, instance)| self.matches(&instance.ip, instance.port));
+        instances.sort_by_cached_key(|(_, instance)| {
+            (instance.healthy, numeric_order(&instance.ip, instance.port))
+        });
+        let matching = instances.len();
+
+        let skipped = (self.page - 1).saturating_mul(self.page_size);
+        let mut on_page = Vec::new();
+        for (client, instance) in instances.into_iter().skip(skipped).take(self.page_size) {
+            on_page.push(PagedInstance {
+                client: client.clone(),
+                address: address(&instance),
+                instance: instance.into_owned(),
+            });
+        }
+
+        SelectedInstances {
+            on_page,
+            matching,
+            totals,
+        }
+    }
+
+    /// Picks the lost instances to show, each with its reason. Only the first page has them.
+    fn select_missing(&self, lost: Vec<(Departure, String)>) -> Vec<MissingInstance> {
+        if self.page > 1 {
+            return Vec::new();
+        }
+
+        let mut missing = Vec::new();
+        for (Departure { address, at, .. }, reason) in lost {
+            if self.matches(&address.ip, address.port) {
+                missing.push(MissingInstance {
+                    ip: address.ip,
+                    port: address.port,
+                    cluster_name: address.cluster,
+                    since: at,
+                    reason,
+                });
+            }
+        }
+
+        missing.sort_by_cached_key(|instance| numeric_order(&instance.ip, instance.port));
+        missing.truncate(self.page_size);
+        missing
     }
 }
 
@@ -51,70 +135,29 @@ fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError
 /// the unhealthy ones first. `address` keeps those whose `ip:port` contains one of its
 /// comma-separated texts, but the totals count all. On the first page, `missing` has the instances
 /// that the service lost.
-pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
-    let Context { api, params, .. } = context;
-    let service = context.service_in_query()?;
-    let wanted: Vec<&str> = params
-        .text("address")
-        .split(',')
-        .map(str::trim)
-        .filter(|part| !part.is_empty())
-        .collect();
-    let is_wanted = |ip: &str, port| {
-        wanted.is_empty()
-            || wanted
-                .iter()
-                .any(|part| format!("{ip}:{port}").contains(part))
-    };
-    let page = number(params, "pageNo", 1)?;
-    let size = number(params, "pageSize", DEFAULT_PAGE_SIZE)?.min(MAX_PAGE_SIZE);
+pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiResult<InstancePage> {
+    let api = &context.api;
+    let service = context.service(&params.service)?;
+    let filter = InstancePageFilter::parse(&params)?;
+
+    // A service that has vanished is still shown while it has lost instances.
     let mut lost = api.lost_instances(&service, context.language()).await?;
-    let found = api
-        .service(&service)?
-        .map(|(_, view)| view)
-        .filter(|view| view.listed);
-    let Some(view) = found.or_else(|| (!lost.is_empty()).then(ServiceView::empty)) else {
-        return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service));
+    let view = match api.service(&service)? {
+        Some((_, view)) if view.listed => view,
+        _ if !lost.is_empty() => ServiceView::empty(),
+        _ => return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service)),
     };
-    let mut totals = InstanceTotals::default();
-    let mut all = Vec::from_iter(view.visible());
-    for (_, instance) in &all {
-        totals.instances += 1;
-        totals.healthy += usize::from(instance.healthy);
-        totals.enabled += usize::from(instance.enabled);
-        totals.callable += usize::from(instance.is_callable());
-    }
-    all.retain(|(_, instance)| is_wanted(&instance.ip, instance.port));
-    all.sort_by_cached_key(|(_, instance)| {
-        (instance.healthy, numeric_order(&instance.ip, instance.port))
-    });
-    let count = all.len();
-    let on_page = all
-        .into_iter()
-        .skip((page - 1).saturating_mul(size))
-        .take(size);
-    let listed = on_page.map(|(client, instance)| PagedInstance {
-        client: client.clone(),
-        address: address(&instance),
-        instance: instance.into_owned(),
-    });
-    let listed: Vec<PagedInstance> = listed.collect();
-    lost.retain(|(one, _)| view.instance(&one.address).is_none());
-    totals.missing = lost.len();
-    lost.retain(|(one, _)| page == 1 && is_wanted(&one.address.ip, one.address.port));
-    lost.sort_by_cached_key(|(one, _)| numeric_order(&one.address.ip, one.address.port));
-    let missing = lost
-        .into_iter()
-        .take(size)
-        .map(|(Departure { address, at, .. }, reason)| MissingInstance {
-            ip: address.ip,
-            port: address.port,
-            cluster_name: address.cluster,
-            since: at,
-            reason,
-        });
+    // Instances that are back are not missing.
+    lost.retain(|(departure, _)| view.instance(&departure.address).is_none());
+
+    let selected = filter.select(&view);
     let cluster = api.cluster();
-    let owners = api.owners(&service, &listed)?;
+    let owners = api.owners(&service, &selected.on_page)?;
+    let mut instances = Vec::new();
+    for paged in &selected.on_page {
+        instances.push(instance_detail(&service, &view, &cluster, &owners, paged));
+    }
+
     let detail = view.detail();
     Ok(InstancePage {
         namespace: service.namespace.clone(),
@@ -124,15 +167,15 @@ pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
         protect_threshold: detail.metadata.protect_threshold,
         metadata: detail.metadata.metadata.to_map(),
         selector: transcode(&SelectorJson(&detail.metadata.selector)),
-        totals,
-        count,
-        page_no: page,
-        page_size: size,
-        instances: listed
-            .iter()
-            .map(|one| instance_detail(&service, &view, &cluster, &owners, one))
-            .collect(),
-        missing: missing.collect(),
+        totals: InstanceTotals {
+            missing: lost.len(),
+            ..selected.totals
+        },
+        count: selected.matching,
+        page_no: filter.page,
+        page_size: filter.page_size,
+        instances,
+        missing: filter.select_missing(lost),
     })
 }
 
@@ -143,24 +186,27 @@ fn instance_detail(
     view: &ServiceView,
     cluster: &Cluster,
     owners: &BTreeMap<&ClientId, Incarnation>,
-    PagedInstance {
+    paged: &PagedInstance,
+) -> InstanceDetail {
+    let PagedInstance {
         client,
         instance,
         address,
-    }: &PagedInstance,
-) -> InstanceDetail {
+    } = paged;
+    let is_ephemeral = !client.is_persistent();
     let status = view.status_at(address);
     let published = view
         .publisher_at(address)
         .map(|publisher| publisher.publication.published)
         .unwrap_or_default();
+
     InstanceDetail {
-        host: Host::new(service, instance, !client.is_persistent()),
+        host: Host::new(service, instance, is_ephemeral),
         health_reason: status.map(|status| status.reason.clone()),
         health_since: status.map(|status| status.since.millis()),
         drained: view.is_drained(address),
         client: client.as_str().into(),
-        registered_at: (!client.is_persistent()).then_some(published.millis()),
+        registered_at: is_ephemeral.then_some(published.millis()),
         node: owners
             .get(client)
             .and_then(|owner| main_address(cluster, *owner))
@@ -186,23 +232,24 @@ fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
 
 impl Api {
     /// Asks the engine which node owns each client's publication of `service`, for the clients of
-    /// the instances in `found`. Clients of persistent instances have no owner, and are left out.
+    /// `instances`. Clients of persistent instances have no owner, and are left out.
     fn owners<'a>(
         &self,
         service: &ServiceKey,
-        found: &'a [PagedInstance],
+        instances: &'a [PagedInstance],
     ) -> Result<BTreeMap<&'a ClientId, Incarnation>, NodeError> {
         let service = Arc::new(service.clone());
         let mut owners = BTreeMap::new();
-        for PagedInstance { client, .. } in found.iter().filter(|it| !it.client.is_persistent()) {
-            if owners.contains_key(client) {
+        for PagedInstance { client, .. } in instances {
+            if client.is_persistent() || owners.contains_key(client) {
                 continue;
             }
-            let asked = Input::State(PublicationId {
+
+            let request = Input::State(PublicationId {
                 client: client.clone(),
                 service: service.clone(),
             });
-            if let Reply::State(Some(state)) = self.connections.runtime().handle(asked)? {
+            if let Reply::State(Some(state)) = self.connections.runtime().handle(request)? {
                 owners.insert(client, state.owner);
             }
         }

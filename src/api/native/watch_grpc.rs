@@ -35,44 +35,34 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
         &self,
         request: Request<WatchRequest>,
     ) -> Result<Response<WatchEventStream>, Status> {
-        let principal = request
-            .extensions()
-            .get::<Principal>()
-            .cloned()
-            .ok_or_else(|| Status::internal("no principal"))?;
-        // The client needs no other stream on this connection.
-        request
-            .extensions()
-            .get::<Arc<Connection>>()
-            .inspect(|connection| connection.set_discovery());
-        let WatchRequest {
-            namespace,
-            group,
-            service,
-            revision,
-        } = request.into_inner();
-        let scope = WatchScope::parse(&namespace, &group, &service);
-        let scope = scope.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let known: WatchStart = revision
+        let Some(principal) = request.extensions().get::<Principal>().cloned() else {
+            return Err(Status::internal("no principal"));
+        };
+        if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
+            // The client needs no other stream on this connection.
+            connection.set_discovery();
+        }
+
+        let request = request.into_inner();
+        let scope = WatchScope::parse(&request.namespace, &request.group, &request.service)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let start: WatchStart = request
+            .revision
             .parse()
             .map_err(|error: RevisionError| Status::invalid_argument(error.to_string()))?;
+
         let watch = self
             .watches
-            .begin(scope, known, principal)
+            .begin(scope, start, principal)
             .await
             .map_err(|why| match why {
                 WatchError::TooMany => Status::resource_exhausted(why.to_string()),
                 WatchError::Stopping => Status::unavailable(why.to_string()),
             })?;
+
         let events = stream::unfold(watch, |mut watch| async {
-            let update = watch.next().await?;
-            // The transport has its own messages that keep a connection alive.
-            Some((
-                Ok(WatchEvent {
-                    event: event(update),
-                }),
-                watch,
-            ))
+            let event = event(watch.next().await?);
+            Some((Ok(WatchEvent { event }), watch))
         });
         Ok(Response::new(Box::pin(events)))
     }
@@ -124,26 +114,20 @@ fn address(ip: &str, port: u16, cluster: &str) -> proto::Address {
 }
 
 /// Converts an instance and its probe status to protobuf.
-fn instance(
-    WatchedInstance {
-        instance,
-        ephemeral,
-        status,
-    }: &WatchedInstance,
-) -> proto::Instance {
+fn instance(watched: &WatchedInstance) -> proto::Instance {
+    let instance = &watched.instance;
+    let status = watched.status.as_ref();
     proto::Instance {
         address: Some(address(&instance.ip, instance.port, &instance.cluster)),
         weight: instance.weight,
         healthy: instance.healthy,
         enabled: instance.enabled,
-        ephemeral: *ephemeral,
+        ephemeral: watched.ephemeral,
         metadata: labels(&instance.metadata),
         health_reason: status
-            .as_ref()
             .map(|status| status.reason.to_string())
             .unwrap_or_default(),
         health_since: status
-            .as_ref()
             .map(|status| status.since.millis())
             .unwrap_or_default(),
     }

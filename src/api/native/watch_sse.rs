@@ -1,14 +1,16 @@
 //! `GET /roster/v1/watch`: services and their changes as server-sent events.
 
-use std::{collections::BTreeMap, convert::Infallible};
+use std::convert::Infallible;
 
 use axum::response::{IntoResponse, Sse, sse::Event};
 use futures_util::stream;
 use roster_engine::registry::WatchScope;
 use roster_model::{Address, Millis, ServiceKey};
-use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance};
+use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart};
+use roster_schema::WatchParams;
 use roster_wire::{HostJson, MetadataJson};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::{
     http::{ApiError, ApiResult, bad_request, context::Context},
@@ -89,96 +91,84 @@ impl<'a> From<&'a ServiceKey> for ServiceNameJson<'a> {
 
 impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
     fn from(update: &'a ServiceUpdate) -> Self {
-        let ServiceUpdate {
-            service,
-            replace,
-            settings,
-            instances,
-            removed,
-        } = update;
-        let hosts = instances.iter().map(
-            |WatchedInstance {
-                 instance,
-                 ephemeral,
-                 status,
-             }| WatchedHostJson {
-                host: HostJson::new(service, instance, instance.healthy, *ephemeral),
-                health_reason: status.as_ref().map(|status| &*status.reason),
-                health_since: status.as_ref().map(|status| status.since.millis()),
-            },
-        );
-        let removed = removed
-            .iter()
-            .map(|Address { ip, port, cluster }| RemovedHostJson {
+        let mut json = Self {
+            name: ServiceNameJson::from(&*update.service),
+            replace: update.replace,
+            ephemeral: None,
+            protect_threshold: None,
+            metadata: None,
+            hosts: Vec::with_capacity(update.instances.len()),
+            removed: Vec::with_capacity(update.removed.len()),
+        };
+
+        if let Some((ephemeral, settings)) = &update.settings {
+            json.ephemeral = Some(*ephemeral);
+            json.protect_threshold = Some(settings.protect_threshold.unwrap_or_default());
+            json.metadata = Some(MetadataJson(&settings.metadata));
+        }
+
+        for watched in &update.instances {
+            let instance = &watched.instance;
+            let status = watched.status.as_ref();
+            json.hosts.push(WatchedHostJson {
+                host: HostJson::new(
+                    &update.service,
+                    instance,
+                    instance.healthy,
+                    watched.ephemeral,
+                ),
+                health_reason: status.map(|status| &*status.reason),
+                health_since: status.map(|status| status.since.millis()),
+            });
+        }
+
+        for Address { ip, port, cluster } in &update.removed {
+            json.removed.push(RemovedHostJson {
                 ip,
                 port: *port,
                 cluster_name: cluster,
             });
-        let settings = settings.as_ref();
-        Self {
-            name: ServiceNameJson::from(&**service),
-            replace: *replace,
-            ephemeral: settings.map(|(ephemeral, _)| *ephemeral),
-            protect_threshold: settings.map(|(_, set)| set.protect_threshold.unwrap_or_default()),
-            metadata: settings.map(|(_, set)| MetadataJson(&set.metadata)),
-            hosts: hosts.collect(),
-            removed: removed.collect(),
         }
+        json
     }
 }
 
 /// Converts a watch message to a server-sent event. A revision also becomes the event id, from
 /// which browsers resume.
 fn event(update: &WatchMessage) -> Event {
-    let encoded = |kind: &str, data: serde_json::Result<String>| {
-        Event::default()
-            .event(kind)
-            .data(data.expect("own types have text keys and finite numbers"))
-    };
     match update {
-        WatchMessage::Reset(reason) => encoded(
-            "reset",
-            serde_json::to_string(&BTreeMap::from([("reason", reason)])),
-        ),
-        WatchMessage::Service(update) => encoded(
-            "service",
-            serde_json::to_string(&ServiceUpdateJson::from(update)),
-        ),
-        WatchMessage::Gone(service) => encoded(
-            "gone",
-            serde_json::to_string(&ServiceNameJson::from(&**service)),
-        ),
-        WatchMessage::Revision(state) => encoded(
-            "revision",
-            serde_json::to_string(&BTreeMap::from([("revision", state.to_string())])),
-        )
-        .id(state.to_string()),
+        WatchMessage::Reset(reason) => json_event("reset", &json!({"reason": reason})),
+        WatchMessage::Service(update) => json_event("service", &ServiceUpdateJson::from(update)),
+        WatchMessage::Gone(service) => json_event("gone", &ServiceNameJson::from(&**service)),
+        WatchMessage::Revision(state) => {
+            let revision = state.to_string();
+            json_event("revision", &json!({"revision": revision})).id(revision)
+        }
         WatchMessage::KeepAlive => Event::default().comment("nothing changed"),
     }
+}
+
+fn json_event(kind: &str, data: &impl Serialize) -> Event {
+    let data = serde_json::to_string(data).expect("own types have text keys and finite numbers");
+    Event::default().event(kind).data(data)
 }
 
 /// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as
 /// server-sent events, and then their changes. A client resumes by naming its last revision in the
 /// header `Last-Event-ID`, or else in `revision`.
-pub(crate) async fn watch(context: &Context) -> ApiResult<RawResponse> {
-    let Context { api, params, .. } = context;
-    let names = [
-        params.text("namespace"),
-        params.text("group"),
-        params.text("service"),
-    ];
-    let scope = WatchScope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
-    let last = context
-        .head
-        .headers
-        .get(LAST_EVENT)
+pub(crate) async fn watch(context: &Context, params: WatchParams) -> ApiResult<RawResponse> {
+    let names = &params.scope;
+    let scope =
+        WatchScope::parse(&names.namespace, &names.group, &names.service).map_err(bad_request)?;
+
+    let header = context.head.headers.get(LAST_EVENT);
+    let last_revision = header
         .and_then(|value| value.to_str().ok())
-        .unwrap_or(params.text("revision"));
-    let known: WatchStart = last.parse().map_err(bad_request)?;
-    let watch = api
-        .watches
-        .begin(scope, known, context.principal.clone())
-        .await?;
+        .unwrap_or(&params.revision);
+    let start: WatchStart = last_revision.parse().map_err(bad_request)?;
+
+    let principal = context.principal.clone();
+    let watch = context.api.watches.begin(scope, start, principal).await?;
     let events = stream::unfold(watch, |mut watch| async {
         let update = watch.next().await?;
         Some((Ok::<_, Infallible>(event(&update)), watch))

@@ -1,0 +1,230 @@
+//! The parameters of the endpoints that have a query. Each has a name, an example and a text for
+//! the OpenAPI description.
+
+use roster_model::{CONSISTENCY, Millis};
+
+use crate::{
+    ConfigReference, ServiceReference,
+    query::{QueryField, QueryFlag, QueryNumber, QueryParam, QueryText, param, queries},
+};
+
+const NAMESPACE: QueryParam = param("namespace", "public", "Namespace. Default: `public`.");
+const GROUP: QueryParam = param("group", "DEFAULT_GROUP", "Group. Default: `DEFAULT_GROUP`.");
+const ANY_SERVICE: QueryParam = param(
+    "service",
+    "orders",
+    "Name of the service, without its group.",
+);
+const SERVICE: QueryParam = ANY_SERVICE.required();
+const ANY_IP: QueryParam = param("ip", "10.0.0.1", "Only this IP address.");
+const WORDS: QueryParam = param("text", "10.0.", "Beginnings of words.");
+const WITHIN: QueryParam = param("within", "3600000", "Milliseconds until now.");
+const LIMIT: QueryParam = param("limit", "100", "The most entries.");
+const DATA_ID: QueryParam = param("dataId", "orders.yaml", "Name of the config.").required();
+const GRAY: QueryParam = param(
+    "gray",
+    "",
+    "Name of a gray release: `beta`, or `tag_` and its tag.",
+);
+const ROLE: QueryParam = param("role", "team-b", "Name of a role.").required();
+
+queries! {
+    /// Names the namespace whose services are listed.
+    struct ServiceListParams {
+        namespace: QueryText = NAMESPACE;
+    }
+
+    /// Asks for one page of a search for services.
+    struct ServiceSearchParams {
+        namespace: QueryText = NAMESPACE;
+        text: QueryText = WORDS;
+        failing: QueryFlag = param("failing", "false", "Only services that lack usable instances.");
+        unhealthy: QueryFlag =
+            param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
+        after: QueryText = param("after", "", "The value `next` of the page before.");
+        size: QueryNumber<usize> = param("size", "50", "Entries per page.");
+    }
+
+    /// Names a service.
+    struct ServiceParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+    }
+
+    /// Names the cluster of a service whose health check is shown.
+    struct HealthCheckParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+        cluster: QueryText = param("cluster", "DEFAULT", "Cluster of the instance.");
+    }
+
+    /// Asks for one page of all instances of a service.
+    struct InstancePageParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+        address: QueryText =
+            param("address", "10.0.", "Parts of `ip:port` to look for, separated by commas.");
+        page: QueryNumber<usize> = param("pageNo", "1", "Page number, from 1.");
+        page_size: QueryNumber<usize> = param("pageSize", "10", "Entries per page.");
+    }
+
+    /// Names a service, and the period of its trend.
+    struct ServiceTrendParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+        within: QueryNumber<Millis> = WITHIN;
+    }
+
+    /// Names the namespace to delete.
+    struct DeleteNamespaceParams {
+        id: QueryText = param("id", "staging", "Id of the namespace.").required();
+    }
+
+    /// Asks for the instances of a service as clients see them.
+    struct InstanceListParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+        clusters: QueryText =
+            param("clusters", "DEFAULT", "Only these clusters, separated by commas.");
+        healthy_only: QueryFlag = param("healthyOnly", "false", "Leave out unhealthy instances.");
+        consistency: QueryText = param(
+            CONSISTENCY,
+            "strong",
+            "With `strong`, the response contains all changes of persistent instances that any \
+             node acknowledged before the request. It fails if there is no majority of voters.",
+        );
+    }
+
+    /// Names the instance to deregister. The port has a wide type, because a number out of range
+    /// has an error of its own.
+    struct DeregistrationParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+        ip: QueryText =
+            param("ip", "10.0.0.1", "IP address or host name of the instance.").required();
+        port: QueryNumber<i64> =
+            param("port", "8080", "Port of the instance, 0 to 65535.").required();
+        ephemeral: QueryFlag = param(
+            "ephemeral",
+            "true",
+            "`true` for an ephemeral, `false` for a persistent instance.",
+        );
+    }
+
+    /// Says which services to watch, and from when.
+    struct WatchParams {
+        scope: ServiceReference = NAMESPACE, GROUP, ANY_SERVICE;
+        revision: QueryText =
+            param("revision", "", "The last revision that the caller got, or `now`.");
+    }
+
+    /// Chooses the instances to explain. A service without a name stands for all services.
+    struct ExplainParams {
+        service: ServiceReference = NAMESPACE, GROUP, ANY_SERVICE;
+        ip: QueryText = ANY_IP;
+        port: QueryNumber<u16> = param("port", "8080", "Only this port.");
+        within: QueryNumber<Millis> = WITHIN;
+        limit: QueryNumber<usize> = LIMIT;
+    }
+
+    /// Searches for subscribing clients.
+    struct ClientSearchParams {
+        text: QueryText = WORDS;
+        ip: QueryText = ANY_IP;
+    }
+
+    /// Filters the list of configs.
+    struct ConfigListParams {
+        namespace: QueryText = NAMESPACE;
+        group: QueryText = GROUP;
+        data_id: QueryText =
+            param("dataId", "orders*", "`*` stands for any text, here and in `group`.");
+        words: QueryText = param("words", "orders", "Parts of the name or the group, in any case.");
+        app: QueryText = param("app", "", "Its application.");
+        tags: QueryText =
+            param("tags", "", "Its tags, separated by commas. A search needs one of them.");
+        format: QueryText = param("format", "yaml", "Only these formats, separated by commas.");
+        text: QueryText = param("text", "*", "Only this content. `*` stands for any text.");
+        limit: QueryNumber<usize> = LIMIT;
+    }
+
+    /// Names a config.
+    struct ConfigParams {
+        config: ConfigReference = NAMESPACE, GROUP, DATA_ID;
+    }
+
+    /// Names a config, one of its gray releases, or one of its versions.
+    struct ConfigContentParams {
+        config: ConfigReference = NAMESPACE, GROUP, DATA_ID;
+        gray: QueryText = GRAY;
+        revision: QueryNumber<u64> = param("revision", "1", "A version of the config.");
+    }
+
+    /// Names the config or the gray release to remove.
+    struct RemoveConfigParams {
+        config: ConfigReference = NAMESPACE, GROUP, DATA_ID;
+        gray: QueryText = GRAY;
+        expected_md5: QueryText = param(
+            "expectedMd5",
+            "",
+            "Only if the content has this MD5. Empty: only if there is none.",
+        );
+        message: QueryText =
+            param("message", "More time for the bank", "The reason for the change.");
+    }
+
+    /// The period of the cluster's trend.
+    struct ClusterTrendParams {
+        within: QueryNumber<Millis> = WITHIN;
+    }
+
+    /// Names the member to remove from the cluster.
+    struct RemoveNodeParams {
+        address: QueryText = param("address", "127.0.0.1:1", "Main address of a node.").required();
+    }
+
+    /// Says how much to find out about the origins.
+    struct OriginListParams {
+        clients: QueryFlag = param(
+            "clients",
+            "true",
+            "Also find the clients of Nacos, moved services, failovers and blockers.",
+        );
+    }
+
+    /// Names the site to unlink.
+    struct UnlinkSiteParams {
+        site: QueryText = param("site", "west", "Name of the site.").required();
+        waive: QueryText = param("waive", "", "Do it despite these blockers, separated by commas.");
+    }
+
+    /// Says where to look for problems.
+    struct DoctorParams {
+        here: QueryFlag = param("here", "true", "Ask no other nodes.");
+        recorded: QueryFlag =
+            param("recorded", "true", "Also look at the events of the last hour.");
+    }
+
+    /// Names the user to delete.
+    struct DeleteUserParams {
+        user: QueryText = param("user", "carol", "Name of a user.").required();
+    }
+
+    /// Names a role, and the user who loses it.
+    struct RemoveRoleParams {
+        role: QueryText = ROLE;
+        username: QueryText = param("username", "bob", "Name of a user.").required();
+    }
+
+    /// Names a role, and the permission that it loses.
+    struct RemovePermissionParams {
+        role: QueryText = ROLE;
+        resource: QueryText =
+            param("resource", "dev:*:*", "What the permission is for.").required();
+        action: QueryText =
+            param("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
+    }
+
+    /// Filters the audit trail.
+    struct AuditParams {
+        target: QueryText = param("target", "orders", "A part of what was changed.");
+        user: QueryText = param("user", "bob", "Name of a user.");
+        operation: QueryText = param("operation", "updateService", "Name of an operation.");
+        within: QueryNumber<Millis> = WITHIN;
+        limit: QueryNumber<usize> = LIMIT;
+    }
+}
