@@ -3,11 +3,11 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use roster_auth::audit::AuditEntry;
 use roster_model::Language;
-use roster_ops::audit::{AuditReport, NodeAuditEntry};
+use roster_ops::{audit::NodeAuditEntry, endpoints::GET_AUDIT_TRAIL};
+use roster_schema::AuditParams;
 
-use crate::{ApiArgs, moment, row, say_missing, table};
+use crate::{ApiArgs, millis, moment, row, say_missing, table};
 
 /// Show who changed what. Asks all nodes, because each one has the changes that were requested from
 /// it.
@@ -26,7 +26,12 @@ pub(super) struct AuditArgs {
     #[arg(long, default_value = "")]
     operation: String,
     /// Only changes within this time.
-    #[arg(long, default_value = "1d", value_parser = humantime::parse_duration, value_name = "DURATION")]
+    #[arg(
+        long,
+        default_value = "1d",
+        value_parser = humantime::parse_duration,
+        value_name = "DURATION"
+    )]
     since: Duration,
     /// Show at most this many changes, the newest.
     #[arg(long, default_value_t = 100)]
@@ -37,21 +42,22 @@ pub(super) struct AuditArgs {
 
 /// Runs `roster audit`: prints the matching entries of the audit trails of all nodes.
 pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
-    let within = args.since.as_millis().to_string();
-    let of = match (args.service.as_str(), args.data_id.as_str()) {
-        ("", "") => String::new(),
-        ("", data_id) => format!("config/{data_id}"),
-        (service, _) => format!("naming/{service}"),
+    let target = if !args.service.is_empty() {
+        format!("naming/{}", args.service)
+    } else if !args.data_id.is_empty() {
+        format!("config/{}", args.data_id)
+    } else {
+        String::new()
     };
-    let limit = args.limit.to_string();
-    let query = [
-        ("target", of.as_str()),
-        ("user", &args.user),
-        ("operation", &args.operation),
-        ("within", &within),
-        ("limit", &limit),
-    ];
-    let report: AuditReport = args.target.get("/access/audit", &query).await?;
+    let params = AuditParams {
+        target: target.into(),
+        user: args.user.into(),
+        operation: args.operation.into(),
+        within: millis(args.since).into(),
+        limit: args.limit.into(),
+    };
+    let report = args.target.call(GET_AUDIT_TRAIL, &params).await?;
+
     let mut table = table(&[
         "TIME",
         "USER",
@@ -62,26 +68,17 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         "CHANGE",
     ]);
     for NodeAuditEntry { entry, .. } in &report.changes {
-        let AuditEntry {
-            at,
-            user,
-            from,
-            operation,
-            target,
-            status,
-            ..
-        } = entry;
-        let user = user.as_deref().unwrap_or_default();
         table.add_row(row(&[
-            &moment(*at),
-            &user,
-            from,
-            operation,
-            target,
-            status,
+            &moment(entry.at),
+            &entry.user.as_deref().unwrap_or_default(),
+            &entry.from,
+            &entry.operation,
+            &entry.target,
+            &entry.status,
             &entry.summary(Language::English),
         ]));
     }
+
     say_missing(&report.silent_nodes, &report.down_nodes);
     args.target.report(&report, &table.to_string())
 }

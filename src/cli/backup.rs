@@ -23,13 +23,16 @@ use roster_ops::restore::restore_stage;
 use roster_platform::{files::create_directory, process::StopSignals};
 use roster_process::terminal::{print, say};
 use roster_runtime::durable::{self, UNFINISHED};
-use roster_schema::{
-    ChangeResponse, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
-};
+use roster_schema::{NoInput, RestoreAction, RestoreNamespaceRequest, RestoredValue, endpoints};
 use roster_wire::raft::{encode_value, encode_values};
 use serde_json::json;
 
-use crate::{ApiArgs, client::download, encryption::KeyFileArgs, printable};
+use crate::{
+    ApiArgs,
+    client::{DownloadedFile, download},
+    encryption::KeyFileArgs,
+    printable, success_if,
+};
 
 /// A request gets no further value once it has so many bytes.
 const REQUEST_BYTES: usize = 256 * 1024;
@@ -65,34 +68,44 @@ pub(super) struct RestoreNamespaceArgs {
     target: ApiArgs,
 }
 
-/// Runs `roster cluster backup`. With `--keep`, old backups are deleted only after the new one has
-/// proved good.
-pub(super) async fn save(
-    BackupArgs {
-        file: path,
-        keep,
-        keys,
-        target,
-    }: BackupArgs,
+/// Runs `roster cluster backup`.
+pub(super) async fn save(args: BackupArgs) -> anyhow::Result<()> {
+    let keys = args.keys.load()?;
+    if let Some(keep) = args.keep {
+        return save_scheduled(&args.target, &args.file, keep, &keys).await;
+    }
+
+    let backup = download_backup(&args.target, &args.file).await?;
+    warn_if_unencrypted(&args.file, &keys)?;
+    print(format_args!(
+        "{} bytes in {}",
+        backup.bytes,
+        args.file.display()
+    ))
+}
+
+/// Adds a backup to `dir`, and keeps the newest `keep`. Old backups are deleted only after the new
+/// one has proved good.
+async fn save_scheduled(
+    target: &ApiArgs,
+    dir: &Path,
+    keep: NonZeroUsize,
+    keys: &KeyRing,
 ) -> anyhow::Result<()> {
-    let keys = keys.load()?;
-    let Some(keep) = keep else {
-        let (bytes, _) = download_backup(&target, &path).await?;
-        warn_if_unencrypted(&path, &keys)?;
-        return print(format_args!("{bytes} bytes in {}", path.display()));
-    };
-    create_directory(&path, 0o700)
-        .with_context(|| format!("cannot create the directory {}", path.display()))?;
+    create_directory(dir, 0o700)
+        .with_context(|| format!("cannot create the directory {}", dir.display()))?;
     #[expect(clippy::disallowed_methods, reason = "the name is for people")]
     let name = scheduled_name(SystemTime::now());
-    // Only a good backup gets the name that counts towards `keep`.
-    let (file, unconfirmed) = (path.join(&name), path.join(name.clone() + UNCONFIRMED));
+    let file = dir.join(&name);
     ensure!(
         !file.exists(),
         "{} exists already; make at most one backup per second",
         file.display()
     );
-    let (bytes, is_current) = download_backup(&target, &unconfirmed).await?;
+
+    // Download under a name that does not count towards `keep`.
+    let unconfirmed = dir.join(format!("{name}{UNCONFIRMED}"));
+    let backup = download_backup(target, &unconfirmed).await?;
     if keys.primary_id().is_some() && snapshot_key(&unconfirmed)?.is_none() {
         fs::remove_file(&unconfirmed)?;
         bail!(
@@ -100,37 +113,39 @@ pub(super) async fn save(
             target.server
         );
     }
-    for leftover in [UNCONFIRMED.to_owned(), format!("{UNCONFIRMED}{UNFINISHED}")] {
-        delete(&earlier_backups(&path, &name, &leftover)?)?;
+
+    // What failed runs have left must not fill the disk.
+    for suffix in [UNCONFIRMED.to_owned(), format!("{UNCONFIRMED}{UNFINISHED}")] {
+        delete(&earlier_backups(dir, &name, &suffix)?)?;
     }
-    read_snapshot(&unconfirmed, &keys)
+
+    // Only a good backup gets its final name.
+    read_snapshot(&unconfirmed, keys)
         .context("the backup has not passed its check, so it does not count")?;
     ensure!(
-        is_current,
+        backup.is_current,
         "{} may be outdated, so it does not count",
         unconfirmed.display()
     );
     durable::move_to(&unconfirmed, &file)?;
-    print(format_args!("{bytes} bytes in {}", file.display()))?;
-    delete(
-        earlier_backups(&path, &name, "")?
-            .get(keep.get() - 1..)
-            .unwrap_or_default(),
-    )?;
-    let confirmed = target
-        .post::<ChangeResponse>("/cluster/backup/confirm", &json!({}))
-        .await;
-    confirmed
-        .map(drop)
-        .context("the backup is good, but the cluster has not recorded its time")
+    print(format_args!("{} bytes in {}", backup.bytes, file.display()))?;
+
+    // The new backup takes one of the places.
+    let earlier = earlier_backups(dir, &name, "")?;
+    delete(earlier.get(keep.get() - 1..).unwrap_or_default())?;
+
+    target
+        .call(endpoints::CONFIRM_BACKUP, &NoInput)
+        .await
+        .context("the backup is good, but the cluster has not recorded its time")?;
+    Ok(())
 }
 
-/// Downloads a backup to a new file. Returns its bytes, and whether the leader has confirmed that
-/// it has all changes.
-async fn download_backup(target: &ApiArgs, file: &Path) -> anyhow::Result<(u64, bool)> {
+/// Downloads a backup to a new file.
+async fn download_backup(target: &ApiArgs, file: &Path) -> anyhow::Result<DownloadedFile> {
     let mut signals = StopSignals::listen()?;
     tokio::select! {
-        downloaded = download(&target.server, "/roster/v1/cluster/backup", &[], file) => downloaded,
+        backup = download(&target.server, endpoints::DOWNLOAD_BACKUP.path, &[], file) => backup,
         // The unfinished file is removed.
         () = signals.received() => bail!("interrupted; there is no backup"),
     }
@@ -158,7 +173,7 @@ fn earlier_backups(dir: &Path, name: &str, suffix: &str) -> anyhow::Result<Vec<P
             files.push(entry.path());
         }
     }
-    files.sort_by(|one, other| other.cmp(one));
+    files.sort_unstable_by(|a, b| b.cmp(a));
     Ok(files)
 }
 
@@ -200,89 +215,101 @@ pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
 /// `--apply` the node only reports what would change. The exit code is a failure if any value has
 /// failed.
 pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
-    let RestoreNamespaceArgs {
-        file,
-        namespace,
-        apply,
-        keys,
-        target,
-    } = args;
-    let keys = keys.load()?;
-    let (state, _) = read_snapshot(&file, &keys)?;
-    warn_if_unencrypted(&file, &keys)?;
+    let values = read_namespace(&args.file, &args.keys.load()?, &args.namespace)?;
+    let consequence = if args.apply {
+        "the restore is not complete, and can be repeated"
+    } else {
+        "there is no preview"
+    };
+
+    let mut results = Vec::new();
+    let mut unsent = values.into_iter();
+    while let Some(batch) = next_batch(&mut unsent) {
+        let request = RestoreNamespaceRequest {
+            namespace: args.namespace.clone(),
+            content: BASE64_STANDARD.encode(encode_values(&batch)),
+            apply: args.apply,
+        };
+        let response = args
+            .target
+            .call_within(BATCH_TIMEOUT, endpoints::RESTORE_NAMESPACE, &request)
+            .await
+            .context(consequence)?;
+        results.extend(response.values);
+    }
+
+    let json = json!({"applied": args.apply, "values": results});
+    args.target.report(&json, &describe(&results, args.apply))?;
+    Ok(success_if(
+        results.iter().all(|result| result.error.is_none()),
+    ))
+}
+
+/// Reads the values of a namespace from a backup, in the order in which they can be restored.
+fn read_namespace(
+    file: &Path,
+    keys: &KeyRing,
+    namespace: &str,
+) -> anyhow::Result<Vec<CommittedValue>> {
+    let (state, _) = read_snapshot(file, keys)?;
+    warn_if_unencrypted(file, keys)?;
+
     let mut values: Vec<CommittedValue> = state
         .all_values()
-        .filter(|value| value.namespace() == Some(&namespace))
+        .filter(|value| value.namespace() == Some(namespace))
         .collect();
     ensure!(
         !values.is_empty(),
         "the backup has nothing of the namespace {namespace}; `roster cluster check-backup` lists \
          its namespaces"
     );
-    values.sort_by_key(restore_stage);
 
-    let mut results: Vec<RestoredValue> = Vec::new();
-    let mut values = values.into_iter().peekable();
-    while values.peek().is_some() {
-        let mut some = Vec::new();
-        let mut bytes = 0;
-        while let Some(value) = values.next_if(|_| bytes < REQUEST_BYTES) {
-            bytes += encode_value(&value).len();
-            some.push(value);
-        }
-        let request = RestoreNamespaceRequest {
-            namespace: namespace.clone(),
-            content: BASE64_STANDARD.encode(encode_values(&some)),
-            apply,
-        };
-        let answer = target
-            .post_within(BATCH_TIMEOUT, "/cluster/restore", &request)
-            .await;
-        let answer: RestoreNamespaceResponse = answer.context(if apply {
-            "the restore is not complete, and can be repeated"
-        } else {
-            "there is no preview"
-        })?;
-        results.extend(answer.values);
+    values.sort_by_key(restore_stage);
+    Ok(values)
+}
+
+/// Takes the values for one request. `None` if there are no more.
+fn next_batch(values: &mut impl Iterator<Item = CommittedValue>) -> Option<Vec<CommittedValue>> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while bytes < REQUEST_BYTES
+        && let Some(value) = values.next()
+    {
+        bytes += encode_value(&value).len();
+        batch.push(value);
     }
-    target.report(
-        &json!({"applied": apply, "values": results}),
-        &describe(&results, apply),
-    )?;
-    Ok(if results.iter().any(|one| one.error.is_some()) {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+
+    if batch.is_empty() { None } else { Some(batch) }
 }
 
 /// Formats the result of a restore, or of its preview: a line for each value that differs, and a
 /// summary.
 fn describe(results: &[RestoredValue], applied: bool) -> String {
     let mut lines = Vec::new();
-    for RestoredValue {
-        name,
-        action,
-        error,
-    } in results
-    {
-        lines.push(printable(&match (error, action) {
-            (Some(error), _) => format!("FAILED   {name}: {error}"),
-            (None, RestoreAction::Create) => format!("create   {name}"),
-            (None, RestoreAction::Replace) => format!("replace  {name}"),
-            (None, RestoreAction::Keep) => continue,
-        }));
+    let mut failed = 0;
+    for result in results {
+        let name = printable(&result.name);
+        if let Some(error) = &result.error {
+            failed += 1;
+            lines.push(format!("FAILED   {name}: {}", printable(error)));
+            continue;
+        }
+        match result.action {
+            RestoreAction::Create => lines.push(format!("create   {name}")),
+            RestoreAction::Replace => lines.push(format!("replace  {name}")),
+            RestoreAction::Keep => {}
+        }
     }
+
     let different = lines.len();
-    let failed = results.iter().filter(|one| one.error.is_some()).count();
-    let all = results.len();
+    let total = results.len();
     lines.push(if applied {
         format!(
-            "restored {} of {all} values; {failed} failed, and the others were the same",
+            "restored {} of {total} values; {failed} failed, and the others were the same",
             different - failed
         )
     } else {
-        format!("{different} of {all} values differ. Nothing was changed; --apply restores them")
+        format!("{different} of {total} values differ. Nothing was changed; --apply restores them")
     });
     lines.push("Values that are not in the backup stay.".into());
     lines.join("\n")

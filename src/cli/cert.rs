@@ -21,6 +21,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem:
 
 use crate::new_file::{FileAccess, NewFile};
 
+const CA_CERTIFICATE: &str = "ca.pem";
+const CA_KEY: &str = "ca.key";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Clocks may be wrong by this much.
 const BACKDATED: Duration = DAY;
@@ -94,31 +96,31 @@ struct PlannedFile {
     readers: FileAccess,
 }
 
+impl PlannedFile {
+    /// A private key, which only its owner may read.
+    fn key(path: PathBuf, key: &KeyPair) -> Self {
+        Self {
+            path,
+            content: key.serialize_pem(),
+            readers: FileAccess::Owner,
+        }
+    }
+
+    /// A certificate, which is public.
+    fn certificate(path: PathBuf, certificate: &Certificate) -> Self {
+        Self {
+            path,
+            content: certificate.pem(),
+            readers: FileAccess::All,
+        }
+    }
+}
+
 /// Runs `roster cert`: creates a key and a certificate for each node or client, and a CA if needed.
 /// Writes nothing if any of the new files exists.
 pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
-    let mut files = Vec::new();
-    let authority = authority(&args.dir, &mut files)?;
-    for names in &args.nodes {
-        let key = KeyPair::generate()?;
-        let params = if args.clients {
-            client(names)
-        } else {
-            node(names)?
-        };
-        let certificate = certificate(params, &key, &authority)?;
-        let path = |extension| args.dir.join(format!("{}.{extension}", names.file_name()));
-        files.push(PlannedFile {
-            path: path("key"),
-            content: key.serialize_pem(),
-            readers: FileAccess::Owner,
-        });
-        files.push(PlannedFile {
-            path: path("pem"),
-            content: certificate.pem(),
-            readers: FileAccess::All,
-        });
-    }
+    let files = plan_files(&args)?;
+
     let mut seen = BTreeSet::new();
     for PlannedFile { path, .. } in &files {
         if path.symlink_metadata().is_ok() || !seen.insert(path) {
@@ -128,67 +130,98 @@ pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
             );
         }
     }
+
     roster_platform::files::create_directory(&args.dir, 0o755)?;
-    for PlannedFile {
-        path,
-        content,
-        readers,
-    } in &files
-    {
-        let mut file = NewFile::create(path, *readers)?;
-        file.write(content.as_bytes()).await?;
+    for planned in &files {
+        let mut file = NewFile::create(&planned.path, planned.readers)?;
+        file.write(planned.content.as_bytes()).await?;
         file.finish().await?;
-        print(format_args!("created {}", path.display()))?;
+        print(format_args!("created {}", planned.path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Loads the CA from `dir`. If there is none, generates a CA and adds its files to `files`.
-fn authority(dir: &Path, files: &mut Vec<PlannedFile>) -> anyhow::Result<CertificateAuthority> {
-    let [certificate, key] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
-    let read = |path: &Path| {
-        durable::read(path).with_context(|| format!("cannot read {}", path.display()))
+/// Generates all keys and certificates in memory.
+fn plan_files(args: &CertArgs) -> anyhow::Result<Vec<PlannedFile>> {
+    let mut files = Vec::new();
+    let authority = match load_authority(&args.dir)? {
+        Some(authority) => authority,
+        None => generate_authority(&args.dir, &mut files)?,
     };
-    match (read(&certificate)?, read(&key)?) {
-        (Some(pem), Some(secret)) => {
-            let secret = KeyPair::from_pem(&String::from_utf8_lossy(&secret))
-                .with_context(|| format!("{} has no usable key", key.display()))?;
-            let pem = CertificateDer::from_pem_slice(&pem)
-                .with_context(|| format!("{} has no certificate", certificate.display()))?;
-            Ok(CertificateAuthority {
-                certificate: pem,
-                issuer: Issuer::new(ca(&secret), secret),
-            })
-        }
-        (None, None) => {
-            let secret = KeyPair::generate()?;
-            let ca = ca(&secret);
-            let created = ca.self_signed(&secret)?;
-            files.push(PlannedFile {
-                path: key,
-                content: secret.serialize_pem(),
-                readers: FileAccess::Owner,
-            });
-            files.push(PlannedFile {
-                path: certificate,
-                content: created.pem(),
-                readers: FileAccess::All,
-            });
-            Ok(CertificateAuthority {
-                certificate: created.der().clone(),
-                issuer: Issuer::new(ca, secret),
-            })
-        }
-        (Some(_), None) => bail!(
-            "{} is missing, which is needed to create more certificates",
-            key.display()
-        ),
-        (None, Some(_)) => bail!(
-            "{} is missing, which belongs to {}",
-            certificate.display(),
-            key.display()
-        ),
+
+    for names in &args.nodes {
+        let key = KeyPair::generate()?;
+        let params = if args.clients {
+            client(names)
+        } else {
+            node(names)?
+        };
+        let certificate = certificate(params, &key, &authority)?;
+
+        let key_path = args.dir.join(names.file_name() + ".key");
+        let certificate_path = args.dir.join(names.file_name() + ".pem");
+        files.push(PlannedFile::key(key_path, &key));
+        files.push(PlannedFile::certificate(certificate_path, &certificate));
     }
+    Ok(files)
+}
+
+/// Loads the CA from `dir`. `None` if neither of its two files is there.
+fn load_authority(dir: &Path) -> anyhow::Result<Option<CertificateAuthority>> {
+    let certificate_path = dir.join(CA_CERTIFICATE);
+    let key_path = dir.join(CA_KEY);
+    let certificate_pem = read_if_exists(&certificate_path)?;
+    let key_pem = read_if_exists(&key_path)?;
+    if certificate_pem.is_none() && key_pem.is_none() {
+        return Ok(None);
+    }
+
+    let Some(key_pem) = key_pem else {
+        bail!(
+            "{} is missing, which is needed to create more certificates",
+            key_path.display()
+        );
+    };
+    let Some(certificate_pem) = certificate_pem else {
+        bail!(
+            "{} is missing, which belongs to {}",
+            certificate_path.display(),
+            key_path.display()
+        );
+    };
+
+    let key = KeyPair::from_pem(&String::from_utf8_lossy(&key_pem))
+        .with_context(|| format!("{} has no usable key", key_path.display()))?;
+    let certificate = CertificateDer::from_pem_slice(&certificate_pem)
+        .with_context(|| format!("{} has no certificate", certificate_path.display()))?;
+    Ok(Some(CertificateAuthority {
+        certificate,
+        issuer: Issuer::new(ca(&key), key),
+    }))
+}
+
+fn read_if_exists(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    durable::read(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Generates a CA, and adds its files in `dir` to `files`.
+fn generate_authority(
+    dir: &Path,
+    files: &mut Vec<PlannedFile>,
+) -> anyhow::Result<CertificateAuthority> {
+    let key = KeyPair::generate()?;
+    let params = ca(&key);
+    let certificate = params.self_signed(&key)?;
+
+    files.push(PlannedFile::key(dir.join(CA_KEY), &key));
+    files.push(PlannedFile::certificate(
+        dir.join(CA_CERTIFICATE),
+        &certificate,
+    ));
+    Ok(CertificateAuthority {
+        certificate: certificate.der().clone(),
+        issuer: Issuer::new(params, key),
+    })
 }
 
 /// The parameters of the CA certificate for this key. Its name depends only on the key, so that
@@ -212,16 +245,13 @@ fn ca(key: &KeyPair) -> CertificateParams {
 /// of connections between nodes. Besides `names` it covers localhost, and the name that all nodes
 /// share.
 fn node(names: &NodeNames) -> anyhow::Result<CertificateParams> {
-    let all: BTreeSet<&str> = names
-        .0
-        .iter()
-        .map(String::as_str)
-        .chain(LOCAL_NAMES)
-        .chain([NODE_NAME])
-        .collect();
-    let all: Vec<String> = all.into_iter().map(str::to_owned).collect();
+    let mut alt_names = BTreeSet::new();
+    alt_names.extend(names.0.iter().cloned());
+    alt_names.extend(LOCAL_NAMES.map(str::to_owned));
+    alt_names.insert(NODE_NAME.to_owned());
+
     let mut node = valid_for(NODE_VALIDITY);
-    node.subject_alt_names = CertificateParams::new(all)?.subject_alt_names;
+    node.subject_alt_names = CertificateParams::new(Vec::from_iter(alt_names))?.subject_alt_names;
     node.distinguished_name
         .push(DnType::CommonName, "Roster node");
     node.extended_key_usages = vec![

@@ -4,12 +4,14 @@ use std::{error::Error, fmt, io, path::Path, time::Duration};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use reqwest::{Method, RequestBuilder, StatusCode, header::CONTENT_TYPE};
 use roster_cluster::raft::Backup;
 use roster_model::limits::OPERATION_REQUEST_TIMEOUT;
 use roster_process::{login_of_commands, terminal::say};
-use roster_schema::{ErrorCode, ErrorResponse};
-use serde::{Serialize, de::DeserializeOwned};
+use roster_schema::{
+    Endpoint, EndpointInput, EndpointMethod, EndpointRequest, ErrorCode, ErrorResponse,
+};
 use tokio_rustls::rustls::{self, CertificateError};
 
 use crate::{
@@ -31,73 +33,65 @@ pub(super) const OPERATION: Duration =
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ApiArgs {
-    /// Sends a GET request to `path` of the native API, and returns the response. An error status
-    /// is an error.
-    pub(super) async fn get<T: DeserializeOwned>(
+    /// Calls an endpoint of the node. Fails with a message for the operator if the node is
+    /// unreachable, refuses the request, or does not answer in the usual time.
+    pub(super) fn call<I: EndpointInput, O>(
         &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> anyhow::Result<T> {
-        self.call(TIMEOUT, Method::GET, path, query, Vec::new())
-            .await
+        endpoint: Endpoint<I, O>,
+        input: &I,
+    ) -> impl Future<Output = anyhow::Result<O>> {
+        let timeout = match endpoint.method {
+            EndpointMethod::Get => TIMEOUT,
+            EndpointMethod::Post | EndpointMethod::Delete => CHANGE_TIMEOUT,
+        };
+        self.call_within(timeout, endpoint, input)
     }
 
-    /// Posts `body` to `path` of the native API, and returns the response. An error status is an
-    /// error.
-    pub(super) async fn post<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> anyhow::Result<T> {
-        self.post_within(CHANGE_TIMEOUT, path, body).await
-    }
-
-    /// Like [`ApiArgs::post`], for an operation that may take until `timeout`.
-    pub(super) async fn post_within<T: DeserializeOwned>(
+    /// Like [`ApiArgs::call`], for an operation that may take until `timeout`.
+    pub(super) async fn call_within<I: EndpointInput, O>(
         &self,
         timeout: Duration,
-        path: &str,
-        body: &impl Serialize,
-    ) -> anyhow::Result<T> {
-        self.call(timeout, Method::POST, path, &[], serde_json::to_vec(body)?)
-            .await
+        endpoint: Endpoint<I, O>,
+        input: &I,
+    ) -> anyhow::Result<O> {
+        let body = self.send(timeout, endpoint.request(input)).await?;
+        endpoint
+            .decode(&body)
+            .map_err(|error| undecodable(&self.server, error))
     }
 
-    /// Sends a DELETE request to `path` of the native API, and returns the response. An error
-    /// status is an error.
-    pub(super) async fn delete<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> anyhow::Result<T> {
-        self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, Vec::new())
-            .await
-    }
-
-    /// Sends a request to `path` below `/roster/v1`, and decodes the response. `body` is JSON, or
-    /// empty. Fails with a message for the operator if the node is unreachable, refuses the
-    /// request, or does not answer within `timeout`.
-    pub(super) async fn call<T: DeserializeOwned>(
+    /// Sends a request, and returns the body of a successful response. It is boxed and not generic,
+    /// so that all calls share its machine code.
+    fn send(
         &self,
         timeout: Duration,
-        method: Method,
-        path: &str,
-        query: &[(&str, &str)],
-        body: Vec<u8>,
-    ) -> anyhow::Result<T> {
-        let server = &self.server;
-        let request = server.request(method, &format!("/roster/v1{path}"))?;
-        let request = request
-            .query(query)
-            .header(CONTENT_TYPE, "application/json")
-            .body(body);
-        let (status, body) = exchange(timeout, server, request).await?;
-        if !status.is_success() {
-            return Err(refused(status, &body));
-        }
-        serde_json::from_slice(&body)
-            .with_context(|| format!("cannot understand the answer of {server}"))
+        request: EndpointRequest,
+    ) -> LocalBoxFuture<'_, anyhow::Result<Bytes>> {
+        let method = match request.method {
+            EndpointMethod::Get => Method::GET,
+            EndpointMethod::Post => Method::POST,
+            EndpointMethod::Delete => Method::DELETE,
+        };
+
+        Box::pin(async move {
+            let request = self
+                .server
+                .request(method, &request.target())?
+                .header(CONTENT_TYPE, "application/json")
+                .body(request.body);
+
+            let (status, body) = exchange(timeout, &self.server, request).await?;
+            if !status.is_success() {
+                return Err(refused(status, &body));
+            }
+            Ok(body)
+        })
     }
+}
+
+/// The error for a successful response that is not what its endpoint declares.
+fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error {
+    anyhow::Error::new(error).context(format!("cannot understand the answer of {server}"))
 }
 
 /// Builds the error for a failed response from the node's message. If authentication is the cause,
@@ -112,8 +106,10 @@ fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
             super::printable(String::from_utf8_lossy(body).trim())
         );
     };
+
+    let has_login_variable = login_of_commands().is_some();
     let text = match reason {
-        ErrorCode::NotLoggedIn if login_of_commands().is_none() => {
+        ErrorCode::NotLoggedIn if !has_login_variable => {
             "user not found! This node needs a login: run `roster login`, or set ROSTER_LOGIN to \
              user:password"
                 .to_owned()
@@ -121,10 +117,10 @@ fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
         ErrorCode::NotLoggedIn => "user not found! The user or the password in ROSTER_LOGIN is \
                                    wrong; `roster user reset-admin` replaces a lost one"
             .to_owned(),
-        ErrorCode::TokenExpired | ErrorCode::TokenInvalid if login_of_commands().is_none() => {
+        ErrorCode::TokenExpired | ErrorCode::TokenInvalid if !has_login_variable => {
             format!("{message} Run `roster login` again")
         }
-        ErrorCode::PermissionDenied if login_of_commands().is_some() => {
+        ErrorCode::PermissionDenied if has_login_variable => {
             format!("{message} Set ROSTER_LOGIN to a user who has it")
         }
         ErrorCode::OldPasswordWrong => {
@@ -178,35 +174,43 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
         .or_else(|| tls_error(error.downcast_ref::<io::Error>()?.get_ref()?))
 }
 
-/// Downloads `path` of the node at `server` to a new file and returns its length in bytes, and
-/// whether it is current. If not, prints the node's warning. If the download fails, no file is
-/// left. Only the owner may read the file.
+/// A file that was downloaded from a node.
+pub(super) struct DownloadedFile {
+    pub(super) bytes: u64,
+    /// False if the node has warned that the file may lack acknowledged changes.
+    pub(super) is_current: bool,
+}
+
+/// Downloads `path` of the node at `server` to a new file, and prints the node's warning if there
+/// is one. If the download fails, no file is left. Only the owner may read the file.
 pub(super) async fn download(
     server: &NodeAddress,
     path: &str,
     query: &[(&str, &str)],
     file: &Path,
-) -> anyhow::Result<(u64, bool)> {
+) -> anyhow::Result<DownloadedFile> {
     let mut out = NewFile::create(file, FileAccess::Owner)?;
-    let response = tokio::time::timeout(
-        OPERATION,
-        server.request(Method::GET, path)?.query(query).send(),
-    )
-    .await;
-    let response = response
-        .with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?;
-    let mut response = response.map_err(|error| unreachable(server, error))?;
+
+    let request = server.request(Method::GET, path)?.query(query);
+    let mut response = tokio::time::timeout(OPERATION, request.send())
+        .await
+        .with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?
+        .map_err(|error| unreachable(server, error))?;
     let status = response.status();
     if !status.is_success() {
         return Err(refused(status, &response.bytes().await?));
     }
-    let is_current = !response.headers().contains_key(Backup::WARNING_HEADER);
-    if let Some(why) = response.headers().get(Backup::WARNING_HEADER) {
+
+    let warning = response.headers().get(Backup::WARNING_HEADER);
+    let is_current = warning.is_none();
+    if let Some(why) = warning {
         say(format_args!(
             "warning: the backup may lack acknowledged changes: {}",
             String::from_utf8_lossy(why.as_bytes())
         ));
     }
+
+    // A large file may take any time, as long as it keeps coming.
     let mut length = 0;
     loop {
         let chunk = tokio::time::timeout(TIMEOUT, response.chunk())
@@ -218,8 +222,12 @@ pub(super) async fn download(
         length += bytes.len() as u64;
         out.write(&bytes).await?;
     }
+
     out.finish().await?;
-    Ok((length, is_current))
+    Ok(DownloadedFile {
+        bytes: length,
+        is_current,
+    })
 }
 
 /// Calls the health probe `liveness` or `readiness` of a node, and returns whether it passes. An
@@ -246,11 +254,12 @@ async fn exchange(
     let (client, request) = request.build_split();
     let request = request
         .with_context(|| format!("{server} is not the address of a node; write HOST:PORT"))?;
-    let unknown = if request.method() == Method::GET {
+    let caution = if request.method() == Method::GET {
         ""
     } else {
         "; the change may still happen, check before you repeat it"
     };
+
     let exchange = async {
         let response = client.execute(request).await?;
         let status = response.status();
@@ -259,7 +268,7 @@ async fn exchange(
     tokio::time::timeout(timeout, exchange)
         .await
         .with_context(|| {
-            format!("the node at {server} did not answer within {timeout:?}{unknown}")
+            format!("the node at {server} did not answer within {timeout:?}{caution}")
         })?
         .map_err(|error| unreachable(server, error))
 }

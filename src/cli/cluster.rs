@@ -1,17 +1,20 @@
 //! The command `roster cluster`.
 
-use std::{path::PathBuf, process::ExitCode, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
-use reqwest::Method;
 use roster_cluster::raft;
 use roster_model::{HostPort, Millis};
 use roster_process::terminal::print;
 use roster_schema::{
-    ClusterStatus, MemberRequest, MemberResponse, RaftGroupStatus, RebalanceReport,
-    SnapshotResponse, TransferRequest,
+    ClusterStatus, Endpoint, MemberRequest, MemberResponse, NoInput, RaftGroupStatus,
+    RaftMemberEntry, RemoveNodeParams, TransferRequest, endpoints,
 };
 
 use crate::{ApiArgs, backup, client::OPERATION, encryption::KeyFileArgs, name_of, row, table};
@@ -124,116 +127,105 @@ pub(super) struct StoppedNodeArgs {
 /// files, and the others call a node.
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ClusterCommand::Status { target } => {
-            let cluster: ClusterStatus = target.get("/cluster", &[]).await?;
-            target.report(
-                &cluster,
-                &format!(
-                    "{}\n\n{}",
-                    format_members(&cluster),
-                    format_raft_status(&cluster.raft)
-                ),
-            )?;
-        }
+        ClusterCommand::Status { target } => show_status(&target).await?,
         ClusterCommand::Join { address, target } => {
-            let id = change(&target, "/cluster/members", &address).await?;
+            let id = change(&target, endpoints::JOIN_CLUSTER, &address).await?;
             print(format_args!("{address} has joined as member {id}"))?;
         }
-        ClusterCommand::Leave { target } => {
-            let own = target
-                .get::<ClusterStatus>("/cluster", &[])
-                .await?
-                .node
-                .address;
-            remove(&target, &own).await?;
-            print(format_args!(
-                "{own} has left the cluster and stops; it needs a new data directory to join again"
-            ))?;
-        }
+        ClusterCommand::Leave { target } => leave(&target).await?,
         ClusterCommand::Remove { address, target } => {
             remove(&target, &address.to_string()).await?;
             print(format_args!("{address} is not a member any more"))?;
         }
         ClusterCommand::Promote { address, target } => {
-            change(&target, "/cluster/promote", &address).await?;
+            change(&target, endpoints::PROMOTE_NODE, &address).await?;
             print(format_args!("{address} is a voter"))?;
         }
         ClusterCommand::Demote { address, target } => {
-            change(&target, "/cluster/demote", &address).await?;
+            change(&target, endpoints::DEMOTE_NODE, &address).await?;
             print(format_args!("{address} is a non-voter"))?;
         }
         ClusterCommand::TransferLeader { address, target } => {
-            let request = TransferRequest {
-                address: address.map(|address| address.to_compact_string()),
-            };
-            let MemberResponse { id } = target
-                .post_within(OPERATION, "/cluster/leader", &request)
-                .await?;
-            print(format_args!("member {id} is the leader"))?;
+            transfer_leadership(&target, address).await?;
         }
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Snapshot { target } => {
-            let _: SnapshotResponse = target
-                .call(
-                    OPERATION,
-                    Method::POST,
-                    "/cluster/snapshot",
-                    &[],
-                    Vec::new(),
-                )
+            target
+                .call_within(OPERATION, endpoints::WRITE_SNAPSHOT, &NoInput)
                 .await?;
             print(format_args!("the node writes a snapshot"))?;
         }
         ClusterCommand::Backup(args) => backup::save(args).await?,
         ClusterCommand::CheckBackup { file, keys } => backup::check(&file, &keys.load()?)?,
         ClusterCommand::RestoreNamespace(args) => return backup::restore_namespace(args).await,
-        ClusterCommand::Restore { file, place } => {
-            let keys = place.keys.load()?;
-            let restored = raft::restore(
-                &file,
-                &place.data,
-                &place.advertise.to_compact_string(),
-                &keys,
-            )
-            .await?;
-            backup::warn_if_unencrypted(&file, &keys)?;
-            print(format_args!(
-                "{restored} entries restored to {}; now start a node with this data directory, \
-                 and let the other nodes join it with empty ones",
-                place.data.display()
-            ))?;
-        }
+        ClusterCommand::Restore { file, place } => restore(&file, &place).await?,
         ClusterCommand::Recover { place, dry_run } => {
-            let done = raft::recover(
-                &place.data,
-                &place.advertise.to_compact_string(),
-                &place.keys.load()?,
-                dry_run,
-            )
-            .await?;
-            print(format_args!("{done}"))?;
+            let address = place.advertise.to_compact_string();
+            let outcome =
+                raft::recover(&place.data, &address, &place.keys.load()?, dry_run).await?;
+            print(format_args!("{outcome}"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints the members and the Raft group.
+async fn show_status(target: &ApiArgs) -> anyhow::Result<()> {
+    let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    let members = format_members(&cluster);
+    let raft = format_raft_status(&cluster.raft);
+    target.report(&cluster, &format!("{members}\n\n{raft}"))?;
+    Ok(())
+}
+
+/// Removes the node that is asked. Its address as a member may differ from `--server`.
+async fn leave(target: &ApiArgs) -> anyhow::Result<()> {
+    let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    let address = cluster.node.address;
+    remove(target, &address).await?;
+    print(format_args!(
+        "{address} has left the cluster and stops; it needs a new data directory to join again"
+    ))
+}
+
+/// Makes the member at `address` the leader, or any other voter.
+async fn transfer_leadership(target: &ApiArgs, address: Option<HostPort>) -> anyhow::Result<()> {
+    let request = TransferRequest {
+        address: address.map(|address| address.to_compact_string()),
+    };
+    let leader = target
+        .call_within(OPERATION, endpoints::TRANSFER_LEADERSHIP, &request)
+        .await?;
+    print(format_args!("member {} is the leader", leader.id))
+}
+
+/// Writes a backup into the empty data directory of a stopped node.
+async fn restore(file: &Path, node: &StoppedNodeArgs) -> anyhow::Result<()> {
+    let keys = node.keys.load()?;
+    let address = node.advertise.to_compact_string();
+    let restored = raft::restore(file, &node.data, &address, &keys).await?;
+
+    backup::warn_if_unencrypted(file, &keys)?;
+    print(format_args!(
+        "{restored} entries restored to {}; now start a node with this data directory, and let \
+         the other nodes join it with empty ones",
+        node.data.display()
+    ))
+}
+
 /// Asks the cluster to even out its client connections, and prints the counts before and after.
 /// Fails if they are still uneven.
 async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
-    let report: RebalanceReport = target
-        .call(
-            OPERATION,
-            Method::POST,
-            "/cluster/rebalance",
-            &[],
-            Vec::new(),
-        )
+    let report = target
+        .call_within(OPERATION, endpoints::BALANCE_CONNECTIONS, &NoInput)
         .await?;
+
     let mut nodes = table(&["NODE", "CONNECTIONS BEFORE", "NOW"]);
     for (node, now) in &report.after {
         nodes.add_row(row(&[node, report.before.get(node).unwrap_or(&0), now]));
     }
     target.report(&report, &nodes.to_string())?;
+
     ensure!(
         report.balanced,
         "the nodes are not balanced yet. If the numbers have improved, run this again. Clients do \
@@ -242,83 +234,88 @@ async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Posts a change of the member at `address` to `path`, with the long timeout for such operations.
-/// Returns the Raft id of the member.
-async fn change(target: &ApiArgs, path: &str, address: &HostPort) -> anyhow::Result<u64> {
+/// Changes the member at `address`, with the long timeout for such operations. Returns the Raft id
+/// of the member.
+async fn change(
+    target: &ApiArgs,
+    endpoint: Endpoint<MemberRequest, MemberResponse>,
+    address: &HostPort,
+) -> anyhow::Result<u64> {
     let request = MemberRequest {
         address: address.to_compact_string(),
     };
-    let MemberResponse { id } = target.post_within(OPERATION, path, &request).await?;
+    let MemberResponse { id } = target.call_within(OPERATION, endpoint, &request).await?;
     Ok(id)
 }
 
 /// Removes the member at `address` from the cluster.
 async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberResponse> {
+    let params = RemoveNodeParams {
+        address: address.into(),
+    };
     target
-        .call(
-            OPERATION,
-            Method::DELETE,
-            "/cluster/members",
-            &[("address", address)],
-            Vec::new(),
-        )
+        .call_within(OPERATION, endpoints::REMOVE_NODE, &params)
         .await
 }
 
 /// Formats the Raft part of `roster cluster status`: the role and the log of the node that was
 /// asked, a table of the members, and any problems. If that node is no member, it gives only the
 /// reason.
-fn format_raft_status(
-    RaftGroupStatus {
-        part,
-        why,
-        problems,
-        member,
-    }: &RaftGroupStatus,
-) -> String {
-    let Some(raft) = member.as_ref().filter(|_| part == "member") else {
-        return format!(
-            "persistent instances: {part} ({})",
-            why.as_deref().unwrap_or(UNKNOWN)
-        );
+fn format_raft_status(group: &RaftGroupStatus) -> String {
+    let raft = match &group.member {
+        Some(raft) if group.part == "member" => raft,
+        _ => {
+            let why = group.why.as_deref().unwrap_or(UNKNOWN);
+            return format!("persistent instances: {} ({why})", group.part);
+        }
     };
-    let number = |index: Option<u64>| index.map_or("none".to_owned(), |index| index.to_string());
-    let out = format!(
+
+    let summary = format!(
         "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state \
          {}, cluster version {}",
         raft.role,
         raft.id,
         raft.term,
         raft.leader.as_deref().unwrap_or(UNKNOWN),
-        number(raft.applied),
-        number(raft.last),
-        number(raft.snapshot),
+        number_or(raft.applied, "none"),
+        number_or(raft.last, "none"),
+        number_or(raft.snapshot, "none"),
         raft.hash,
-        number(raft.version.map(u64::from)),
+        number_or(raft.version.map(u64::from), "none"),
     );
-    let mut voters = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
-    for voter in &raft.voters {
-        let votes = if voter.non_voter {
+
+    let mut lines = vec![summary, format_raft_members(&raft.voters)];
+    for problem in &group.problems {
+        lines.push(format!("problem: {}", problem.text));
+    }
+    lines.join("\n")
+}
+
+/// A table of the members of the Raft group, with how much of the log each one has.
+fn format_raft_members(members: &[RaftMemberEntry]) -> String {
+    let mut table = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
+    for member in members {
+        let votes = if member.non_voter {
             "non-voter"
         } else {
-            yes_or_no(voter.votes)
+            yes_or_no(member.votes)
         };
-        let matched = voter
-            .matched
-            .map_or(UNKNOWN.to_owned(), |index| index.to_string());
-        voters.add_row(row(&[
-            &voter.id,
-            &voter.address,
-            &short_id(&voter.node),
+        table.add_row(row(&[
+            &member.id,
+            &member.address,
+            &short_id(&member.node),
             &votes,
-            &matched,
+            &number_or(member.matched, UNKNOWN),
         ]));
     }
-    let problems: String = problems
-        .iter()
-        .map(|problem| format!("\nproblem: {}", problem.text))
-        .collect();
-    format!("{out}\n{voters}{problems}")
+    table.to_string()
+}
+
+fn number_or(number: Option<u64>, missing: &str) -> String {
+    match number {
+        Some(number) => number.to_string(),
+        None => missing.to_owned(),
+    }
 }
 
 /// The table of `roster cluster status`: the node that was asked, and the other members as it sees
@@ -328,12 +325,14 @@ fn format_members(ClusterStatus { node, members, .. }: &ClusterStatus) -> String
         "ADDRESS", "STATE", "PHASE", "ID", "LINK", "HEARD", "OWNS", "BEHIND", "HAS OURS",
         "WE HAVE", "CLOCK",
     ]);
+
     table.add_row(row(&[
         &node.address,
         &"this node",
         &name_of(&node.phase),
         &short_id(&node.id),
     ]));
+
     for member in members {
         table.add_row(row(&[
             &member.address,
@@ -385,8 +384,9 @@ mod tests {
     fn a_table_names_each_member_and_what_it_lacks() {
         let cluster = serde_json::json!({
             "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving"},
-            "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading", "skewed": true, "linked": false,
-                "heard": 2_140, "owns": 3, "behind": 2, "verified": 120_500, "hasAll": null}],
+            "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading",
+                "skewed": true, "linked": false, "heard": 2_140, "owns": 3, "behind": 2,
+                "verified": 120_500, "hasAll": null}],
             "raft": {"part": "waiting"},
         });
         let shown = format_members(&serde_json::from_value(cluster).expect("a status"));

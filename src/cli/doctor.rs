@@ -3,10 +3,9 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use reqwest::Method;
-use roster_schema::{DoctorFinding, DoctorReport};
+use roster_schema::{DoctorParams, DoctorReport, endpoints};
 
-use crate::{ApiArgs, joined, printable};
+use crate::{ApiArgs, joined, printable, success_if};
 
 /// Timeout. It is longer than nodes with different lists get to agree.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,40 +21,34 @@ pub(super) struct DoctorArgs {
 /// Runs `roster doctor`: prints the findings of all nodes with advice. The exit code is 1 if a
 /// finding is serious.
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
-    let report: DoctorReport = args
+    let report = args
         .target
-        .call(TIMEOUT, Method::GET, "/doctor", &[], Vec::new())
+        .call_within(TIMEOUT, endpoints::DOCTOR, &DoctorParams::default())
         .await?;
+    args.target.report(&report, &describe(&report))?;
+
+    let is_serious = report.findings.iter().any(|finding| finding.serious);
+    Ok(success_if(!is_serious))
+}
+
+/// Formats each finding with its advice, and with the nodes that found it.
+fn describe(report: &DoctorReport) -> String {
+    if report.findings.is_empty() {
+        return format!("no problem found (nodes asked: {})", report.nodes.len());
+    }
+
     let mut lines = Vec::new();
-    for DoctorFinding {
-        serious,
-        problem,
-        advice,
-        nodes,
-        ..
-    } in &report.findings
-    {
-        let kind = if *serious { "PROBLEM" } else { "WARNING" };
-        lines.push(format!(
-            "{kind}  {}\n         {}",
-            printable(problem),
-            printable(advice)
-        ));
-        if !nodes.is_empty() {
-            lines.push(format!("         Found by {}.", joined(nodes)));
+    for finding in &report.findings {
+        let kind = if finding.serious {
+            "PROBLEM"
+        } else {
+            "WARNING"
+        };
+        lines.push(format!("{kind}  {}", printable(&finding.problem)));
+        lines.push(format!("         {}", printable(&finding.advice)));
+        if !finding.nodes.is_empty() {
+            lines.push(format!("         Found by {}.", joined(&finding.nodes)));
         }
     }
-    if lines.is_empty() {
-        lines.push(format!(
-            "no problem found (nodes asked: {})",
-            report.nodes.len()
-        ));
-    }
-    args.target.report(&report, &lines.join("\n"))?;
-    let is_serious = report.findings.iter().any(|finding| finding.serious);
-    Ok(if is_serious {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+    lines.join("\n")
 }

@@ -4,9 +4,9 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use roster_model::HostPort;
-use roster_schema::{DrainProgress, DrainRequest, DrainResponse};
+use roster_schema::{DrainProgress, DrainRequest, DrainResponse, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, joined, row, table};
+use crate::{ApiArgs, ServiceGroup, joined, row, success_if, table};
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs
 /// a majority of the nodes.
@@ -45,6 +45,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         place,
         target,
     } = args;
+
     let request = DrainRequest {
         service: place.reference(&service),
         ip: address.host.clone(),
@@ -54,89 +55,100 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         undo,
     };
     let longest = timeout.saturating_add(grace).saturating_add(TIMEOUT_MARGIN);
-    let result: DrainResponse = target
-        .post_within(longest, "/instances/drain", &request)
+    let result = target
+        .call_within(longest, endpoints::DRAIN_INSTANCE, &request)
         .await?;
-    let text = match &result.progress {
-        _ if result.instances == 0 => format!("nothing to do: {service} has no instance {address}"),
-        Some(progress) => {
-            describe(&format!("{address} of {service}"), progress, result.drained).join("\n")
-        }
-        None => format!("{address} of {service} is in lists again"),
+
+    let text = if result.instances == 0 {
+        format!("nothing to do: {service} has no instance {address}")
+    } else {
+        describe(&format!("{address} of {service}"), &result)
     };
     target.report(&result, &text)?;
-    Ok(if result.drained || undo {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(success_if(result.drained || undo))
 }
 
-/// The outcome of the drain of `instance`, as lines. If it is incomplete, they name the clients and
-/// nodes that have not confirmed it.
-fn describe(instance: &str, progress: &DrainProgress, is_drained: bool) -> Vec<String> {
-    let DrainProgress {
-        millis,
-        waiting,
-        waiting_count,
-        readers_millis,
-        silent_nodes,
-        down_nodes,
-        unseen_origins,
-        warning,
-    } = progress;
+/// Formats the outcome of the drain of `instance`, or of its undo.
+fn describe(instance: &str, result: &DrainResponse) -> String {
+    let Some(progress) = &result.progress else {
+        return format!("{instance} is in lists again");
+    };
+
+    let mut lines = describe_unseen_clients(progress);
+    if result.drained {
+        let seconds = progress.millis as f64 / 1_000.0;
+        let nobody = if progress.unseen_origins.is_empty() {
+            "no client"
+        } else {
+            "no client of this cluster"
+        };
+        lines.push(format!(
+            "drained {instance} in {seconds:.1} s: {nobody} uses it any more"
+        ));
+    } else {
+        lines.push(format!(
+            "{instance} is in no list any more, but some clients may still use it"
+        ));
+        lines.extend(describe_remaining_clients(progress));
+    }
+    lines.join("\n")
+}
+
+/// Lines about the clients that a drain cannot wait for.
+fn describe_unseen_clients(progress: &DrainProgress) -> Vec<String> {
     let mut lines = Vec::new();
-    if !down_nodes.is_empty() {
+    if !progress.down_nodes.is_empty() {
         lines.push(format!(
             "these nodes are down, and their clients get new lists from other nodes: {}",
-            joined(down_nodes)
+            joined(&progress.down_nodes)
         ));
     }
-    let mut here = "";
-    if !unseen_origins.is_empty() {
-        let unseen = joined(unseen_origins);
+    if !progress.unseen_origins.is_empty() {
         lines.push(format!(
-            "this cluster cannot see the subscribers of {unseen}; they may use the instance for \
-             longer"
+            "this cluster cannot see the subscribers of {}; they may use the instance for longer",
+            joined(&progress.unseen_origins)
         ));
-        here = " of this cluster";
     }
-    lines.extend(warning.clone());
-    if is_drained {
-        let seconds = *millis as f64 / 1_000.0;
-        lines.push(format!(
-            "drained {instance} in {seconds:.1} s: no client{here} uses it any more"
-        ));
-        return lines;
-    }
-    lines.push(format!(
-        "{instance} is in no list any more, but some clients may still use it"
-    ));
-    if !silent_nodes.is_empty() {
+    lines.extend(progress.warning.clone());
+    lines
+}
+
+/// Lines about the nodes and the clients that have not confirmed a drain.
+fn describe_remaining_clients(progress: &DrainProgress) -> Vec<String> {
+    let mut lines = Vec::new();
+    if !progress.silent_nodes.is_empty() {
         lines.push(format!(
             "these nodes do not say which lists their clients have: {}",
-            joined(silent_nodes)
+            joined(&progress.silent_nodes)
         ));
     }
-    if let seconds @ 1.. = readers_millis.div_ceil(1_000) {
+
+    if progress.readers_millis > 0 {
+        let seconds = progress.readers_millis.div_ceil(1_000);
         lines.push(format!(
             "programs that read lists over HTTP or DNS may use it for {seconds} s"
         ));
     }
-    if !waiting.is_empty() {
+
+    if !progress.waiting.is_empty() {
         let mut table = table(&["CLIENT", "SDK", "APPLICATION", "NODE", "NO ACK FOR"]);
-        for one in waiting {
+        for waiting in &progress.waiting {
             table.add_row(row(&[
-                &one.client,
-                &one.agent,
-                &one.app,
-                &one.node,
-                &format!("{} s", one.millis / 1_000),
+                &waiting.client,
+                &waiting.agent,
+                &waiting.app,
+                &waiting.node,
+                &format!("{} s", waiting.millis / 1_000),
             ]));
         }
         lines.push(table.to_string());
-        if let more @ 1.. = waiting_count.saturating_sub(waiting.len() as u64) {
-            lines.push(format!("and {more} more clients"));
+
+        let listed = progress.waiting.len() as u64;
+        if progress.waiting_count > listed {
+            lines.push(format!(
+                "and {} more clients",
+                progress.waiting_count - listed
+            ));
         }
     }
     lines

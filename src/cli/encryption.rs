@@ -1,15 +1,18 @@
 //! The command `roster encryption`, and the key file of the commands that read backups or data
 //! directories.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Subcommand};
 use roster_cluster::encryption::KeyRing;
 use roster_process::terminal::print;
-use roster_schema::{ClusterStatus, EncryptionReport, NodeReport};
+use roster_schema::{ClusterStatus, EncryptionReport, NoInput, NodeReport, endpoints};
 use serde_json::json;
 
-use crate::{ApiArgs, row, table};
+use crate::{ApiArgs, row, success_if, table};
+
+/// What each member says about its keys, by address. `None` if it did not say.
+type ReportsByMember<'a> = BTreeMap<&'a str, Option<&'a EncryptionReport>>;
 
 #[derive(Subcommand)]
 pub(super) enum EncryptionCommand {
@@ -66,60 +69,11 @@ pub(super) async fn run(command: EncryptionCommand) -> anyhow::Result<ExitCode> 
 /// Prints what each member says about its keys. A member that does not answer may still have old
 /// data.
 async fn status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let cluster: ClusterStatus = target.get("/cluster", &[]).await?;
-    let reports: Vec<NodeReport> = target.get("/cluster/nodes", &[]).await?;
-    let mut addresses: Vec<_> = cluster
-        .members
-        .iter()
-        .map(|member| &member.address)
-        .chain([&cluster.node.address])
-        .collect();
-    addresses.sort();
-    let report_of = |address| {
-        reports
-            .iter()
-            .find(|report| report.address == address)?
-            .encryption
-            .as_ref()
-    };
-    let nodes: Vec<_> = addresses
-        .into_iter()
-        .map(|address| (address, report_of(address.as_str())))
-        .collect();
+    let cluster = target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+    let reports = target.call(endpoints::LIST_NODES, &NoInput).await?;
+    let nodes = reports_by_member(&cluster, &reports);
 
-    let mut table = table(&["NODE", "KEY", "OLD DATA"]);
-    let name = |key: &Option<String>| {
-        key.as_ref()
-            .map_or("not encrypted".to_owned(), String::clone)
-    };
-    for (address, report) in &nodes {
-        let Some(EncryptionReport { key, old_data }) = report else {
-            table.add_row(row(&[address, &"unknown", &"unknown"]));
-            continue;
-        };
-        let old: Vec<_> = old_data
-            .iter()
-            .map(|(dir, key)| format!("{dir} ({})", name(key)))
-            .collect();
-        table.add_row(row(&[
-            address,
-            &name(key),
-            &if old.is_empty() {
-                "none".to_owned()
-            } else {
-                old.join(", ")
-            },
-        ]));
-    }
-    let has_only = |key: &&String| {
-        nodes.iter().all(|(_, report)| {
-            report.is_some_and(|one| one.key.as_ref() == Some(key) && one.old_data.is_empty())
-        })
-    };
-    let only_key = nodes
-        .iter()
-        .find_map(|(_, report)| (*report)?.key.as_ref())
-        .filter(has_only);
+    let only_key = find_only_key(&nodes);
     let verdict = match only_key {
         Some(key) => {
             format!(
@@ -130,6 +84,8 @@ async fn status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         None => "not all data is known to be encrypted with one key (docs/guides/encryption.md)"
             .to_owned(),
     };
+
+    let table = format_keys(&nodes);
     let nodes: Vec<_> = nodes
         .iter()
         .map(|(address, report)| json!({"address": address, "encryption": report}))
@@ -138,9 +94,61 @@ async fn status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         &json!({"onlyKey": only_key, "nodes": nodes}),
         &format!("{table}\n{verdict}"),
     )?;
-    Ok(if only_key.is_some() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(success_if(only_key.is_some()))
+}
+
+/// Pairs each member of the cluster with its report.
+fn reports_by_member<'a>(
+    cluster: &'a ClusterStatus,
+    reports: &'a [NodeReport],
+) -> ReportsByMember<'a> {
+    let peers = cluster.members.iter().map(|member| &member.address);
+    let mut nodes = ReportsByMember::new();
+    for address in peers.chain([&cluster.node.address]) {
+        let report = reports.iter().find(|report| report.address == *address);
+        nodes.insert(
+            address,
+            report.and_then(|report| report.encryption.as_ref()),
+        );
+    }
+    nodes
+}
+
+/// The key that encrypts all data of all members, if that is known of any key.
+fn find_only_key<'a>(nodes: &ReportsByMember<'a>) -> Option<&'a str> {
+    let mut only_key = None;
+    for &report in nodes.values() {
+        let report = report?;
+        let key = report.key.as_deref()?;
+        if !report.old_data.is_empty() || only_key.is_some_and(|other| other != key) {
+            return None;
+        }
+        only_key = Some(key);
+    }
+    only_key
+}
+
+/// A table with the primary key of each member, and its directories that have another key.
+fn format_keys(nodes: &ReportsByMember<'_>) -> String {
+    const NO_KEY: &str = "not encrypted";
+
+    let mut table = table(&["NODE", "KEY", "OLD DATA"]);
+    for (address, report) in nodes {
+        let Some(report) = report else {
+            table.add_row(row(&[address, &"unknown", &"unknown"]));
+            continue;
+        };
+
+        let mut old_data = Vec::new();
+        for (dir, key) in &report.old_data {
+            old_data.push(format!("{dir} ({})", key.as_deref().unwrap_or(NO_KEY)));
+        }
+        if old_data.is_empty() {
+            old_data.push("none".to_owned());
+        }
+
+        let key = report.key.as_deref().unwrap_or(NO_KEY);
+        table.add_row(row(&[address, &key, &old_data.join(", ")]));
+    }
+    table.to_string()
 }

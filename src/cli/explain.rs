@@ -5,9 +5,9 @@ use std::{net::IpAddr, process::ExitCode, time::Duration};
 use anyhow::bail;
 use clap::Args;
 use roster_model::HostPort;
-use roster_schema::{ExplainResponse, RecordedEvent};
+use roster_schema::{ExplainParams, ExplainResponse, RecordedEvent, endpoints};
 
-use crate::{ApiArgs, ServiceGroup, address, printable, say_missing};
+use crate::{ApiArgs, ServiceGroup, address, millis, printable, say_missing};
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
 /// all nodes.
@@ -22,7 +22,12 @@ pub(super) struct ExplainArgs {
     #[arg(num_args = 0..=2, value_name = "SERVICE|ADDRESS")]
     what: Vec<String>,
     /// Only tell what happened within this time.
-    #[arg(long, default_value = "1d", value_parser = humantime::parse_duration, value_name = "DURATION")]
+    #[arg(
+        long,
+        default_value = "1d",
+        value_parser = humantime::parse_duration,
+        value_name = "DURATION"
+    )]
     since: Duration,
     #[command(flatten)]
     place: ServiceGroup,
@@ -78,47 +83,43 @@ impl<'a> ExplainSubject<'a> {
 
 /// Runs `roster explain`: prints the cluster's explanation, and the recorded events behind it.
 pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
-    let ExplainSubject {
-        service,
-        host,
-        port,
-    } = ExplainSubject::parse(&args.what)?;
-    let port = port.map(|port| port.to_string());
-    let within = args.since.as_millis().to_string();
-    let filters = [
-        ("ip", &*host),
-        ("port", port.as_deref().unwrap_or_default()),
-        ("within", &within),
-    ];
-    let story: ExplainResponse = args
-        .target
-        .get(
-            "/explain",
-            &args.place.query(service.unwrap_or_default(), &filters),
-        )
-        .await?;
+    let subject = ExplainSubject::parse(&args.what)?;
+    let params = ExplainParams {
+        service: args.place.reference(subject.service.unwrap_or_default()),
+        ip: subject.host.as_str().into(),
+        port: subject.port.into(),
+        within: millis(args.since).into(),
+        ..Default::default()
+    };
+    let story = args.target.call(endpoints::EXPLAIN, &params).await?;
 
+    say_missing(&story.silent_nodes, &story.down_nodes);
+    args.target.report(&story, &describe(&story, &subject))
+}
+
+/// Formats the answer, and below it the events.
+fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     let mut lines: Vec<String> = story
         .answer
         .iter()
         .map(|sentence| printable(sentence))
         .collect();
+
     if !story.events.is_empty() {
         lines.push("\nWhat happened (times are UTC):".into());
-    } else if service.is_none() && host.is_empty() {
+    } else if subject.service.is_none() && subject.host.is_empty() {
         lines.push("Nothing happened.".into());
     }
     if story.cut {
         lines.push("  There are older events. Ask for a single instance to see them.".into());
     }
-    lines.extend(
-        story
-            .events
-            .iter()
-            .map(|event| format!("  {}", line(event, service.is_none() || port.is_none()))),
-    );
-    say_missing(&story.silent_nodes, &story.down_nodes);
-    args.target.report(&story, &lines.join("\n"))
+
+    // Each event names its instance, unless all are about the same one.
+    let is_named = subject.service.is_none() || subject.port.is_none();
+    for event in &story.events {
+        lines.push(format!("  {}", line(event, is_named)));
+    }
+    lines.join("\n")
 }
 
 /// Formats an event with its time in UTC, and with its service and address if `is_named`.

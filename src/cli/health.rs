@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::bail;
+use anyhow::anyhow;
 use clap::Args;
 use serde_json::json;
 
@@ -21,7 +21,12 @@ pub(super) struct HealthArgs {
     #[arg(long)]
     ready: bool,
     /// Repeat the check for up to this long until it succeeds.
-    #[arg(long, default_value = "0s", value_parser = humantime::parse_duration, value_name = "DURATION")]
+    #[arg(
+        long,
+        default_value = "0s",
+        value_parser = humantime::parse_duration,
+        value_name = "DURATION"
+    )]
     wait: Duration,
     #[command(flatten)]
     target: ApiArgs,
@@ -30,25 +35,23 @@ pub(super) struct HealthArgs {
 /// Runs `roster health`: probes the node until it passes, and fails when `--wait` is over.
 #[expect(clippy::disallowed_methods, reason = "the command waits in real time")]
 pub(super) async fn run(args: HealthArgs) -> anyhow::Result<ExitCode> {
-    let (path, well) = if args.ready {
-        ("readiness", "ready")
-    } else {
-        ("liveness", "alive")
-    };
-    let until = Instant::now() + args.wait;
+    let server = &args.target.server;
+    let probe = if args.ready { "readiness" } else { "liveness" };
+    let state = if args.ready { "ready" } else { "alive" };
+
+    let deadline = Instant::now() + args.wait;
     loop {
-        match client::probe(&args.target.server, path).await {
-            Ok(true) => {
-                return args.target.report(
-                    &json!({well: true}),
-                    &format!("{} is {well}", args.target.server),
-                );
-            }
-            answer if Instant::now() >= until => match answer {
-                Err(error) => return Err(error),
-                Ok(_) => bail!("{} is not {well}", args.target.server),
-            },
-            _ => tokio::time::sleep(PAUSE).await,
+        let failure = match client::probe(server, probe).await {
+            Ok(true) => break,
+            Ok(false) => anyhow!("{server} is not {state}"),
+            Err(error) => error,
+        };
+        if Instant::now() >= deadline {
+            return Err(failure);
         }
+        tokio::time::sleep(PAUSE).await;
     }
+
+    args.target
+        .report(&json!({state: true}), &format!("{server} is {state}"))
 }

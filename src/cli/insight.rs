@@ -3,28 +3,22 @@
 use std::process::ExitCode;
 
 use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
-use roster_schema::{AffectedService, DependencyEntry, DependencyList, IncidentList, ServiceName};
+use roster_schema::{
+    AffectedService, DependencyEntry, NoInput, ServiceName, ServiceParams, endpoints,
+};
 
 use crate::{ApiArgs, ServiceGroup, printable, row, say_missing, table};
 
 /// The name of a service, with its group and its namespace if they are not the defaults.
-fn service_name(
-    ServiceName {
-        namespace,
-        group,
-        name,
-    }: &ServiceName,
-) -> String {
-    let parts = [
-        ("group", group, DEFAULT_GROUP),
-        ("namespace", namespace, DEFAULT_NAMESPACE),
-    ];
-    let parts = parts
-        .into_iter()
-        .filter(|(_, value, default)| value != default);
-    parts.fold(name.to_string(), |name, (part, value, _)| {
-        format!("{name} ({part} {value})")
-    })
+fn service_name(service: &ServiceName) -> String {
+    let mut name = service.name.to_string();
+    if service.group != DEFAULT_GROUP {
+        name += &format!(" (group {})", service.group);
+    }
+    if service.namespace != DEFAULT_NAMESPACE {
+        name += &format!(" (namespace {})", service.namespace);
+    }
+    name
 }
 
 /// The name of a caller or a callee: that of its service, or that of its application if it has no
@@ -38,35 +32,30 @@ fn dependency_name(one: &DependencyEntry) -> String {
 /// Runs `roster service losses`: prints each incident, with the services that lost instances and
 /// their callers.
 pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let answer: IncidentList = target.get("/losses", &[]).await?;
+    let answer = target.call(endpoints::LIST_LOSSES, &NoInput).await?;
+
     let mut lines = Vec::new();
     for incident in &answer.incidents {
         lines.push(printable(&incident.text));
-        for AffectedService {
-            service,
-            lost,
-            left,
-            callers,
-            ..
-        } in &incident.services
-        {
-            let callers: Vec<String> = callers.iter().map(dependency_name).collect();
-            let callers = if callers.is_empty() {
-                String::new()
-            } else {
-                format!(", called by {}", callers.join(", "))
-            };
-            lines.push(printable(&format!(
-                "  {}: {lost} lost, {left} left{callers}",
-                service_name(service)
-            )));
-        }
+        lines.extend(incident.services.iter().map(describe_loss));
     }
     if lines.is_empty() {
         lines.push("No service has lost instances.".into());
     }
+
     say_missing(&answer.silent_nodes, &[]);
     target.report(&answer, &lines.join("\n"))
+}
+
+/// The indented line for one service of an incident.
+fn describe_loss(affected: &AffectedService) -> String {
+    let name = service_name(&affected.service);
+    let mut line = format!("  {name}: {} lost, {} left", affected.lost, affected.left);
+    if !affected.callers.is_empty() {
+        let callers: Vec<String> = affected.callers.iter().map(dependency_name).collect();
+        line += &format!(", called by {}", callers.join(", "));
+    }
+    printable(&line)
 }
 
 /// Runs `roster service dependencies`: prints the callers and callees of a service, as its
@@ -76,16 +65,21 @@ pub(super) async fn dependencies(
     place: &ServiceGroup,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let answer: DependencyList = target
-        .get("/services/dependencies", &place.query(service, &[]))
-        .await?;
+    let params = ServiceParams {
+        service: place.reference(service),
+    };
+    let answer = target.call(endpoints::LIST_DEPENDENCIES, &params).await?;
+
     let mut table = table(&["CALLER", "", "CALLEE", "CONNECTIONS"]);
-    for one in &answer.callers {
-        table.add_row(row(&[&dependency_name(one), &"->", &service, &one.clients]));
+    for caller in &answer.callers {
+        let name = dependency_name(caller);
+        table.add_row(row(&[&name, &"->", &service, &caller.clients]));
     }
-    for one in &answer.callees {
-        table.add_row(row(&[&service, &"->", &dependency_name(one), &one.clients]));
+    for callee in &answer.callees {
+        let name = dependency_name(callee);
+        table.add_row(row(&[&service, &"->", &name, &callee.clients]));
     }
+
     say_missing(&answer.silent_nodes, &[]);
     target.report(
         &answer,

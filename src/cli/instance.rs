@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use roster_model::{HostPort, numeric_order};
 use roster_schema::{
-    DeregistrationResponse, InstanceList, ListedHost, OverridableValues, OverrideRequest,
-    OverrideResponse, RegistrationRequest, RegistrationResponse,
+    DeregistrationParams, InstanceListParams, ListedHost, OverridableValues, OverrideRequest,
+    OverrideResponse, RegistrationRequest, ServiceName, ServiceSearchParams, endpoints,
 };
 
 use crate::{ApiArgs, ServiceGroup, address, drain, moment, row, service, table};
@@ -129,6 +129,14 @@ pub(super) struct DeregisterArgs {
     target: ApiArgs,
 }
 
+/// What an operator sets for an instance.
+enum OverrideChange {
+    Weight(f64),
+    Enabled(bool),
+    /// Removes the overrides of both values.
+    Reset,
+}
+
 /// Parses the `key=value` of `--metadata`.
 fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write metadata as key=value")?;
@@ -142,45 +150,13 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Unhealthy { namespace, target } => unhealthy(&namespace, &target).await,
         InstanceCommand::Weight { instance, weight } => {
             anyhow::ensure!(weight.is_finite(), "the weight must be a number");
-            change(
-                instance,
-                OverrideRequest {
-                    weight: Some(weight),
-                    ..Default::default()
-                },
-            )
-            .await
+            change(instance, OverrideChange::Weight(weight)).await
         }
-        InstanceCommand::Enable(instance) => {
-            change(
-                instance,
-                OverrideRequest {
-                    enabled: Some(true),
-                    ..Default::default()
-                },
-            )
-            .await
-        }
+        InstanceCommand::Enable(instance) => change(instance, OverrideChange::Enabled(true)).await,
         InstanceCommand::Disable(instance) => {
-            change(
-                instance,
-                OverrideRequest {
-                    enabled: Some(false),
-                    ..Default::default()
-                },
-            )
-            .await
+            change(instance, OverrideChange::Enabled(false)).await
         }
-        InstanceCommand::Reset(instance) => {
-            change(
-                instance,
-                OverrideRequest {
-                    undo: true,
-                    ..Default::default()
-                },
-            )
-            .await
-        }
+        InstanceCommand::Reset(instance) => change(instance, OverrideChange::Reset).await,
         InstanceCommand::Register(args) => register(*args).await,
         InstanceCommand::Drain(args) => drain::run(args).await,
         InstanceCommand::Deregister(args) => deregister(args).await,
@@ -188,45 +164,40 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints the instances of a service: unhealthy instances first, and then by address.
-async fn list(
-    ListArgs {
-        service,
-        clusters,
-        healthy,
-        place,
-        target,
-    }: ListArgs,
-) -> anyhow::Result<ExitCode> {
-    let query = place.query(
-        &service,
-        &[
-            ("clusters", &clusters),
-            ("healthyOnly", if healthy { "true" } else { "false" }),
-        ],
-    );
-    let list: InstanceList = target.get("/instances", &query).await?;
+async fn list(args: ListArgs) -> anyhow::Result<ExitCode> {
+    let params = InstanceListParams {
+        service: args.place.reference(&args.service),
+        clusters: args.clusters.into(),
+        healthy_only: args.healthy.into(),
+        ..Default::default()
+    };
+    let list = args.target.call(endpoints::LIST_INSTANCES, &params).await?;
+
     let mut hosts: Vec<&ListedHost> = list.hosts.iter().collect();
     hosts.sort_by_cached_key(|ListedHost { host, .. }| {
         (host.healthy, numeric_order(&host.ip, host.port))
     });
+    args.target.report(&list, &format_hosts(&hosts))
+}
+
+/// A table of instances. It has the results of health checks if any instance has one.
+fn format_hosts(hosts: &[&ListedHost]) -> String {
     let mut heads = vec!["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
-    let explains = hosts.iter().any(|listed| listed.health_reason.is_some());
-    if explains {
+    let has_checks = hosts.iter().any(|listed| listed.health_reason.is_some());
+    if has_checks {
         heads.extend(["SINCE", "REASON"]);
     }
+
     let mut table = table(&heads);
-    for ListedHost {
-        host,
-        health_reason,
-        health_since,
-    } in hosts
-    {
+    for listed in hosts {
+        let host = &listed.host;
         let labels: Vec<String> = host
             .metadata
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         let weight = format!("{:?}", host.weight);
+
         let mut cells = row(&[
             &host.ip,
             &host.port,
@@ -235,147 +206,143 @@ async fn list(
             &host.healthy,
             &labels.join(" "),
         ]);
-        if explains {
-            cells.extend(row(&[
-                &health_since.map(moment).unwrap_or_default(),
-                &health_reason.as_deref().unwrap_or_default(),
-            ]));
+        if has_checks {
+            let since = listed.health_since.map(moment).unwrap_or_default();
+            let reason = listed.health_reason.as_deref().unwrap_or_default();
+            cells.extend(row(&[&since, &reason]));
         }
         table.add_row(cells);
     }
-    target.report(&list, &table.to_string())
+    table.to_string()
 }
 
 /// Prints the unhealthy instances of all services in a namespace, or in all namespaces for `*`.
 async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let (found, _) = service::find(
-        &[("namespace", namespace), ("unhealthy", "true")],
-        usize::MAX,
-        target,
-    )
-    .await?;
+    let params = ServiceSearchParams {
+        namespace: namespace.into(),
+        unhealthy: true.into(),
+        ..Default::default()
+    };
+    let services = service::find(params, usize::MAX, target).await?.services;
+
     let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
-    for hit in &found {
-        let names = row(&[
-            &hit.service.namespace,
-            &hit.service.group,
-            &hit.service.name,
-        ]);
-        for one in &hit.unhealthy {
-            table.add_row(
-                [
-                    names.clone(),
-                    row(&[&address(&one.ip, one.port), &one.cluster]),
-                ]
-                .concat(),
-            );
+    for hit in &services {
+        let ServiceName {
+            namespace,
+            group,
+            name,
+        } = &hit.service;
+        for instance in &hit.unhealthy {
+            let address = address(&instance.ip, instance.port);
+            table.add_row(row(&[namespace, group, name, &address, &instance.cluster]));
         }
-        if let more @ 1.. = hit
+
+        // The node names only the first unhealthy instances of a service.
+        let unnamed = hit
             .instances
-            .saturating_sub(hit.healthy + hit.unhealthy.len())
-        {
-            table.add_row([names, vec![format!("and {more} more")]].concat());
+            .saturating_sub(hit.healthy + hit.unhealthy.len());
+        if unnamed > 0 {
+            table.add_row(row(&[
+                namespace,
+                group,
+                name,
+                &format!("and {unnamed} more"),
+            ]));
         }
     }
-    target.report(&found, &table.to_string())
+    target.report(&services, &table.to_string())
 }
 
 /// Sends an operator's override for an instance, and prints the affected values before and after.
-/// `values` has what to set, and `args` names the instance.
-async fn change(args: OverrideArgs, values: OverrideRequest) -> anyhow::Result<ExitCode> {
-    let OverrideArgs {
-        service,
-        address,
-        cluster,
-        place,
-        target,
-    } = args;
-    let ip = address.host.clone();
-    let request = OverrideRequest {
-        service: place.reference(&service),
-        ip,
-        port: address.port,
-        cluster: cluster.into(),
-        ..values
+async fn change(args: OverrideArgs, change: OverrideChange) -> anyhow::Result<ExitCode> {
+    let mut request = OverrideRequest {
+        service: args.place.reference(&args.service),
+        ip: args.address.host.clone(),
+        port: args.address.port,
+        cluster: args.cluster.into(),
+        ..Default::default()
     };
-    let answer: OverrideResponse = target.post("/instances/override", &request).await?;
-    let describe = |name: &str, value: fn(&OverridableValues) -> String| {
-        let after = answer
-            .after
-            .as_ref()
-            .map_or_else(|| "gone with the instance".to_owned(), value);
-        format!("{name} was {}, and is {after}", value(&answer.before))
+    match change {
+        OverrideChange::Weight(weight) => request.weight = Some(weight),
+        OverrideChange::Enabled(enabled) => request.enabled = Some(enabled),
+        OverrideChange::Reset => request.undo = true,
+    }
+    let answer = args
+        .target
+        .call(endpoints::OVERRIDE_INSTANCE, &request)
+        .await?;
+
+    let weight = describe_value(&answer, "weight", |values| format!("{:?}", values.weight));
+    let enabled = describe_value(&answer, "enabled", |values| values.enabled.to_string());
+    let effect = match change {
+        OverrideChange::Weight(_) => weight,
+        OverrideChange::Enabled(_) => enabled,
+        OverrideChange::Reset => format!("{weight}; {enabled}"),
     };
-    let mut changes = Vec::new();
-    if request.weight.is_some() || request.undo {
-        changes.push(describe("weight", |values| format!("{:?}", values.weight)));
+    let text = format!("{} of {}: {effect}", args.address, args.service);
+    args.target.report(&answer, &text)
+}
+
+/// Says what the value `name` was before an override, and what it is now.
+fn describe_value(
+    answer: &OverrideResponse,
+    name: &str,
+    format_value: fn(&OverridableValues) -> String,
+) -> String {
+    let before = format_value(&answer.before);
+    match &answer.after {
+        Some(after) => format!("{name} was {before}, and is {}", format_value(after)),
+        None => format!("{name} was {before}, and is gone with the instance"),
     }
-    if request.enabled.is_some() || request.undo {
-        changes.push(describe("enabled", |values| values.enabled.to_string()));
-    }
-    target.report(
-        &answer,
-        &format!("{address} of {service}: {}", changes.join("; ")),
-    )
 }
 
 /// Registers an instance that needs no heartbeats, through the native API.
 async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
-    let RegisterArgs {
-        service,
-        address: InstanceArgs { ip, port },
-        cluster,
-        weight,
-        metadata,
-        persistent,
-        place,
-        target,
-    } = args;
     // JSON has no such numbers, so they would arrive as the default weight.
-    anyhow::ensure!(weight.is_finite(), "the weight must be a number");
-    let request = RegistrationRequest {
-        service: place.reference(&service),
-        ip: (&ip).into(),
+    anyhow::ensure!(args.weight.is_finite(), "the weight must be a number");
+
+    let InstanceArgs { ip, port } = args.address;
+    let mut request = RegistrationRequest {
+        service: args.place.reference(&args.service),
+        ip: ip.as_str().into(),
         port,
-        cluster: cluster.into(),
-        weight: Some(weight),
-        ephemeral: Some(!persistent),
-        metadata: metadata
-            .into_iter()
-            .map(|(key, value)| (key.into(), value.into()))
-            .collect(),
-        ..RegistrationRequest::default()
+        cluster: args.cluster.into(),
+        weight: Some(args.weight),
+        ephemeral: Some(!args.persistent),
+        ..Default::default()
     };
-    let answer: RegistrationResponse = target.post("/instances", &request).await?;
-    target.report(&answer, &format!("registered {ip}:{port} for {service}"))
+    for (key, value) in args.metadata {
+        request.metadata.insert(key.into(), value.into());
+    }
+    let answer = args
+        .target
+        .call(endpoints::REGISTER_INSTANCE, &request)
+        .await?;
+
+    let done = format!("registered {ip}:{port} for {}", args.service);
+    args.target.report(&answer, &done)
 }
 
 /// Deregisters a persistent or manually registered instance. If there is none, says so and still
 /// succeeds.
-async fn deregister(
-    DeregisterArgs {
-        service,
-        address,
-        persistent,
-        place,
-        target,
-    }: DeregisterArgs,
-) -> anyhow::Result<ExitCode> {
-    let port = address.port.to_string();
-    let ephemeral = if persistent { "false" } else { "true" };
-    let query = place.query(
-        &service,
-        &[
-            ("ip", &address.ip),
-            ("port", &port),
-            ("ephemeral", ephemeral),
-        ],
-    );
-    let answer: DeregistrationResponse = target.delete("/instances", &query).await?;
-    let address = format!("{}:{port}", address.ip);
+async fn deregister(args: DeregisterArgs) -> anyhow::Result<ExitCode> {
+    let service = &args.service;
+    let InstanceArgs { ip, port } = args.address;
+    let params = DeregistrationParams {
+        service: args.place.reference(service),
+        ip: ip.as_str().into(),
+        port: i64::from(port).into(),
+        ephemeral: (!args.persistent).into(),
+    };
+    let answer = args
+        .target
+        .call(endpoints::DEREGISTER_INSTANCE, &params)
+        .await?;
+
+    let address = format!("{ip}:{port}");
     let done = if answer.deregistered {
         format!("deregistered {address} from {service}")
-    } else if persistent {
+    } else if args.persistent {
         format!("nothing to do: {service} has no persistent instance {address}")
     } else {
         format!(
@@ -384,5 +351,5 @@ async fn deregister(
              or disconnects"
         )
     };
-    target.report(&answer, &done)
+    args.target.report(&answer, &done)
 }

@@ -42,13 +42,13 @@ mod site;
 mod users;
 mod xds;
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use compact_str::CompactString;
 use futures_util::future::LocalBoxFuture;
 use node_address::NodeAddress;
-use roster_model::{HostPort, moment};
+use roster_model::{HostPort, Millis, moment};
 use roster_process::terminal::{print, say};
 use roster_schema::ServiceReference;
 use serde::Serialize;
@@ -121,10 +121,10 @@ impl ApiArgs {
     /// Prints the result of a command: `json` with `--json`, and otherwise `text`.
     fn report(&self, json: &impl Serialize, text: &str) -> anyhow::Result<ExitCode> {
         if self.json {
-            print(format_args!("{}", serde_json::to_string(json)?))
+            print(format_args!("{}", serde_json::to_string(json)?))?;
         } else {
-            print(format_args!("{text}"))
-        }?;
+            print(format_args!("{text}"))?;
+        }
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -141,27 +141,13 @@ struct ServiceGroup {
 }
 
 impl ServiceGroup {
-    /// Names the service `name` of this namespace and group, for the body of a request.
+    /// Names the service `name` of this namespace and group in a request.
     fn reference(&self, name: &str) -> ServiceReference {
         ServiceReference {
             namespace: (&self.namespace).into(),
             group: (&self.group).into(),
             service: name.into(),
         }
-    }
-
-    /// Names the service `name` of this namespace and group in a query, followed by the parameters
-    /// `more`.
-    fn query<'a>(&'a self, name: &'a str, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        [
-            &[
-                ("namespace", &*self.namespace),
-                ("group", &self.group),
-                ("service", name),
-            ],
-            more,
-        ]
-        .concat()
     }
 }
 
@@ -196,17 +182,32 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// The exit code of a command that has run to its end, but may have bad news.
+fn success_if(is_success: bool) -> ExitCode {
+    if is_success {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
 /// Escapes control characters. Clients choose names and metadata, and control characters in them
 /// could clear the terminal or hide text.
 fn printable(text: &str) -> String {
-    let escaped = |c: char| {
-        if c.is_control() {
-            c.escape_default().to_string()
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.extend(character.escape_default());
         } else {
-            c.to_string()
+            escaped.push(character);
         }
-    };
-    text.chars().map(escaped).collect()
+    }
+    escaped
+}
+
+/// Converts a duration to the unit of the API.
+fn millis(duration: Duration) -> Millis {
+    duration.as_millis().try_into().unwrap_or(Millis::MAX)
 }
 
 /// Joins names with commas, safe to print.

@@ -18,8 +18,7 @@ use roster_process::{
 };
 use roster_runtime::durable;
 use roster_schema::{
-    DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode, LoginRequest, LoginResponse,
-    LogoutResponse,
+    DevicePollRequest, ErrorCode, LoginRequest, LoginResponse, NoInput, endpoints,
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -92,22 +91,20 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
         server,
         json: false,
     };
-    let LoginResponse {
-        token,
-        user,
-        expires_in,
-    } = match user {
+    let login = match user {
         Some(user) => with_password(&target, user).await?,
         None => with_device_flow(&target).await?,
     };
+
     let mut file = TokenFile::load()?;
-    file.tokens.insert(target.server.url(""), token);
+    file.tokens.insert(target.server.url(""), login.token);
     file.save()?;
-    let lifetime = humantime::format_duration(Duration::from_secs(expires_in));
+
+    let lifetime = humantime::format_duration(Duration::from_secs(login.expires_in));
     print(format_args!(
         "logged in to {} as {}, for {lifetime}",
         target.server,
-        printable(&user)
+        printable(&login.user)
     ))?;
     if login_of_commands().is_some() {
         say(format_args!(
@@ -126,8 +123,9 @@ async fn with_password(target: &ApiArgs, user: String) -> anyhow::Result<LoginRe
     } else {
         read_line()?
     };
+
     match target
-        .post("/access/login", &LoginRequest { user, password })
+        .call(endpoints::LOGIN, &LoginRequest { user, password })
         .await
     {
         Err(error) if reason_of(&error) == Some(ErrorCode::NotLoggedIn) => {
@@ -139,13 +137,7 @@ async fn with_password(target: &ApiArgs, user: String) -> anyhow::Result<LoginRe
 
 /// Shows the person where to sign in, and polls until that is done.
 async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
-    let DeviceLogin {
-        device_code,
-        user_code,
-        verification_uri,
-        interval,
-        expires_in,
-    } = match target.post("/access/login/device", &json!({})).await {
+    let sign_in = match target.call(endpoints::BEGIN_DEVICE_LOGIN, &NoInput).await {
         Err(error) if reason_of(&error) == Some(ErrorCode::SingleSignOnOff) => {
             bail!("this node has no single sign-on; name a local user with --user")
         }
@@ -153,24 +145,27 @@ async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
     };
     say(format_args!(
         "Open {} in a browser, and confirm the code {}",
-        printable(&verification_uri),
-        printable(&user_code)
+        printable(&sign_in.verification_uri),
+        printable(&sign_in.user_code)
     ));
+
     let began = Instant::now();
-    let mut interval = Duration::from_secs(interval.max(1));
-    let request = DevicePollRequest { device_code };
+    let mut interval = Duration::from_secs(sign_in.interval.max(1));
+    let request = DevicePollRequest {
+        device_code: sign_in.device_code,
+    };
     loop {
         sleep(interval).await;
-        let DevicePollResponse { login, slow_down } =
-            target.post("/access/login/device/token", &request).await?;
-        if let Some(login) = login {
+        let poll = target.call(endpoints::POLL_DEVICE_LOGIN, &request).await?;
+        if let Some(login) = poll.login {
             return Ok(login);
         }
+
         ensure!(
-            began.elapsed().as_secs() < expires_in,
+            began.elapsed().as_secs() < sign_in.expires_in,
             "the code has expired; run `roster login` again"
         );
-        if slow_down {
+        if poll.slow_down {
             interval += Duration::from_secs(5);
         }
     }
@@ -183,20 +178,19 @@ pub(super) async fn log_out(LogoutArgs { server }: LogoutArgs) -> anyhow::Result
     let token = file
         .take(&server)
         .with_context(|| format!("you are not logged in to {server}"))?;
+
     let target = ApiArgs {
         server: server.with_token(token),
         json: false,
     };
-    if let Err(error) = target
-        .post::<LogoutResponse>("/access/logout", &json!({}))
-        .await
-        && !matches!(
-            reason_of(&error),
-            Some(ErrorCode::TokenExpired | ErrorCode::TokenInvalid)
-        )
-    {
-        return Err(error);
+    if let Err(error) = target.call(endpoints::LOGOUT, &NoInput).await {
+        match reason_of(&error) {
+            // The token has ended already.
+            Some(ErrorCode::TokenExpired | ErrorCode::TokenInvalid) => {}
+            _ => return Err(error),
+        }
     }
+
     file.save()?;
     print(format_args!("logged out of {}", target.server))?;
     Ok(ExitCode::SUCCESS)

@@ -4,17 +4,20 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use roster_bridge::nacos::check::SourceInventory;
 use roster_model::Origin;
-use roster_ops::origins::{OriginState, OriginStatus};
+use roster_ops::{
+    endpoints::CHECK_MIGRATION,
+    origins::{OriginState, OriginStatus},
+};
 use roster_process::terminal::say;
-use roster_schema::{MigrationRequest, MigrationStartResponse, SwitchConfigsRequest};
+use roster_schema::{MigrationRequest, SwitchConfigsRequest, endpoints};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     ApiArgs,
     client::OPERATION,
-    origins::{FULL_READ, RemoteArgs, WaiverArgs, describe, listing, millis},
+    millis,
+    origins::{FULL_READ, RemoteArgs, WaiverArgs, describe, listing},
     printable,
 };
 
@@ -93,23 +96,14 @@ impl MigrationArgs {
     /// The settings of the migration as a request. `waive` names the blockers to ignore, separated
     /// by commas.
     fn request(&self, waive: String) -> anyhow::Result<MigrationRequest> {
-        let Self {
-            grpc_tls,
-            rate,
-            read_only,
-            overwrite,
-            skip_users,
-            ..
-        } = *self;
-        let remote = self.remote.servers()?;
         Ok(MigrationRequest {
-            remote,
-            grpc_tls,
-            rate,
-            hold_millis: millis(self.hold),
-            read_only,
-            overwrite,
-            skip_users,
+            remote: self.remote.servers()?,
+            grpc_tls: self.grpc_tls,
+            rate: self.rate,
+            hold_millis: self.hold.map(millis),
+            read_only: self.read_only,
+            overwrite: self.overwrite,
+            skip_users: self.skip_users,
             waive,
         })
     }
@@ -119,97 +113,84 @@ impl MigrationArgs {
 pub(super) async fn run(command: MigrateCommand) -> anyhow::Result<ExitCode> {
     match command {
         MigrateCommand::Check(args) => check(&args).await,
-        MigrateCommand::Start { args, waiver } => {
-            let request = args.request(waiver.names())?;
-            let started: MigrationStartResponse = args
-                .target
-                .post_within(OPERATION, "/migration/start", &request)
-                .await?;
-            say(format_args!("copying from {}", printable(&started.source)));
-            wait(&args.target).await.context(
-                "the copy is not complete; the cluster goes on with it, see `roster migrate \
-                 status`",
-            )?;
-            show(&args.target).await
-        }
+        MigrateCommand::Start { args, waiver } => start(&args, &waiver).await,
         MigrateCommand::Status(target) => show(&target).await,
-        MigrateCommand::SwitchConfig {
-            back,
-            step:
-                MigrationStepArgs {
-                    waiver,
-                    force,
-                    target,
-                },
-        } => {
-            let done = format!(
-                "configs are changed in {} from now on",
-                if back { "Nacos" } else { "Roster" }
-            );
+        MigrateCommand::SwitchConfig { back, step } => {
             let request = SwitchConfigsRequest {
                 back,
-                waiver: waiver.with_force(force),
+                waiver: step.waiver.with_force(step.force),
             };
-            target
-                .change_origin("/migration/switch-config", &request, &done)
+            let side = if back { "Nacos" } else { "Roster" };
+            let done = format!("configs are changed in {side} from now on");
+            step.target
+                .change_origin(endpoints::SWITCH_CONFIGS, &request, &done)
                 .await
         }
-        MigrateCommand::Finish(MigrationStepArgs {
-            waiver,
-            force,
-            target,
-        }) => {
+        MigrateCommand::Finish(step) => {
+            let waiver = step.waiver.with_force(step.force);
             let done = "finished: Roster does not use Nacos any more";
-            target
-                .change_origin("/migration/finish", &waiver.with_force(force), done)
+            step.target
+                .change_origin(endpoints::FINISH_MIGRATION, &waiver, done)
                 .await
         }
-        MigrateCommand::Abort(MigrationStepArgs {
-            waiver,
-            force,
-            target,
-        }) => {
+        MigrateCommand::Abort(step) => {
+            let waiver = step.waiver.with_force(step.force);
             let done = "aborted: nothing is mirrored any more";
-            target
-                .change_origin("/migration/abort", &waiver.with_force(force), done)
+            step.target
+                .change_origin(endpoints::ABORT_MIGRATION, &waiver, done)
                 .await
         }
     }
 }
 
+/// Runs `roster migrate start`: starts the migration, and waits for the first full copy.
+async fn start(args: &MigrationArgs, waiver: &WaiverArgs) -> anyhow::Result<ExitCode> {
+    let request = args.request(waiver.names())?;
+    let started = args
+        .target
+        .call_within(OPERATION, endpoints::START_MIGRATION, &request)
+        .await?;
+    say(format_args!("copying from {}", printable(&started.source)));
+
+    wait(&args.target).await.context(
+        "the copy is not complete; the cluster goes on with it, see `roster migrate status`",
+    )?;
+    show(&args.target).await
+}
+
 /// Runs `roster migrate check`: prints how much data Nacos has, and what cannot be copied.
 async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
-    let found: SourceInventory = args
+    let request = args.request(String::new())?;
+    let inventory = args
         .target
-        .post_within(FULL_READ, "/migration/check", &args.request(String::new())?)
+        .call_within(FULL_READ, CHECK_MIGRATION, &request)
         .await?;
-    let mut lines = vec![format!(
-        "{}{}",
-        printable(&found.source),
-        if found.is_writable {
-            ""
-        } else {
-            ", only with --read-only"
-        }
-    )];
+
+    let mut heading = printable(&inventory.source);
+    if !inventory.is_writable {
+        heading += ", only with --read-only";
+    }
+
+    let mut lines = vec![heading];
     for (name, count) in [
-        ("namespaces", found.namespaces),
-        ("services", found.services),
-        ("ephemeral instances", found.ephemeral_instances),
-        ("persistent instances", found.persistent_instances),
-        ("configs", found.configs),
-        ("users", found.users),
-        ("roles", found.roles),
-        ("permissions", found.permissions),
+        ("namespaces", inventory.namespaces),
+        ("services", inventory.services),
+        ("ephemeral instances", inventory.ephemeral_instances),
+        ("persistent instances", inventory.persistent_instances),
+        ("configs", inventory.configs),
+        ("users", inventory.users),
+        ("roles", inventory.roles),
+        ("permissions", inventory.permissions),
     ] {
         lines.push(format!("{name}: {count}"));
     }
     lines.push(listing(
         "cannot move, or differs",
-        Some(found.difference_count),
-        &found.differences,
+        Some(inventory.difference_count),
+        &inventory.differences,
     ));
-    args.target.report(&found, &lines.join("\n"))
+
+    args.target.report(&inventory, &lines.join("\n"))
 }
 
 /// The status of the migration, or None if there is no migration. With `clients` the node also asks
@@ -236,38 +217,40 @@ async fn show(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 /// Prints the progress until the first full copy is complete. Fails if some items keep failing, or
 /// if the bridge has an error for longer than [`FAILING`].
 async fn wait(target: &ApiArgs) -> anyhow::Result<()> {
-    let mut worked = Instant::now();
-    let mut printed = Instant::now();
+    let mut last_without_error = Instant::now();
+    let mut last_printed = Instant::now();
     loop {
         sleep(Duration::from_millis(100)).await;
-        let OriginStatus {
-            state,
-            error,
-            imported,
-            failing,
-            differences,
-            progress: (read, all),
-            ..
-        } = status(target, false)
+        let status = status(target, false)
             .await?
             .context("somebody has ended it")?;
-        match error {
-            _ if state == OriginState::Following && failing > 0 => {
-                bail!(
-                    "{}",
-                    listing("copies that fail", Some(failing), &differences)
+
+        if status.state == OriginState::Following {
+            if status.failing > 0 {
+                let copies = listing(
+                    "copies that fail",
+                    Some(status.failing),
+                    &status.differences,
                 );
+                bail!("{copies}");
             }
-            _ if state == OriginState::Following => return Ok(()),
-            Some(error) if worked.elapsed() > FAILING => bail!("{}", printable(&error)),
-            Some(_) => {}
-            None => worked = Instant::now(),
+            return Ok(());
         }
-        if printed.elapsed() >= Duration::from_secs(1) {
+
+        match &status.error {
+            None => last_without_error = Instant::now(),
+            Some(error) if last_without_error.elapsed() > FAILING => bail!("{}", printable(error)),
+            // The bridge tries again.
+            Some(_) => {}
+        }
+
+        if last_printed.elapsed() >= Duration::from_secs(1) {
+            let (read, total) = status.progress;
             say(format_args!(
-                "read {read} of {all} services and configs, with {imported} ephemeral instances"
+                "read {read} of {total} services and configs, with {} ephemeral instances",
+                status.imported
             ));
-            printed = Instant::now();
+            last_printed = Instant::now();
         }
     }
 }

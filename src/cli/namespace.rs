@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use roster_schema::{ChangeResponse, CreateNamespaceRequest, NamespaceEntry};
+use roster_schema::{
+    ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, NoInput, endpoints,
+};
 
 use crate::{ApiArgs, row, table};
 
@@ -39,25 +41,7 @@ pub(super) enum NamespaceCommand {
 /// Runs a subcommand of `roster namespace`.
 pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
     match command {
-        NamespaceCommand::List { target } => {
-            let all: Vec<NamespaceEntry> = target.get("/namespaces", &[]).await?;
-            let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
-            for NamespaceEntry {
-                id,
-                name,
-                description,
-                created,
-            } in &all
-            {
-                table.add_row(row(&[
-                    id,
-                    name,
-                    created,
-                    &description.as_deref().unwrap_or_default(),
-                ]));
-            }
-            target.report(&all, &table.to_string())
-        }
+        NamespaceCommand::List { target } => list(&target).await,
         NamespaceCommand::Add {
             id,
             name,
@@ -69,10 +53,25 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
             target.report(&answer, &format!("created the namespace {id}"))
         }
         NamespaceCommand::Remove { id, target } => {
-            let answer: ChangeResponse = target.delete("/namespaces", &[("id", &id)]).await?;
+            let params = DeleteNamespaceParams {
+                id: id.as_str().into(),
+            };
+            let answer = target.call(endpoints::DELETE_NAMESPACE, &params).await?;
             target.report(&answer, &format!("removed the namespace {id}"))
         }
     }
+}
+
+/// Prints the namespaces in which the user may read something.
+async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let namespaces = target.call(endpoints::LIST_NAMESPACES, &NoInput).await?;
+
+    let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
+    for entry in &namespaces {
+        let description = entry.description.as_deref().unwrap_or_default();
+        table.add_row(row(&[&entry.id, &entry.name, &entry.created, &description]));
+    }
+    target.report(&namespaces, &table.to_string())
 }
 
 /// Creates a namespace.
@@ -82,14 +81,10 @@ pub(super) async fn create(
     name: &str,
     description: &str,
 ) -> anyhow::Result<ChangeResponse> {
-    target
-        .post(
-            "/namespaces",
-            &CreateNamespaceRequest {
-                id: id.into(),
-                name: name.into(),
-                description: description.into(),
-            },
-        )
-        .await
+    let request = CreateNamespaceRequest {
+        id: id.into(),
+        name: name.into(),
+        description: description.into(),
+    };
+    target.call(endpoints::CREATE_NAMESPACE, &request).await
 }

@@ -34,14 +34,15 @@ impl NewFile {
     /// overwrites one that a killed process left. Fails if `path` exists, or if another process is
     /// writing the temporary file.
     pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
-        let mode = if readers == FileAccess::Owner {
-            PRIVATE
-        } else {
-            0o644
-        };
         refuse_existing(path)?;
         let beside = durable::beside(path);
         let failed = || format!("cannot write {}", beside.display());
+
+        // An existing temporary file stays as it is until the lock shows that nobody writes it.
+        let mode = match readers {
+            FileAccess::Owner => PRIVATE,
+            FileAccess::All => 0o644,
+        };
         let file = create_with_mode(mode)
             .truncate(false)
             .open(&beside)
@@ -53,11 +54,13 @@ impl NewFile {
             // Some file systems do not support locks.
             Ok(()) | Err(TryLockError::Error(_)) => {}
         }
+
+        // A file that a killed process has left has its old mode and content.
         if readers == FileAccess::Owner {
-            // A file that was left has its old mode.
             close_to_others(&beside).with_context(failed)?;
         }
         file.set_len(0).with_context(failed)?;
+
         Ok(Self {
             path: path.to_owned(),
             file: tokio::fs::File::from_std(file),

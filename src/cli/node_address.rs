@@ -21,7 +21,13 @@ use crate::login::TokenFile;
 #[derive(Args, Clone, Debug)]
 pub(super) struct NodeAddress {
     /// Main address of the node; https://HOST:PORT uses TLS.
-    #[arg(long, env = "ROSTER_SERVER", default_value = "127.0.0.1:8848", value_name = "HOST:PORT", value_parser = one_address)]
+    #[arg(
+        long,
+        env = "ROSTER_SERVER",
+        default_value = "127.0.0.1:8848",
+        value_name = "HOST:PORT",
+        value_parser = one_address
+    )]
     server: String,
     /// With TLS: PEM file with the CA of the node's certificate [default: the CAs that this machine
     /// trusts]
@@ -97,15 +103,20 @@ impl NodeAddress {
     /// from `roster login`, because other users of the machine could see them in a flag.
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
         let request = self.client()?.request(method, self.url(path));
-        if let Some((user, password)) = login_of_commands().filter(|_| self.token.is_none()) {
+        if let Some(token) = &self.token {
+            return Ok(request.bearer_auth(token));
+        }
+        if let Some((user, password)) = login_of_commands() {
             return Ok(request.basic_auth(user, Some(password)));
         }
+
         // Accounts of services often have no home directory, and many requests need no login.
-        let token = self
-            .token
-            .clone()
-            .or_else(|| TokenFile::load().ok()?.take(self));
-        Ok(token.into_iter().fold(request, RequestBuilder::bearer_auth))
+        if let Ok(mut file) = TokenFile::load()
+            && let Some(token) = file.take(self)
+        {
+            return Ok(request.bearer_auth(token));
+        }
+        Ok(request)
     }
 
     /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client
@@ -117,18 +128,20 @@ impl NodeAddress {
                 .context("this machine trusts no CA; name the CA of the node with --ca")?,
             None => tls::RootCertStore::empty(),
         };
-        let own = match (&self.client_certificate, &self.client_key) {
-            (Some(certificate), Some(key)) => {
-                let files = TlsFiles {
-                    certificate: certificate.clone(),
-                    key: key.clone(),
-                    client_ca: None,
-                };
-                Some(files.load()?.0)
-            }
-            _ => None,
-        };
-        Ok(client_builder(tls::client(roots, own.as_ref())?)
+
+        let mut identity = None;
+        if let Some(certificate) = &self.client_certificate
+            && let Some(key) = &self.client_key
+        {
+            let files = TlsFiles {
+                certificate: certificate.clone(),
+                key: key.clone(),
+                client_ca: None,
+            };
+            identity = Some(files.load()?.0);
+        }
+
+        Ok(client_builder(tls::client(roots, identity.as_ref())?)
             .user_agent(COMMAND_LINE_AGENT)
             .build()?)
     }

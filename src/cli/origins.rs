@@ -4,11 +4,14 @@ use std::{env, fs, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context;
 use clap::Args;
-use reqwest::Method;
 use roster_model::{Language, Origin};
-use roster_ops::origins::{OriginState, OriginStatus, frozen_notice};
-use roster_schema::{BlockerWaiver, ChangeResponse, MigrationProgress, RemoteServers};
-use serde::Serialize;
+use roster_ops::{
+    endpoints::LIST_ORIGINS,
+    origins::{OriginState, OriginStatus, frozen_notice},
+};
+use roster_schema::{
+    BlockerWaiver, ChangeResponse, Endpoint, EndpointInput, OriginListParams, RemoteServers,
+};
 
 use crate::{ApiArgs, client::OPERATION, name_of, printable};
 
@@ -70,161 +73,147 @@ impl RemoteArgs {
     }
 }
 
-/// Converts an optional duration to milliseconds, the unit in which the API takes `--hold`.
-pub(super) fn millis(duration: Option<Duration>) -> Option<u64> {
-    duration.map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX))
-}
-
 impl ApiArgs {
     /// Reads the status of all origins. With `clients` the node also finds out which clients still
     /// depend on them.
     pub(super) async fn origins(&self, clients: bool) -> anyhow::Result<Vec<OriginStatus>> {
-        self.call(
-            OPERATION,
-            Method::GET,
-            "/origins",
-            &[("clients", &clients.to_string())],
-            Vec::new(),
-        )
-        .await
+        let params = OriginListParams {
+            clients: clients.into(),
+        };
+        self.call_within(OPERATION, LIST_ORIGINS, &params).await
     }
 
     /// Posts a change of a migration or of a site link, and prints `done`. The timeout is about an
     /// hour, because the node may first read all data of the other registry.
-    pub(super) async fn change_origin(
+    pub(super) async fn change_origin<I: EndpointInput>(
         &self,
-        path: &str,
-        body: &impl Serialize,
+        endpoint: Endpoint<I, ChangeResponse>,
+        input: &I,
         done: &str,
     ) -> anyhow::Result<ExitCode> {
-        self.report(
-            &self
-                .post_within::<ChangeResponse>(FULL_READ, path, body)
-                .await?,
-            done,
-        )
+        let answer = self.call_within(FULL_READ, endpoint, input).await?;
+        self.report(&answer, done)
     }
 }
 
 /// Formats `heading: count`, the `first` entries below it, and how many more there are. A `count`
 /// of `None` is shown as `unknown`.
 pub(super) fn listing(heading: &str, count: Option<usize>, first: &[String]) -> String {
-    let more = count
-        .filter(|count| *count > first.len())
-        .map(|count| format!("and {} more", count - first.len()));
-    let lines: String = first
-        .iter()
-        .chain(&more)
-        .map(|line| format!("\n  {}", printable(line)))
-        .collect();
-    format!(
-        "{heading}: {}{lines}",
-        count.map_or_else(|| "unknown".to_owned(), |count| count.to_string())
-    )
+    let mut text = match count {
+        Some(count) => format!("{heading}: {count}"),
+        None => format!("{heading}: unknown"),
+    };
+    for entry in first {
+        text += &format!("\n  {}", printable(entry));
+    }
+    if let Some(count) = count
+        && count > first.len()
+    {
+        text += &format!("\n  and {} more", count - first.len());
+    }
+    text
 }
 
 /// Formats the status of an origin for `roster migrate status` and `roster site status`.
 pub(super) fn describe(status: &OriginStatus) -> String {
-    let OriginStatus {
-        name,
-        node,
-        services,
-        imported,
-        held,
-        exported,
-        progress: (read, all),
-        ..
-    } = status;
-    let mut lines = vec![format!(
-        "{name}: {} {}",
-        name_of(&status.state),
-        status.urls.join(", ")
-    )];
-    lines.extend(
-        status
-            .error
-            .iter()
-            .map(|error| format!("error: {}", printable(error))),
-    );
-    lines.extend(status.age.map(|age| {
-        format!(
-            "age of the data: {:.1} s, read by {node}",
-            age as f64 / 1_000.0
-        )
-    }));
-    lines.extend(
-        status
-            .delay
-            .map(|delay| format!("delay of the last change: {delay} ms")),
-    );
-    if status.state == OriginState::Copying && *all > 0 {
-        lines.push(format!("read: {read} of {all}"));
-    }
-    lines.push(format!(
-        "imported: {imported} instances of {services} services"
-    ));
-    if *held > 0 {
-        lines.push(format!(
-            "held: {held} instances that {name} does not list now"
-        ));
-    }
+    let name = &status.name;
+    let state = name_of(&status.state);
+    let mut lines = vec![format!("{name}: {state} {}", status.urls.join(", "))];
+
+    lines.extend(describe_import(status));
     if name == Origin::NACOS {
-        lines.push(if status.read_only {
-            "exported: nothing (read-only)".to_owned()
-        } else {
-            format!(
-                "exported: {exported} instances, by {} nodes",
-                status.exporters.len()
-            )
-        });
-        lines.push(format!(
-            "configs are changed in: {}",
-            if status.configs_switched {
-                "Roster"
-            } else {
-                "Nacos"
-            }
-        ));
-        if let Some(MigrationProgress {
-            remaining,
-            moving,
-            moved,
-        }) = &status.providers
-        {
-            let [remaining, moving, moved] =
-                [remaining, moving, moved].map(|services| services.count);
-            lines.push(format!(
-                "services: {moved} have moved to Roster, {moving} are on both sides, {remaining} \
-                 remain in Nacos"
-            ));
-        }
-        lines.push(listing(
-            "clients on Nacos",
-            status.client_count,
-            &status.clients,
-        ));
+        lines.extend(describe_migration(status));
     } else if name == Origin::KUBERNETES {
-        lines.push(format!("exported: {exported} instances"));
+        lines.push(format!("exported: {} instances", status.exported));
     }
+
     lines.push(listing(
         "differences",
         Some(status.difference_count),
         &status.differences,
     ));
-    lines.extend(
-        status
-            .frozen_until
-            .map(|until| format!("warning: {}", frozen_notice(Language::default(), until))),
-    );
-    lines.extend(status.failovers.iter().map(|service| {
-        format!(
-            "failover: the callers of {} get this site",
-            printable(service)
-        )
-    }));
+    if let Some(until) = status.frozen_until {
+        let notice = frozen_notice(Language::default(), until);
+        lines.push(format!("warning: {notice}"));
+    }
+    for service in &status.failovers {
+        let service = printable(service);
+        lines.push(format!("failover: the callers of {service} get this site"));
+    }
+
+    // Kubernetes has no step that could be blocked.
     if name != Origin::KUBERNETES {
         lines.push(format!("blockers: {}", status.blockers.len()));
         lines.extend(status.blockers.iter().map(|blocker| format!("  {blocker}")));
     }
     lines.join("\n")
+}
+
+/// Lines about how current the data from an origin is, and how much there is.
+fn describe_import(status: &OriginStatus) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(error) = &status.error {
+        lines.push(format!("error: {}", printable(error)));
+    }
+    if let Some(age) = status.age {
+        let seconds = age as f64 / 1_000.0;
+        lines.push(format!(
+            "age of the data: {seconds:.1} s, read by {}",
+            status.node
+        ));
+    }
+    if let Some(delay) = status.delay {
+        lines.push(format!("delay of the last change: {delay} ms"));
+    }
+
+    let (read, total) = status.progress;
+    if status.state == OriginState::Copying && total > 0 {
+        lines.push(format!("read: {read} of {total}"));
+    }
+
+    lines.push(format!(
+        "imported: {} instances of {} services",
+        status.imported, status.services
+    ));
+    if status.held > 0 {
+        lines.push(format!(
+            "held: {} instances that {} does not list now",
+            status.held, status.name
+        ));
+    }
+    lines
+}
+
+/// Lines about how far a migration from Nacos has got.
+fn describe_migration(status: &OriginStatus) -> Vec<String> {
+    let mut lines = Vec::new();
+    if status.read_only {
+        lines.push("exported: nothing (read-only)".to_owned());
+    } else {
+        lines.push(format!(
+            "exported: {} instances, by {} nodes",
+            status.exported,
+            status.exporters.len()
+        ));
+    }
+
+    let side = if status.configs_switched {
+        "Roster"
+    } else {
+        "Nacos"
+    };
+    lines.push(format!("configs are changed in: {side}"));
+
+    if let Some(providers) = &status.providers {
+        lines.push(format!(
+            "services: {} have moved to Roster, {} are on both sides, {} remain in Nacos",
+            providers.moved.count, providers.moving.count, providers.remaining.count
+        ));
+    }
+    lines.push(listing(
+        "clients on Nacos",
+        status.client_count,
+        &status.clients,
+    ));
+    lines
 }

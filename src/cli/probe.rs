@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use compact_str::CompactString;
 use roster_schema::{
-    ChangeResponse, ClusterHealthCheck, HealthCheckRequest, HealthCheckSettings, HealthCheckType,
+    HealthCheckParams, HealthCheckRequest, HealthCheckSettings, HealthCheckType, endpoints,
 };
 use serde_json::{Map, Value};
 
@@ -96,16 +96,24 @@ impl CheckArgs {
             CheckTypeArgs { none: true, .. } => HealthCheckType::None,
             _ => return None,
         };
+
+        let headers = if self.header.is_empty() {
+            None
+        } else {
+            Some(self.header.join("|").into())
+        };
+        let password = match std::env::var("ROSTER_CHECK_PASSWORD") {
+            Ok(password) if self.kind.mysql => Some(password.into()),
+            _ => None,
+        };
+
         Some(HealthCheckSettings {
             kind,
             path: self.kind.http.clone(),
-            headers: (!self.header.is_empty()).then(|| self.header.join("|").into()),
+            headers,
             expected_response_code: self.expect,
             user: self.user.clone(),
-            pwd: std::env::var("ROSTER_CHECK_PASSWORD")
-                .ok()
-                .filter(|_| self.kind.mysql)
-                .map(Into::into),
+            pwd: password,
             cmd: self.query.clone(),
             interval: self.interval.clone(),
             timeout: self.timeout.clone(),
@@ -118,55 +126,53 @@ impl CheckArgs {
 /// Runs `roster service check`: sets the health check of a cluster, or shows it if no type of check
 /// is given.
 pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
-    let CheckArgs {
-        service,
-        cluster,
-        place,
-        target,
-        ..
-    } = &args;
     let Some(checker) = args.checker() else {
         return show(&args).await;
     };
+
     let request = HealthCheckRequest {
-        service: place.reference(service),
-        cluster: Some(cluster.into()),
+        service: args.place.reference(&args.service),
+        cluster: Some(args.cluster.as_str().into()),
         checker,
         port: args.port,
     };
-    let answer: ChangeResponse = target.post("/services/check", &request).await?;
-    target.report(
-        &answer,
-        &format!("the health check of {service} in cluster {cluster} is changed"),
-    )
+    let answer = args
+        .target
+        .call(endpoints::SET_HEALTH_CHECK, &request)
+        .await?;
+
+    let done = format!(
+        "the health check of {} in cluster {} is changed",
+        args.service, args.cluster
+    );
+    args.target.report(&answer, &done)
 }
 
 /// Prints the current health check of a cluster, one setting per line, under the names that the API
 /// has.
-async fn show(
-    CheckArgs {
-        service,
-        cluster,
-        place,
-        target,
-        ..
-    }: &CheckArgs,
-) -> anyhow::Result<ExitCode> {
-    let check: ClusterHealthCheck = target
-        .get(
-            "/services/check",
-            &place.query(service, &[("cluster", cluster)]),
-        )
+async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    let params = HealthCheckParams {
+        service: args.place.reference(&args.service),
+        cluster: args.cluster.as_str().into(),
+    };
+    let check = args
+        .target
+        .call(endpoints::GET_HEALTH_CHECK, &params)
         .await?;
+
     let mut settings: Map<String, Value> =
         serde_json::from_value(serde_json::to_value(&check.checker)?)?;
-    settings.extend(check.port.map(|port| ("port".to_owned(), port.into())));
-    let set = settings.iter().filter(|(_, value)| *value != "");
-    let lines = set.map(|(name, value)| {
-        format!(
-            "{name}: {}",
-            value.as_str().map_or_else(|| value.to_string(), printable)
-        )
-    });
-    target.report(&check, &lines.collect::<Vec<_>>().join("\n"))
+    if let Some(port) = check.port {
+        settings.insert("port".to_owned(), port.into());
+    }
+
+    let mut lines = Vec::new();
+    for (name, value) in &settings {
+        match value.as_str() {
+            Some("") => {}
+            Some(text) => lines.push(format!("{name}: {}", printable(text))),
+            None => lines.push(format!("{name}: {value}")),
+        }
+    }
+    args.target.report(&check, &lines.join("\n"))
 }

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use roster_model::limits;
 use roster_schema::{
-    FoundService, ProtectionRequest, ProtectionResponse, ServiceListEntry, ServiceSearchResult,
+    FoundService, ProtectionRequest, ServiceListParams, ServiceReference, ServiceSearchParams,
+    endpoints,
 };
 
 use crate::{
@@ -90,119 +91,123 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             failing,
             most,
             target,
-        } => search(&words.join(" "), &namespace, failing, most, &target).await,
+        } => {
+            let params = ServiceSearchParams {
+                text: words.join(" ").into(),
+                namespace: namespace.into(),
+                failing: failing.into(),
+                ..Default::default()
+            };
+            search(params, most, &target).await
+        }
         ServiceCommand::Protect {
             service,
             threshold,
             place,
             target,
-        } => {
-            // JSON has no such numbers, so they would arrive as no threshold.
-            anyhow::ensure!(
-                threshold.is_none_or(f64::is_finite),
-                "the threshold must be a number"
-            );
-            let request = ProtectionRequest {
-                service: place.reference(&service),
-                threshold,
-            };
-            let answer: ProtectionResponse = target.post("/services/protection", &request).await?;
-            match threshold {
-                Some(threshold) => target.report(
-                    &answer,
-                    &format!("protection threshold of {service}: {threshold}"),
-                ),
-                None => target.report(&answer, &format!("{service} is not protected")),
-            }
-        }
+        } => protect(place.reference(&service), threshold, &target).await,
     }
+}
+
+/// Sets the protection threshold of a service, or removes it.
+async fn protect(
+    service: ServiceReference,
+    threshold: Option<f64>,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    // JSON has no such numbers, so they would arrive as no threshold.
+    anyhow::ensure!(
+        threshold.is_none_or(f64::is_finite),
+        "the threshold must be a number"
+    );
+
+    let request = ProtectionRequest { service, threshold };
+    let answer = target.call(endpoints::PROTECT_SERVICE, &request).await?;
+
+    let name = &request.service.service;
+    let done = match threshold {
+        Some(threshold) => format!("protection threshold of {name}: {threshold}"),
+        None => format!("{name} is not protected"),
+    };
+    target.report(&answer, &done)
 }
 
 /// Prints the services of a namespace with their numbers of instances and subscribers.
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let services: Vec<ServiceListEntry> =
-        target.get("/services", &[("namespace", namespace)]).await?;
+    let params = ServiceListParams {
+        namespace: namespace.into(),
+    };
+    let services = target.call(endpoints::LIST_SERVICES, &params).await?;
+
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for ServiceListEntry {
-        service,
-        instances,
-        subscribers,
-    } in &services
-    {
+    for entry in &services {
         table.add_row(row(&[
-            &service.group,
-            &service.name,
-            instances,
-            subscribers,
+            &entry.service.group,
+            &entry.service.name,
+            &entry.instances,
+            &entry.subscribers,
         ]));
     }
     target.report(&services, &table.to_string())
 }
 
-/// Searches for services page by page, and returns up to `limit` of them, and whether there are
-/// more.
-pub(super) async fn find(
-    filter: &[(&str, &str)],
-    limit: usize,
-    target: &ApiArgs,
-) -> anyhow::Result<(Vec<FoundService>, bool)> {
-    let mut found = Vec::new();
-    let mut after = Some(String::new());
-    while let Some(next) = after.take_if(|_| found.len() < limit) {
-        let size = (limit - found.len()).min(limits::FOUND).to_string();
-        let query = [filter, &[("size", &size), ("after", &next)]].concat();
-        let page: ServiceSearchResult = target.get("/services/search", &query).await?;
-        after = page.next;
-        found.extend(page.services);
-    }
-    Ok((found, after.is_some()))
+/// The services of several pages of a search.
+pub(super) struct CollectedServices {
+    pub(super) services: Vec<FoundService>,
+    has_more: bool,
 }
 
-/// Prints up to `limit` services that match `words`, with their health and what has matched.
+/// Searches for services page by page, and returns up to `limit` of them.
+pub(super) async fn find(
+    mut params: ServiceSearchParams,
+    limit: usize,
+    target: &ApiArgs,
+) -> anyhow::Result<CollectedServices> {
+    let mut services = Vec::new();
+    let mut has_more = true;
+    while has_more && services.len() < limit {
+        params.size = (limit - services.len()).min(limits::FOUND).into();
+        let page = target.call(endpoints::SEARCH_SERVICES, &params).await?;
+
+        services.extend(page.services);
+        has_more = page.next.is_some();
+        params.after = page.next.into();
+    }
+    Ok(CollectedServices { services, has_more })
+}
+
+/// Prints up to `limit` matching services, with their health and what has matched.
 async fn search(
-    words: &str,
-    namespace: &str,
-    failing: bool,
+    params: ServiceSearchParams,
     limit: usize,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let filter = [
-        ("text", words),
-        ("namespace", namespace),
-        ("failing", &failing.to_string()),
-    ];
-    let (found, has_more) = find(&filter, limit, target).await?;
+    let CollectedServices { services, has_more } = find(params, limit, target).await?;
+
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
-    for FoundService {
-        service,
-        instances,
-        healthy,
-        failing,
-        lost,
-        vanished,
-        matching,
-        ..
-    } in &found
-    {
-        let health = match instances {
-            0 if *failing => "all lost".to_owned(),
-            0 if *vanished => "vanished".to_owned(),
-            _ if *lost > 0 => format!("{healthy} of {instances}, {lost} lost"),
-            _ => format!("{healthy} of {instances}"),
-        };
-        let matching = matching.as_deref().unwrap_or_default();
+    for hit in &services {
         table.add_row(row(&[
-            &service.namespace,
-            &service.group,
-            &service.name,
-            &health,
-            &matching,
+            &hit.service.namespace,
+            &hit.service.group,
+            &hit.service.name,
+            &describe_health(hit),
+            &hit.matching.as_deref().unwrap_or_default(),
         ]));
     }
-    let more = if has_more {
-        "\nThere are more. Use more words, or --most."
-    } else {
-        ""
-    };
-    target.report(&found, &format!("{table}{more}"))
+
+    let mut text = table.to_string();
+    if has_more {
+        text += "\nThere are more. Use more words, or --most.";
+    }
+    target.report(&services, &text)
+}
+
+/// How many instances of a service are healthy, or why it has none.
+fn describe_health(hit: &FoundService) -> String {
+    match hit.instances {
+        0 if hit.failing => "all lost".to_owned(),
+        0 if hit.vanished => "vanished".to_owned(),
+        total if hit.lost > 0 => format!("{} of {total}, {} lost", hit.healthy, hit.lost),
+        total => format!("{} of {total}", hit.healthy),
+    }
 }

@@ -4,11 +4,13 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
 use roster_model::Origin;
-use roster_schema::{ChangeResponse, SiteLinkRequest, SitePolicyRequest};
+use roster_schema::{
+    ServiceReference, SiteLinkRequest, SitePolicyRequest, UnlinkSiteParams, endpoints,
+};
 
 use crate::{
-    ApiArgs, ServiceGroup,
-    origins::{RemoteArgs, WaiverArgs, describe, millis},
+    ApiArgs, ServiceGroup, millis,
+    origins::{RemoteArgs, WaiverArgs, describe},
 };
 
 #[derive(Subcommand)]
@@ -80,59 +82,64 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             target,
         } => {
             let done = format!("linked the site {site}; see `roster site status`");
-            let remote = remote.servers()?;
-            let waiver = waiver.with_force(force);
             let request = SiteLinkRequest {
                 site,
-                remote,
+                remote: remote.servers()?,
                 services,
                 priority,
-                hold_millis: millis(hold),
+                hold_millis: hold.map(millis),
                 budget,
-                waiver,
+                waiver: waiver.with_force(force),
             };
-            target.change_origin("/sites", &request, &done).await
+            target
+                .change_origin(endpoints::LINK_SITE, &request, &done)
+                .await
         }
         SiteCommand::Unlink {
             site,
             waiver,
             target,
-        } => target.report(
-            &target
-                .delete::<ChangeResponse>("/sites", &[("site", &site), ("waive", &waiver.names())])
-                .await?,
-            &format!("unlinked the site {site}"),
-        ),
-        SiteCommand::Status(target) => {
-            let mut all = target.origins(true).await?;
-            all.retain(|status| status.name != Origin::NACOS);
-            let text = all.iter().map(describe).collect::<Vec<_>>().join("\n\n");
-            target.report(
-                &all,
-                if all.is_empty() {
-                    "no site is linked"
-                } else {
-                    &text
-                },
-            )
-        }
+        } => unlink(&site, &waiver, &target).await,
+        SiteCommand::Status(target) => show_status(&target).await,
         SiteCommand::Policy {
             service,
             policy,
             place,
             target,
-        } => {
-            let done = format!("{service} has the policy {policy}");
-            let request = SitePolicyRequest {
-                service: place.reference(&service),
-                policy,
-            };
-            target.report(
-                &target
-                    .post::<ChangeResponse>("/services/sites", &request)
-                    .await?,
-                &done,
-            )
-        }
+        } => set_policy(place.reference(&service), policy, &target).await,
     }
+}
+
+/// Ends the link to a site.
+async fn unlink(site: &str, waiver: &WaiverArgs, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let params = UnlinkSiteParams {
+        site: site.into(),
+        waive: waiver.names().into(),
+    };
+    let answer = target.call(endpoints::UNLINK_SITE, &params).await?;
+    target.report(&answer, &format!("unlinked the site {site}"))
+}
+
+/// Prints the status of all origins but Nacos, which `roster migrate status` shows.
+async fn show_status(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let mut sites = target.origins(true).await?;
+    sites.retain(|status| status.name != Origin::NACOS);
+    if sites.is_empty() {
+        return target.report(&sites, "no site is linked");
+    }
+
+    let sections: Vec<String> = sites.iter().map(describe).collect();
+    target.report(&sites, &sections.join("\n\n"))
+}
+
+/// Sets which sites the callers of a service get.
+async fn set_policy(
+    service: ServiceReference,
+    policy: String,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let done = format!("{} has the policy {policy}", service.service);
+    let request = SitePolicyRequest { service, policy };
+    let answer = target.call(endpoints::SET_SITE_POLICY, &request).await?;
+    target.report(&answer, &done)
 }

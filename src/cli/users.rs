@@ -13,8 +13,8 @@ use roster_auth::{Authorizer, check_new_password, request_admin_reset};
 use roster_model::{FIRST_ADMIN, limits};
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
-    AccountList, ChangeResponse, CreateUserRequest, PasswordRequest, RefusedRequests,
-    RoleAssignment, RolePermission, TokenKeyRequest,
+    CreateUserRequest, DeleteUserParams, NoInput, PasswordRequest, RemovePermissionParams,
+    RemoveRoleParams, RoleAssignment, RolePermission, TokenKeyRequest, endpoints,
 };
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -185,42 +185,15 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
         UserCommand::List { target } => list_users(&target).await,
         UserCommand::Add {
             name,
-            password: source,
+            password,
             target,
-        } => {
-            let password = source.read()?;
-            let request = CreateUserRequest {
-                user: (&name).into(),
-                password: password.clone(),
-            };
-            target
-                .post::<ChangeResponse>("/access/users", &request)
-                .await?;
-            source.report(&target, &format!("created {name} with"), &password)
-        }
+        } => create_user(&name, &password, &target).await,
         UserCommand::Password {
             name,
-            password: source,
+            password,
             target,
-        } => {
-            let password = source.read()?;
-            let (_, old_password) = login_of_commands()
-                .filter(|(user, _)| *user == name)
-                .unwrap_or_default();
-            let request = PasswordRequest {
-                user: (&name).into(),
-                password: password.clone(),
-                old_password,
-            };
-            target
-                .post::<ChangeResponse>("/access/password", &request)
-                .await?;
-            source.report(&target, &format!("{name} has"), &password)
-        }
-        UserCommand::Remove { name, target } => {
-            let answer: ChangeResponse = target.delete("/access/users", &[("user", &name)]).await?;
-            target.report(&answer, &printable(&format!("{name} is deleted")))
-        }
+        } => set_password(&name, &password, &target).await,
+        UserCommand::Remove { name, target } => delete_user(&name, &target).await,
         UserCommand::ResetAdmin {
             name,
             data,
@@ -232,14 +205,53 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             revoke,
             target,
         } => {
-            let request = TokenKeyRequest {
-                key: stdin.then(read_line).transpose()?,
-                revoke,
-            };
-            let answer: ChangeResponse = target.post("/access/key", &request).await?;
+            let key = if stdin { Some(read_line()?) } else { None };
+            let request = TokenKeyRequest { key, revoke };
+            let answer = target.call(endpoints::CHANGE_TOKEN_KEY, &request).await?;
             target.report(&answer, "new tokens are signed with another key")
         }
     }
+}
+
+/// Creates a user without roles.
+async fn create_user(
+    name: &str,
+    source: &PasswordSource,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let request = CreateUserRequest {
+        user: name.into(),
+        password: source.read()?,
+    };
+    target.call(endpoints::CREATE_USER, &request).await?;
+    source.report(target, &format!("created {name} with"), &request.password)
+}
+
+/// Sets the password of a user. For one's own account, the old one comes from `ROSTER_LOGIN`.
+async fn set_password(
+    name: &str,
+    source: &PasswordSource,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let old_password = match login_of_commands() {
+        Some((user, password)) if user == name => password,
+        _ => String::new(),
+    };
+
+    let request = PasswordRequest {
+        user: name.into(),
+        password: source.read()?,
+        old_password,
+    };
+    target.call(endpoints::SET_PASSWORD, &request).await?;
+    source.report(target, &format!("{name} has"), &request.password)
+}
+
+/// Deletes a user with its roles.
+async fn delete_user(name: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let params = DeleteUserParams { user: name.into() };
+    let answer = target.call(endpoints::DELETE_USER, &params).await?;
+    target.report(&answer, &printable(&format!("{name} is deleted")))
 }
 
 /// Replaces a lost admin password without authentication: leaves a request file in the data
@@ -251,6 +263,7 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
         (1..=limits::ACCOUNT_NAME).contains(&name.trim().len()) && !name.contains(':'),
         "`{name}` cannot be the name of a user"
     );
+
     let password = source.read()?;
     let request = request_admin_reset(data, name, &password).with_context(|| {
         format!(
@@ -258,6 +271,8 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
             data.display()
         )
     })?;
+
+    // The node removes the file when it has applied the request.
     let applied = async {
         while request.exists() {
             sleep(Duration::from_millis(100)).await;
@@ -272,76 +287,80 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
         ))?;
         return Ok(ExitCode::FAILURE);
     }
+
     print(format_args!("{name} is an admin, and has {which}"))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs a subcommand of `roster role`.
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
-    let (target, answer, done): (_, ChangeResponse, _) = match &command {
-        RoleCommand::List { target } => return list_roles(target).await,
-        RoleCommand::Add { role, user, target } => {
-            let request = RoleAssignment {
-                role: role.into(),
-                username: user.into(),
-            };
-            (
-                target,
-                target.post("/access/roles", &request).await?,
-                format!("{user} has the role {role}"),
-            )
-        }
-        RoleCommand::Remove { role, user, target } => {
-            let answer = target
-                .delete("/access/roles", &[("role", role), ("username", user)])
-                .await?;
-            (
-                target,
-                answer,
-                format!("{user} no longer has the role {role}"),
-            )
-        }
-        RoleCommand::Allow(PermissionArgs {
-            role,
-            resource,
-            action,
-            target,
-        }) => {
-            let request = RolePermission {
-                role: role.into(),
-                resource: resource.into(),
-                action: action.into(),
-            };
-            (
-                target,
-                target.post("/access/permissions", &request).await?,
-                format!("{role} now has {action} on {resource}"),
-            )
-        }
-        RoleCommand::Deny(PermissionArgs {
-            role,
-            resource,
-            action,
-            target,
-        }) => {
-            let query = [
-                ("role", role.as_str()),
-                ("resource", resource),
-                ("action", action),
-            ];
-            (
-                target,
-                target.delete("/access/permissions", &query).await?,
-                format!("{role} no longer has {action} on {resource}"),
-            )
-        }
+    match command {
+        RoleCommand::List { target } => list_roles(&target).await,
+        RoleCommand::Add { role, user, target } => add_role(&role, &user, &target).await,
+        RoleCommand::Remove { role, user, target } => remove_role(&role, &user, &target).await,
+        RoleCommand::Allow(args) => add_permission(args).await,
+        RoleCommand::Deny(args) => remove_permission(args).await,
+    }
+}
+
+/// Gives a role to a user.
+async fn add_role(role: &str, user: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let request = RoleAssignment {
+        role: role.into(),
+        username: user.into(),
     };
+    let answer = target.call(endpoints::ADD_ROLE, &request).await?;
+    target.report(&answer, &printable(&format!("{user} has the role {role}")))
+}
+
+/// Takes a role from a user.
+async fn remove_role(role: &str, user: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let params = RemoveRoleParams {
+        role: role.into(),
+        username: user.into(),
+    };
+    let answer = target.call(endpoints::REMOVE_ROLE, &params).await?;
+    let done = format!("{user} no longer has the role {role}");
     target.report(&answer, &printable(&done))
+}
+
+/// Gives a permission to a role.
+async fn add_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
+    let done = format!("{} now has {} on {}", args.role, args.action, args.resource);
+    let request = RolePermission {
+        role: args.role.into(),
+        resource: args.resource.into(),
+        action: args.action.into(),
+    };
+    let answer = args
+        .target
+        .call(endpoints::ADD_PERMISSION, &request)
+        .await?;
+    args.target.report(&answer, &printable(&done))
+}
+
+/// Takes a permission from a role.
+async fn remove_permission(args: PermissionArgs) -> anyhow::Result<ExitCode> {
+    let done = format!(
+        "{} no longer has {} on {}",
+        args.role, args.action, args.resource
+    );
+    let params = RemovePermissionParams {
+        role: args.role.into(),
+        resource: args.resource.into(),
+        action: args.action.into(),
+    };
+    let answer = args
+        .target
+        .call(endpoints::REMOVE_PERMISSION, &params)
+        .await?;
+    args.target.report(&answer, &printable(&done))
 }
 
 /// Prints each user with its roles.
 async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let accounts: AccountList = target.get("/access/accounts", &[]).await?;
+    let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+
     let mut table = table(&["USER", "ROLES"]);
     let mut listed = Vec::new();
     for user in &accounts.users {
@@ -354,7 +373,8 @@ async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 
 /// Prints each role with its users and permissions.
 async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let accounts: AccountList = target.get("/access/accounts", &[]).await?;
+    let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+
     let mut table = table(&["ROLE", "USERS", "PERMISSIONS"]);
     for role in accounts.role_names() {
         let permissions: Vec<String> = accounts
@@ -373,7 +393,8 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
 /// Prints the requests that were refused, or would be with `auth = on`, so that operators find
 /// missing credentials and permissions.
 async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let refusals: Vec<RefusedRequests> = target.get("/access/refusals", &[]).await?;
+    let refusals = target.call(endpoints::LIST_REFUSALS, &NoInput).await?;
+
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
     for one in &refusals {
         table.add_row(row(&[

@@ -42,16 +42,20 @@ fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value
         .port
         .checked_add(GRPC_OFFSET)
         .context("the port of --server is too high for a main port")?;
+    let server_uri = HostPort { port, ..main }.to_string();
+
     let credentials = match (scheme, server.ca()) {
         ("https", Some(ca)) => json!({"type": "tls", "config": {"ca_certificate_file": ca}}),
         ("https", None) => json!({"type": "tls"}),
         _ => json!({"type": "insecure"}),
     };
+
+    let name_template = format!("{}~{}~%s", place.namespace, place.group);
     Ok(json!({
-        "xds_servers": [{"server_uri": HostPort { port, ..main }.to_string(), "channel_creds": [credentials]}],
+        "xds_servers": [{"server_uri": server_uri, "channel_creds": [credentials]}],
         // The Node client fails without an id and a locality.
         "node": {"id": "roster", "locality": {}},
-        "client_default_listener_resource_name_template": format!("{}~{}~%s", place.namespace, place.group),
+        "client_default_listener_resource_name_template": name_template,
     }))
 }
 

@@ -10,11 +10,18 @@ use roster_model::{
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
 };
 use roster_ops::configs::archive::{self, ArchiveLimits, IndexFormat};
-use roster_schema::{ConfigVersion, ImportAction, ImportRequest, ImportResponse, NamespaceEntry};
+use roster_schema::{
+    ConfigListParams, ConfigVersion, ImportAction, ImportRequest, NamespaceEntry, NoInput,
+    SkippedConfig, endpoints,
+};
 use serde_json::{Value, json};
 
 use super::sql_dump;
 use crate::{ApiArgs, client::download, name_of, namespace, printable, row, table};
+
+/// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
+/// know the context path.
+const EXPORT_PATH: &str = "/v3/console/cs/config/export2";
 
 #[derive(Args)]
 pub(crate) struct ExportArgs {
@@ -59,33 +66,26 @@ impl ExportArgs {
     /// are none.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let group = self.group.as_deref().unwrap_or_default();
-        let all: Vec<ConfigVersion> = self
-            .target
-            .get(
-                "/configs",
-                &[("namespace", self.namespace.as_str()), ("group", group)],
-            )
-            .await?;
+        let params = ConfigListParams {
+            namespace: self.namespace.as_str().into(),
+            group: group.into(),
+            ..Default::default()
+        };
+        let configs = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
         ensure!(
-            !all.is_empty(),
+            !configs.is_empty(),
             "there are no configs to export; check the namespace and the group"
         );
+
         let query = [
             ("namespaceId", self.namespace.as_str()),
             ("groupName", group),
         ];
-        // Nodes serve this path without a context path too, so the command need not know the
-        // context path.
-        let (bytes, _) = download(
-            &self.target.server,
-            "/v3/console/cs/config/export2",
-            &query,
-            &self.file,
-        )
-        .await?;
+        let zip = download(&self.target.server, EXPORT_PATH, &query, &self.file).await?;
+
         self.target.report(
-            &json!({"file": self.file, "bytes": bytes}),
-            &format!("wrote {} configs to {}", all.len(), self.file.display()),
+            &json!({"file": self.file, "bytes": zip.bytes}),
+            &format!("wrote {} configs to {}", configs.len(), self.file.display()),
         )
     }
 }
@@ -98,6 +98,62 @@ pub(super) struct ImportContent {
     pub(super) namespaces: Vec<Namespace>,
     /// What is left out, and why.
     pub(super) ignored: Vec<String>,
+}
+
+/// What `roster config import` prints, in both forms.
+struct ImportOutput {
+    json: Value,
+    lines: Vec<String>,
+}
+
+impl ImportOutput {
+    /// Adds the new namespaces, and what was left out. The names in JSON are those of Nacos.
+    fn add_notes(&mut self, content: &ImportContent) {
+        let mut new_namespaces = Vec::new();
+        for namespace in &content.namespaces {
+            new_namespaces.push(json!(namespace.id));
+            self.lines.push(format!("new namespace: {}", namespace.id));
+        }
+
+        let mut ignored = Vec::new();
+        for item in &content.ignored {
+            ignored.push(json!({"itemName": item}));
+            self.lines.push(format!("ignored: {}", printable(item)));
+        }
+
+        if !ignored.is_empty() {
+            self.json["unrecognizedCount"] = ignored.len().into();
+            self.json["unrecognizedData"] = ignored.into();
+        }
+        self.json["newNamespaces"] = new_namespaces.into();
+    }
+}
+
+/// Whether configs can be imported into the namespace `id`. It is not enough that clients use it.
+fn is_created(namespaces: &[NamespaceEntry], id: &str) -> bool {
+    id == DEFAULT_NAMESPACE
+        || namespaces
+            .iter()
+            .any(|namespace| namespace.id == id && namespace.created)
+}
+
+/// Unpacks a zip file, and checks its configs as configs of `namespace`.
+fn read_zip(bytes: &[u8], namespace: &str) -> anyhow::Result<ImportContent> {
+    let zip = archive::read(
+        bytes,
+        namespace,
+        &ChangedBy::default(),
+        ArchiveLimits::LOCAL,
+    )?;
+    for config in &zip.configs {
+        check(config).with_context(|| config.key.to_string())?;
+    }
+
+    Ok(ImportContent {
+        configs: zip.configs,
+        namespaces: Vec::new(),
+        ignored: zip.unrecognized,
+    })
 }
 
 /// Splits sorted configs into parts that are uploaded as one zip file each. A part has configs of
@@ -125,49 +181,28 @@ impl ImportArgs {
         let mut content = self
             .read()
             .with_context(|| format!("nothing was imported from {}", self.file.display()))?;
-        let known: Vec<NamespaceEntry> = self.target.get("/namespaces", &[]).await?;
-        let exists = |id: &str| {
-            id == DEFAULT_NAMESPACE || known.iter().any(|one| one.id == id && one.created)
-        };
+
+        let namespaces = self
+            .target
+            .call(endpoints::LIST_NAMESPACES, &NoInput)
+            .await?;
         ensure!(
-            self.namespace.is_empty() || exists(&self.namespace),
+            self.namespace.is_empty() || is_created(&namespaces, &self.namespace),
             "namespace not exist: create {} with `roster namespace add`",
             self.namespace
         );
         content
             .namespaces
-            .retain(|namespace| !exists(&namespace.id));
-        let (mut report, mut lines) = if self.dry_run {
+            .retain(|namespace| !is_created(&namespaces, &namespace.id));
+
+        let mut output = if self.dry_run {
             self.preview(&content).await?
         } else {
+            self.create_namespaces(&content.namespaces).await?;
             self.import(&content).await?
         };
-        if !content.ignored.is_empty() {
-            report["unrecognizedCount"] = content.ignored.len().into();
-            report["unrecognizedData"] = content
-                .ignored
-                .iter()
-                .map(|name| json!({"itemName": name}))
-                .collect();
-        }
-        report["newNamespaces"] = content
-            .namespaces
-            .iter()
-            .map(|namespace| namespace.id.as_str())
-            .collect();
-        lines.extend(
-            content
-                .namespaces
-                .iter()
-                .map(|namespace| format!("new namespace: {}", namespace.id)),
-        );
-        lines.extend(
-            content
-                .ignored
-                .iter()
-                .map(|what| format!("ignored: {}", printable(what))),
-        );
-        self.target.report(&report, &lines.join("\n"))
+        output.add_notes(&content);
+        self.target.report(&output.json, &output.lines.join("\n"))
     }
 
     /// Reads the file to import, as a MySQL dump if its name ends with `.sql`, and otherwise as a
@@ -175,28 +210,13 @@ impl ImportArgs {
     /// or if there is no config.
     fn read(&self) -> anyhow::Result<ImportContent> {
         let bytes = std::fs::read(&self.file).context("cannot read it")?;
-        let mut content = if self
-            .file
-            .extension()
-            .is_some_and(|extension| extension.eq_ignore_ascii_case("sql"))
-        {
+        let extension = self.file.extension().unwrap_or_default();
+        let mut content = if extension.eq_ignore_ascii_case("sql") {
             sql_dump::read(&bytes, &self.namespace)?
         } else {
-            let zip = archive::read(
-                &bytes,
-                &self.namespace,
-                &ChangedBy::default(),
-                ArchiveLimits::LOCAL,
-            )?;
-            for config in &zip.configs {
-                check(config).with_context(|| config.key.to_string())?;
-            }
-            ImportContent {
-                configs: zip.configs,
-                namespaces: Vec::new(),
-                ignored: zip.unrecognized,
-            }
+            read_zip(&bytes, &self.namespace)?
         };
+
         ensure!(
             !content.configs.is_empty(),
             "it has no configs; a zip needs files GROUP/dataId, and a dump rows of config_info"
@@ -207,65 +227,61 @@ impl ImportArgs {
 
     /// For `--dry-run`: compares `content` with the configs in the cluster, and returns what an
     /// import would do with each config, as JSON and as text. Changes nothing.
-    async fn preview(&self, content: &ImportContent) -> anyhow::Result<(Value, Vec<String>)> {
-        let known: Vec<ConfigVersion> = self.target.get("/configs", &[("namespace", "*")]).await?;
-        let known: BTreeMap<_, _> = known
-            .iter()
-            .map(|one| {
-                (
-                    (
-                        &one.config.namespace,
-                        &one.config.group,
-                        &one.config.data_id,
-                    ),
-                    &*one.md5,
-                )
-            })
-            .collect();
+    async fn preview(&self, content: &ImportContent) -> anyhow::Result<ImportOutput> {
+        let params = ConfigListParams {
+            namespace: "*".into(),
+            ..Default::default()
+        };
+        let stored = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
+        let mut stored_md5s = BTreeMap::new();
+        for ConfigVersion { config, md5, .. } in &stored {
+            stored_md5s.insert(
+                [&config.namespace, &config.group, &config.data_id],
+                md5.as_str(),
+            );
+        }
+
+        let overwrite = self.existing == ExistingConfigs::Overwrite;
         let mut table = table(&["ACTION", "CONFIG", "FORMAT", "BYTES"]);
         let mut planned = Vec::new();
-        for Config {
-            key,
-            md5,
-            attributes,
-            content,
-            ..
-        } in &content.configs
-        {
-            let existing = known.get(&(&key.namespace, &key.group, &key.id)).copied();
-            let action =
-                ImportAction::of(existing, md5, self.existing == ExistingConfigs::Overwrite);
+        for config in &content.configs {
+            let key = &config.key;
+            let stored_md5 = stored_md5s.get(&[&key.namespace, &key.group, &key.id]);
+            let action = ImportAction::of(stored_md5.copied(), &config.md5, overwrite);
+
             table.add_row(row(&[
                 &name_of(&action),
                 key,
-                &attributes.format.name(),
-                &content.len(),
+                &config.attributes.format.name(),
+                &config.content.len(),
             ]));
             planned.push(json!({"config": key.to_string(), "action": action}));
         }
-        Ok((json!({"configs": planned}), vec![table.to_string()]))
+
+        Ok(ImportOutput {
+            json: json!({"configs": planned}),
+            lines: vec![table.to_string()],
+        })
     }
 
-    /// Creates the missing namespaces, and uploads the configs as zip files that fit the size limit
-    /// of a node. Returns what was done, as the JSON of Nacos and as lines of text.
-    async fn import(&self, content: &ImportContent) -> anyhow::Result<(Value, Vec<String>)> {
-        for Namespace {
-            id,
-            name,
-            description,
-        } in &content.namespaces
-        {
-            let created = namespace::create(
-                &self.target,
-                id,
-                name,
-                description.as_deref().unwrap_or_default(),
-            )
-            .await;
-            created.with_context(|| {
-                format!("cannot create the namespace {id}, so no config was imported")
-            })?;
+    /// Creates the namespaces that a dump needs.
+    async fn create_namespaces(&self, namespaces: &[Namespace]) -> anyhow::Result<()> {
+        for namespace in namespaces {
+            let id = &namespace.id;
+            let description = namespace.description.as_deref().unwrap_or_default();
+            namespace::create(&self.target, id, &namespace.name, description)
+                .await
+                .with_context(|| {
+                    format!("cannot create the namespace {id}, so no config was imported")
+                })?;
         }
+        Ok(())
+    }
+
+    /// Uploads the configs as zip files that fit the size limit of a node. Returns what was done,
+    /// as the JSON of Nacos and as lines of text.
+    async fn import(&self, content: &ImportContent) -> anyhow::Result<ImportOutput> {
+        let total = content.configs.len();
         let mut imported = 0;
         let mut skipped = Vec::new();
         for part in parts(&content.configs) {
@@ -274,29 +290,23 @@ impl ImportArgs {
                 content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
                 overwrite: self.existing == ExistingConfigs::Overwrite,
             };
-            let report = self
+            let response = self
                 .target
-                .post_within(BATCH_TIMEOUT, "/configs/import", &request)
-                .await;
-            let report: ImportResponse = report.with_context(|| {
-                format!(
-                    "{imported} of {} configs were imported, but the next part failed",
-                    content.configs.len()
-                )
-            })?;
-            imported += report.imported;
-            skipped.extend(report.skipped);
+                .call_within(BATCH_TIMEOUT, endpoints::IMPORT_CONFIGS, &request)
+                .await
+                .with_context(|| {
+                    format!("{imported} of {total} configs were imported, but the next part failed")
+                })?;
+            imported += response.imported;
+            skipped.extend(response.skipped);
         }
+
         let mut lines = vec![format!("imported {imported} configs")];
-        lines.extend(
-            skipped
-                .iter()
-                .map(|one| printable(&format!("skipped {}/{}: it exists", one.group, one.data_id))),
-        );
-        Ok((
-            json!({"succCount": imported, "skipCount": skipped.len(), "skipData": skipped}),
-            lines,
-        ))
+        for SkippedConfig { group, data_id } in &skipped {
+            lines.push(printable(&format!("skipped {group}/{data_id}: it exists")));
+        }
+        let json = json!({"succCount": imported, "skipCount": skipped.len(), "skipData": skipped});
+        Ok(ImportOutput { json, lines })
     }
 }
 

@@ -11,19 +11,19 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::Args;
 use roster_model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of};
 use roster_ops::configs::{compare::compare, syntax};
 use roster_process::terminal::say;
 use roster_schema::{
-    ClusterStatus, ConfigDocument, ConfigReference, ConfigVersion, PublishRequest, PublishResponse,
-    RemoveConfigResponse,
+    ConfigContentParams, ConfigListParams, ConfigReference, ConfigVersion, NoInput, PublishRequest,
+    RemoveConfigParams, endpoints,
 };
 use serde_json::json;
 
-use super::{ChangeOptions, format_diff, query, read};
-use crate::ApiArgs;
+use super::{ChangeOptions, format_diff, read};
+use crate::{ApiArgs, success_if};
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -43,6 +43,23 @@ pub(crate) struct DirectoryArgs {
 /// The MD5 of each config by `GROUP/dataId`. Empty if there was none.
 type SeenContents = BTreeMap<String, String>;
 
+/// What the directory asks for.
+#[derive(Default)]
+struct DirectoryContents {
+    /// The groups that have a subdirectory.
+    groups: BTreeSet<String>,
+    /// The content of each config. `None` for a config that is to be removed.
+    configs: BTreeMap<ConfigKey, Option<String>>,
+}
+
+/// How the cluster differs from the directory.
+#[derive(Default)]
+struct DirectoryPlan {
+    changes: Vec<PlannedChange>,
+    /// What the cluster has now, also for the configs that do not differ.
+    md5s: SeenContents,
+}
+
 /// A config that differs from its file.
 struct PlannedChange {
     key: ConfigKey,
@@ -56,6 +73,33 @@ struct PlannedChange {
 }
 
 impl PlannedChange {
+    /// The change from the version `stored` in the cluster to `content`.
+    fn new(key: ConfigKey, content: Option<String>, stored: Option<&ConfigVersion>) -> Self {
+        let mut change = Self {
+            format: ConfigFormat::of_file(&key.id),
+            key,
+            content,
+            md5: String::new(),
+            is_encrypted: false,
+        };
+
+        if let Some(stored) = stored {
+            let stored_format = ConfigFormat::named(&stored.format).unwrap_or_default();
+            change.format = stored_format.or(change.format);
+            change.md5 = stored.md5.to_string();
+            change.is_encrypted = change.key.is_cipher() && stored.has_data_key;
+        }
+        change
+    }
+
+    /// The MD5 of the config after the change. Empty for a removal.
+    fn new_md5(&self) -> String {
+        match &self.content {
+            Some(content) => md5_of(content).into(),
+            None => String::new(),
+        }
+    }
+
     /// The path `GROUP/dataId` of the config's file in the directory. It also names the config in
     /// the output and in `.roster/`.
     fn path(&self) -> String {
@@ -121,6 +165,40 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(named.filter(|(name, _)| !name.starts_with('.')).collect())
 }
 
+/// Reads what [`remember`] has saved. `None` if there is no such file.
+fn recall(file: &Path) -> anyhow::Result<Option<SeenContents>> {
+    let Ok(bytes) = fs::read(file) else {
+        return Ok(None);
+    };
+    let seen =
+        serde_json::from_slice(&bytes).with_context(|| format!("remove {}", file.display()))?;
+    Ok(Some(seen))
+}
+
+/// Fails if a file is invalid, or if a config that would change is not as it was last `seen`.
+fn check_changes(
+    changes: &[PlannedChange],
+    seen: Option<&SeenContents>,
+    skip_syntax: bool,
+) -> anyhow::Result<()> {
+    for change in changes {
+        let path = change.path();
+        change
+            .check(skip_syntax)
+            .with_context(|| format!("nothing was changed: {path}"))?;
+
+        if let Some(seen) = seen {
+            let seen_md5 = seen.get(&path).map(String::as_str).unwrap_or_default();
+            ensure!(
+                seen_md5 == change.md5,
+                "nothing was changed: {path} is not as the last diff or apply here saw it; run \
+                 `roster config diff`"
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Saves the MD5 of each config in `file`, so that the next `apply` notices changes by others. Adds
 /// a `.gitignore` beside it. A failure is only a warning.
 fn remember(file: &Path, seen: &SeenContents) {
@@ -136,94 +214,99 @@ fn remember(file: &Path, seen: &SeenContents) {
 }
 
 impl DirectoryArgs {
-    /// Compares the files with the configs in the cluster. Returns the changes that `apply` would
-    /// make, and the current MD5 of each compared config.
-    async fn plan(&self) -> anyhow::Result<(Vec<PlannedChange>, SeenContents)> {
-        let mut files = BTreeMap::new();
-        let mut groups = BTreeSet::new();
-        for (group, dir) in entries(&self.dir)?
-            .into_iter()
-            .filter(|(_, path)| path.is_dir())
-        {
+    /// Reads all files of all groups. Fails if there is no group.
+    fn read_files(&self) -> anyhow::Result<DirectoryContents> {
+        let mut contents = DirectoryContents::default();
+        for (group, dir) in entries(&self.dir)? {
+            if !dir.is_dir() {
+                continue;
+            }
             for (id, path) in entries(&dir)? {
                 let key = ConfigKey::new(&self.namespace, &group, &id)
                     .with_context(|| path.display().to_string())?;
-                files.insert(key, Some(read(&path)?));
+                contents.configs.insert(key, Some(read(&path)?));
             }
-            groups.insert(group);
+            contents.groups.insert(group);
         }
+
         ensure!(
-            !groups.is_empty(),
+            !contents.groups.is_empty(),
             "{} has no group; put each config into a file GROUP/dataId",
             self.dir.display()
         );
-        let all: Vec<ConfigVersion> = self
-            .target
-            .get("/configs", &[("namespace", &self.namespace)])
-            .await?;
-        if all.is_empty() {
+        Ok(contents)
+    }
+
+    /// Asks the cluster for the current version of each config in the namespace.
+    async fn stored_versions(&self) -> anyhow::Result<BTreeMap<ConfigKey, ConfigVersion>> {
+        let params = ConfigListParams {
+            namespace: self.namespace.as_str().into(),
+            ..Default::default()
+        };
+        let versions = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
+        if versions.is_empty() {
             say(format_args!(
                 "the namespace {} has no configs yet; check its name",
                 self.namespace
             ));
         }
-        let key = |one: &ConfigVersion| {
-            ConfigKey::new(&self.namespace, &one.config.group, &one.config.data_id).ok()
-        };
-        let known: BTreeMap<ConfigKey, &ConfigVersion> = all
-            .iter()
-            .filter_map(|one| Some((key(one)?, one)))
-            .collect();
-        for key in known.keys().filter(|key| {
-            self.prune && groups.contains(key.group.as_str()) && !key.id.starts_with('.')
-        }) {
-            files.entry(key.clone()).or_default();
-        }
-        let mut changes = Vec::new();
-        let mut current = SeenContents::new();
-        for (key, content) in files {
-            let version = known.get(&key);
-            let format = version
-                .and_then(|version| ConfigFormat::named(&version.format))
-                .unwrap_or_default();
-            let format = format.or(ConfigFormat::of_file(&key.id));
-            let md5 = version
-                .map(|version| version.md5.to_string())
-                .unwrap_or_default();
-            let is_encrypted =
-                key.is_cipher() && version.is_some_and(|version| version.has_data_key);
-            let change = PlannedChange {
-                md5,
-                format,
-                is_encrypted,
-                key,
-                content,
-            };
-            current.insert(change.path(), change.md5.clone());
-            if change
-                .content
-                .as_deref()
-                .is_none_or(|content| md5_of(content) != change.md5)
-            {
-                changes.push(change);
+
+        let mut by_key = BTreeMap::new();
+        for version in versions {
+            let names = &version.config;
+            if let Ok(key) = ConfigKey::new(&self.namespace, &names.group, &names.data_id) {
+                by_key.insert(key, version);
             }
         }
-        Ok((changes, current))
+        Ok(by_key)
+    }
+
+    /// Compares the files with the configs in the cluster.
+    async fn plan(&self) -> anyhow::Result<DirectoryPlan> {
+        let mut wanted = self.read_files()?;
+        let stored = self.stored_versions().await?;
+
+        if self.prune {
+            for key in stored.keys() {
+                // Hidden files are not read, so their configs only seem to have none.
+                if wanted.groups.contains(key.group.as_str()) && !key.id.starts_with('.') {
+                    wanted.configs.entry(key.clone()).or_insert(None);
+                }
+            }
+        }
+
+        let mut plan = DirectoryPlan::default();
+        for (key, content) in wanted.configs {
+            let version = stored.get(&key);
+            let change = PlannedChange::new(key, content, version);
+            plan.md5s.insert(change.path(), change.md5.clone());
+            if change.new_md5() != change.md5 {
+                plan.changes.push(change);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Reads the content that a change replaces. Empty for a new config.
+    async fn stored_content(&self, change: &PlannedChange) -> anyhow::Result<String> {
+        if change.md5.is_empty() {
+            return Ok(String::new());
+        }
+
+        let params = ConfigContentParams {
+            config: change.reference(),
+            ..Default::default()
+        };
+        let document = self.target.call(endpoints::GET_CONFIG, &params).await?;
+        Ok(document.content)
     }
 
     /// The path in `.roster/` where the last seen MD5s are saved. It is named after the Raft group
     /// and the namespace, so it does not depend on which node is asked.
     async fn seen_file(&self) -> anyhow::Result<PathBuf> {
-        let cluster: ClusterStatus = self.target.get("/cluster", &[]).await?;
-        let name = format!(
-            "{} {}",
-            cluster
-                .raft
-                .member
-                .map(|member| member.group)
-                .unwrap_or_default(),
-            self.namespace
-        );
+        let cluster = self.target.call(endpoints::GET_CLUSTER, &NoInput).await?;
+        let raft_group = cluster.raft.member.unwrap_or_default().group;
+        let name = format!("{raft_group} {}", self.namespace);
         Ok(self
             .dir
             .join(".roster")
@@ -233,51 +316,34 @@ impl DirectoryArgs {
     /// Runs `roster config diff`: prints what `apply` would change, and saves the MD5s that it saw.
     /// The exit code is 1 if anything differs.
     pub(super) async fn diff(&self) -> anyhow::Result<ExitCode> {
-        let (changes, current) = self.plan().await?;
-        let mut shown = Vec::new();
-        let mut listed = Vec::new();
-        for change in &changes {
-            let before = match change.md5.as_str() {
-                "" => ConfigDocument::default(),
-                _ => {
-                    self.target
-                        .get("/configs/content", &change.reference().query())
-                        .await?
-                }
-            };
-            let diff = compare(
-                &before.content,
-                change.content.as_deref().unwrap_or_default(),
-            );
+        let plan = self.plan().await?;
+
+        let mut sections = Vec::new();
+        let mut json = Vec::new();
+        for change in &plan.changes {
+            let before = self.stored_content(change).await?;
+            let diff = compare(&before, change.content.as_deref().unwrap_or_default());
             let problem = change.check(false).err().map(|error| error.to_string());
-            let warning = problem
-                .as_ref()
-                .map(|problem| format!(" ({problem})"))
-                .unwrap_or_default();
-            shown.push(format!(
-                "{} {}{warning}\n{}",
-                change.action(),
-                change.path(),
-                format_diff(&diff)
-            ));
-            listed.push(
-                json!({"config": change.path(), "action": change.action(), "lines": diff.lines, "problem": problem}),
-            );
+
+            let mut heading = format!("{} {}", change.action(), change.path());
+            if let Some(problem) = &problem {
+                heading += &format!(" ({problem})");
+            }
+            sections.push(format!("{heading}\n{}", format_diff(&diff)));
+            json.push(json!({
+                "config": change.path(),
+                "action": change.action(),
+                "lines": diff.lines,
+                "problem": problem,
+            }));
         }
-        remember(&self.seen_file().await?, &current);
-        self.target.report(
-            &listed,
-            &if shown.is_empty() {
-                "no differences".into()
-            } else {
-                shown.join("\n\n")
-            },
-        )?;
-        Ok(if changes.is_empty() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        if sections.is_empty() {
+            sections.push("no differences".into());
+        }
+
+        remember(&self.seen_file().await?, &plan.md5s);
+        self.target.report(&json, &sections.join("\n\n"))?;
+        Ok(success_if(plan.changes.is_empty()))
     }
 
     /// Runs `roster config apply`: makes the configs equal to the files, one by one. Changes
@@ -288,99 +354,65 @@ impl DirectoryArgs {
         skip_check: bool,
         options: &ChangeOptions,
     ) -> anyhow::Result<ExitCode> {
-        let (changes, mut current) = self.plan().await?;
-        let file = self.seen_file().await?;
-        let seen = fs::read(&file)
-            .ok()
-            .map(|bytes| serde_json::from_slice::<SeenContents>(&bytes))
-            .transpose();
-        let seen = seen.with_context(|| format!("remove {}", file.display()))?;
-        for change in &changes {
-            change
-                .check(skip_check)
-                .with_context(|| format!("nothing was changed: {}", change.path()))?;
-            if seen.as_ref().is_some_and(|seen| {
-                seen.get(&change.path()).map_or("", String::as_str) != change.md5
-            }) {
-                bail!(
-                    "nothing was changed: {} is not as the last diff or apply here saw it; run \
-                     `roster config diff`",
-                    change.path()
-                );
-            }
-        }
+        let DirectoryPlan { changes, mut md5s } = self.plan().await?;
+        let seen_file = self.seen_file().await?;
+        check_changes(&changes, recall(&seen_file)?.as_ref(), skip_check)?;
+
         let mut done = Vec::new();
         for change in &changes {
-            let sent = self.send(change, &options.message).await;
-            sent.inspect_err(|_| remember(&file, &current))
-                .with_context(|| {
-                    format!(
-                        "{} of {} changes were made, but not {}",
-                        done.len(),
-                        changes.len(),
-                        change.path()
-                    )
-                })?;
-            current.insert(
-                change.path(),
-                change
-                    .content
-                    .as_deref()
-                    .map(md5_of)
-                    .unwrap_or_default()
-                    .into(),
-            );
+            if let Err(error) = self.send(change, &options.message).await {
+                // The next `apply` must not take the changes so far for somebody else's.
+                remember(&seen_file, &md5s);
+                return Err(error.context(format!(
+                    "{} of {} changes were made, but not {}",
+                    done.len(),
+                    changes.len(),
+                    change.path()
+                )));
+            }
+            md5s.insert(change.path(), change.new_md5());
             done.push(format!("{}d {}", change.action(), change.path()));
         }
-        remember(&file, &current);
-        self.target.report(
-            &done,
-            &if done.is_empty() {
-                "nothing to do".into()
-            } else {
-                done.join("\n")
-            },
-        )?;
+        remember(&seen_file, &md5s);
+
+        let text = if done.is_empty() {
+            "nothing to do".into()
+        } else {
+            done.join("\n")
+        };
+        self.target.report(&done, &text)?;
+
+        let configs: Vec<_> = changes.iter().map(PlannedChange::reference).collect();
         options
             .wait
-            .until_delivered(
-                &self.target,
-                &changes
-                    .iter()
-                    .map(PlannedChange::reference)
-                    .collect::<Vec<_>>(),
-                None,
-            )
+            .until_delivered(&self.target, &configs, None)
             .await
     }
 
     /// Publishes or removes one config, on the condition that it still has the MD5 that the plan
     /// saw. The node skips the syntax check, which the caller has done.
     async fn send(&self, change: &PlannedChange, message: &str) -> anyhow::Result<()> {
-        let config = change.reference();
-        let Some(content) = change.content.clone() else {
-            let query = query(
-                &config,
-                &[("expectedMd5", &change.md5), ("message", message)],
-            );
-            return self
-                .target
-                .delete::<RemoveConfigResponse>("/configs/content", &query)
-                .await
-                .map(drop);
-        };
-        let expected_md5 = Some((&change.md5).into());
-        let request = PublishRequest {
-            config,
-            content,
-            expected_md5,
-            message: message.into(),
-            skip_check: true,
-            ..Default::default()
-        };
-        self.target
-            .post::<PublishResponse>("/configs/content", &request)
-            .await
-            .map(drop)
+        if let Some(content) = &change.content {
+            let request = PublishRequest {
+                config: change.reference(),
+                content: content.clone(),
+                expected_md5: Some(change.md5.as_str().into()),
+                message: message.into(),
+                skip_check: true,
+                ..Default::default()
+            };
+            self.target
+                .call(endpoints::PUBLISH_CONFIG, &request)
+                .await?;
+        } else {
+            let params = RemoveConfigParams {
+                config: change.reference(),
+                expected_md5: change.md5.as_str().into(),
+                message: message.into(),
+                ..Default::default()
+            };
+            self.target.call(endpoints::REMOVE_CONFIG, &params).await?;
+        }
+        Ok(())
     }
 }

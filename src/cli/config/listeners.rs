@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
 use roster_process::terminal::say;
-use roster_schema::{ConfigListenerEntry, ConfigListenerList, ConfigReference};
+use roster_schema::{
+    ConfigListenerEntry, ConfigListenerList, ConfigParams, ConfigReference, endpoints,
+};
 use tokio::time::{Instant, sleep};
 
 use super::ConfigArgs;
@@ -33,23 +35,29 @@ impl PollingClients {
     /// Records the current listeners, and returns one listener for each address where a notified
     /// client has vanished without polling again. Such a client must not count as having the new
     /// content.
-    fn silent(&mut self, all: &[ConfigListenerEntry]) -> Vec<ConfigListenerEntry> {
-        let mut counts = BTreeMap::<String, usize>::new();
-        for one in all {
-            *counts.entry(one.address.clone()).or_default() += 1;
+    fn silent(&mut self, listeners: &[ConfigListenerEntry]) -> Vec<ConfigListenerEntry> {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for listener in listeners {
+            *counts.entry(&listener.address).or_default() += 1;
         }
-        for one in all.iter().filter(|one| one.answered && !one.current) {
-            let (_, max_count) = self
-                .0
-                .entry(one.address.clone())
-                .or_insert_with(|| (one.clone(), 0));
-            *max_count = counts[&one.address].max(*max_count);
+
+        // Note how many listeners an address has while one of them is being notified.
+        for listener in listeners {
+            if listener.answered && !listener.current {
+                let entry = self.0.entry(listener.address.clone());
+                let (_, max_count) = entry.or_insert_with(|| (listener.clone(), 0));
+                *max_count = counts[listener.address.as_str()].max(*max_count);
+            }
         }
-        let missing = self
-            .0
-            .iter()
-            .filter(|(address, (_, max_count))| counts.get(*address) < Some(max_count));
-        missing.map(|(_, (one, _))| one.clone()).collect()
+
+        let mut vanished = Vec::new();
+        for (address, (listener, max_count)) in &self.0 {
+            let count = counts.get(address.as_str()).copied().unwrap_or(0);
+            if count < *max_count {
+                vanished.push(listener.clone());
+            }
+        }
+        vanished
     }
 }
 
@@ -64,71 +72,102 @@ impl WaitOption {
         configs: &[ConfigReference],
         published: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
+        if !self.wait {
+            return Ok(ExitCode::SUCCESS);
+        }
+
         let deadline = Instant::now() + self.timeout;
         let mut code = ExitCode::SUCCESS;
-        let mut pending = Vec::from_iter(
-            configs
-                .iter()
-                .filter(|_| self.wait)
-                .map(|one| (one, PollingClients::default())),
-        );
+        let mut pending: Vec<_> = configs
+            .iter()
+            .map(|config| (config, PollingClients::default()))
+            .collect();
+
         while !pending.is_empty() {
-            for (names, mut polling) in std::mem::take(&mut pending) {
-                let name = &names.data_id;
-                let answer: ConfigListenerList =
-                    target.get("/configs/listeners", &names.query()).await?;
-                let all = &answer.listeners;
-                let silent = polling.silent(all);
-                let behind: Vec<_> = all
-                    .iter()
-                    .filter(|one| !one.current)
-                    .chain(&silent)
-                    .collect();
-                if behind.is_empty() && answer.silent_nodes.is_empty() {
-                    say(format_args!(
-                        "{name}: {0} of {0} listeners have their content",
-                        all.len()
-                    ));
-                    if let Some(md5) = published {
-                        let count = all.iter().filter(|one| one.md5 == md5).count();
-                        if count < all.len() {
-                            say(format_args!(
-                                "{name}: the new content is for {count} of them"
-                            ));
-                        }
-                    }
+            let mut still_pending = Vec::new();
+            for (config, mut polling) in pending {
+                let list = fetch_listeners(target, config.clone()).await?;
+                let vanished = polling.silent(&list.listeners);
+                let is_delivered = list.listeners.iter().all(|listener| listener.current)
+                    && vanished.is_empty()
+                    && list.silent_nodes.is_empty();
+
+                if is_delivered {
+                    say_delivered(&config.data_id, &list, published);
                 } else if Instant::now() < deadline {
-                    pending.push((names, polling));
-                    continue;
+                    still_pending.push((config, polling));
                 } else {
-                    let count =
-                        format!("{} of {} listeners", behind.len(), all.len() + silent.len());
-                    say(format_args!(
-                        "{name}: {count} do not have their content yet:\n{}",
-                        format_listeners(behind.into_iter())
-                    ));
+                    say_undelivered(&config.data_id, &list, &vanished);
                     code = ExitCode::FAILURE;
                 }
-                say_missing(&answer.silent_nodes, &answer.down_nodes);
             }
+
+            pending = still_pending;
             sleep(PAUSE).await;
         }
         Ok(code)
     }
 }
 
+async fn fetch_listeners(
+    target: &ApiArgs,
+    config: ConfigReference,
+) -> anyhow::Result<ConfigListenerList> {
+    target
+        .call(endpoints::LIST_CONFIG_LISTENERS, &ConfigParams { config })
+        .await
+}
+
+/// Says that all listeners of a config are up to date. During a gray release, only some of them
+/// have the content with the MD5 `published`.
+fn say_delivered(name: &str, list: &ConfigListenerList, published: Option<&str>) {
+    let total = list.listeners.len();
+    say(format_args!(
+        "{name}: {total} of {total} listeners have their content"
+    ));
+
+    if let Some(md5) = published {
+        let reached = list.listeners.iter().filter(|listener| listener.md5 == md5);
+        let count = reached.count();
+        if count < total {
+            say(format_args!(
+                "{name}: the new content is for {count} of them"
+            ));
+        }
+    }
+    say_missing(&list.silent_nodes, &list.down_nodes);
+}
+
+/// Names the listeners of a config that are outdated, or have `vanished` after a notification.
+fn say_undelivered(name: &str, list: &ConfigListenerList, vanished: &[ConfigListenerEntry]) {
+    let outdated = list.listeners.iter().filter(|listener| !listener.current);
+    let behind: Vec<_> = outdated.chain(vanished).cloned().collect();
+
+    say(format_args!(
+        "{name}: {} of {} listeners do not have their content yet:\n{}",
+        behind.len(),
+        list.listeners.len() + vanished.len(),
+        format_listeners(&behind)
+    ));
+    say_missing(&list.silent_nodes, &list.down_nodes);
+}
+
 /// Formats listeners as a table, with whether each has the current content.
-fn format_listeners<'a>(listeners: impl Iterator<Item = &'a ConfigListenerEntry>) -> String {
+fn format_listeners(listeners: &[ConfigListenerEntry]) -> String {
     let mut table = table(&["ADDRESS", "APP", "SDK", "TAG", "NODE", "MD5", "CONTENT"]);
-    for one in listeners {
-        let state = if one.current { "current" } else { "outdated" };
+    for listener in listeners {
+        let state = if listener.current {
+            "current"
+        } else {
+            "outdated"
+        };
         table.add_row(row(&[
-            &one.address,
-            &one.app,
-            &one.agent,
-            &one.tag,
-            &one.node,
-            &one.md5,
+            &listener.address,
+            &listener.app,
+            &listener.agent,
+            &listener.tag,
+            &listener.node,
+            &listener.md5,
             &state,
         ]));
     }
@@ -138,14 +177,11 @@ fn format_listeners<'a>(listeners: impl Iterator<Item = &'a ConfigListenerEntry>
 /// Runs `roster config listeners`: prints the clients that listen to a config, and whether each has
 /// its current content. Warns if some nodes did not answer.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
-    let answer: ConfigListenerList = config
-        .target
-        .get("/configs/listeners", &config.reference().query())
-        .await?;
+    let answer = fetch_listeners(&config.target, config.reference()).await?;
     say_missing(&answer.silent_nodes, &answer.down_nodes);
     config
         .target
-        .report(&answer, &format_listeners(answer.listeners.iter()))
+        .report(&answer, &format_listeners(&answer.listeners))
 }
 
 #[cfg(test)]
@@ -154,15 +190,19 @@ mod tests {
 
     #[test]
     fn a_client_that_never_polls_again_does_not_count_as_current() {
-        let one = |current: bool| ConfigListenerEntry {
+        let listener = |current: bool| ConfigListenerEntry {
             address: "127.0.0.1".into(),
             current,
             answered: !current,
             ..Default::default()
         };
         let mut polling = PollingClients::default();
-        assert!(polling.silent(&[one(false), one(false)]).is_empty());
-        assert_eq!(polling.silent(&[one(true)]), [one(false)]);
-        assert!(polling.silent(&[one(true), one(true)]).is_empty());
+        assert!(
+            polling
+                .silent(&[listener(false), listener(false)])
+                .is_empty()
+        );
+        assert_eq!(polling.silent(&[listener(true)]), [listener(false)]);
+        assert!(polling.silent(&[listener(true), listener(true)]).is_empty());
     }
 }

@@ -5,8 +5,6 @@ mod archive;
 mod directory;
 mod listeners;
 mod sql_dump;
-#[cfg(test)]
-mod sql_dump_test;
 
 use std::{
     io::{Read, Write},
@@ -21,9 +19,9 @@ use listeners::WaitOption;
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, HistoricalVersion, PromoteRequest,
-    PublishRequest, PublishResponse, RemoveConfigResponse, RestoreConfigRequest,
-    RestoreConfigResponse,
+    ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
+    ConfigVersion, ContentDiff, PromoteRequest, PublishRequest, PublishResponse,
+    RemoveConfigParams, RestoreConfigRequest, endpoints,
 };
 
 use crate::{ApiArgs, moment, printable, row, table};
@@ -148,7 +146,12 @@ pub(super) struct SetConfigArgs {
     #[arg(long)]
     tags: Option<CompactString>,
     /// Give the content only to the clients at these addresses, separated by commas.
-    #[arg(long, value_name = "IPS", conflicts_with = "tag", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(
+        long,
+        value_name = "IPS",
+        conflicts_with = "tag",
+        value_parser = clap::builder::NonEmptyStringValueParser::new()
+    )]
     beta_ips: Option<String>,
     /// Give the content only to the clients with this tag (Nacos Vipserver-Tag).
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -191,14 +194,6 @@ pub(super) struct ListConfigsArgs {
     target: ApiArgs,
 }
 
-/// The query that names a config, followed by the parameters `more`.
-fn query<'a>(
-    config: &'a ConfigReference,
-    more: &[(&'static str, &'a str)],
-) -> Vec<(&'static str, &'a str)> {
-    [&config.query(), more].concat()
-}
-
 impl ConfigArgs {
     fn reference(&self) -> ConfigReference {
         ConfigReference {
@@ -211,15 +206,12 @@ impl ConfigArgs {
     /// Fetches the version of the config with this `revision`, or else the current one, with its
     /// content.
     async fn version(&self, revision: Option<u64>) -> anyhow::Result<ConfigDocument> {
-        let revision = revision
-            .map(|revision| revision.to_string())
-            .unwrap_or_default();
-        self.target
-            .get(
-                "/configs/content",
-                &query(&self.reference(), &[("revision", &revision)]),
-            )
-            .await
+        let params = ConfigContentParams {
+            config: self.reference(),
+            revision: revision.into(),
+            ..Default::default()
+        };
+        self.target.call(endpoints::GET_CONFIG, &params).await
     }
 
     /// Prints `done` for a new content of this config, and with `--wait` waits until the listeners
@@ -240,9 +232,14 @@ impl ConfigArgs {
     /// Removes the config, or only its gray release `gray` unless that is empty, and prints the
     /// outcome. It is no error if there is none. With `--wait` it waits for the listeners.
     async fn remove(&self, gray: &str, change: &ChangeOptions) -> anyhow::Result<ExitCode> {
-        let config = self.reference();
-        let query = query(&config, &[("gray", gray), ("message", &change.message)]);
-        let answer: RemoveConfigResponse = self.target.delete("/configs/content", &query).await?;
+        let params = RemoveConfigParams {
+            config: self.reference(),
+            gray: gray.into(),
+            message: change.message.as_str().into(),
+            ..Default::default()
+        };
+        let answer = self.target.call(endpoints::REMOVE_CONFIG, &params).await?;
+
         let name = &self.data_id;
         let done = match (answer.removed, gray) {
             (true, "") => format!("removed {name}"),
@@ -251,9 +248,10 @@ impl ConfigArgs {
             (false, _) => format!("nothing to do: {name} has no gray release {gray}"),
         };
         self.target.report(&answer, &done)?;
+
         change
             .wait
-            .until_delivered(&self.target, &[config], None)
+            .until_delivered(&self.target, &[params.config], None)
             .await
     }
 }
@@ -271,74 +269,19 @@ impl GrayReleaseArgs {
 /// Runs a subcommand of `roster config`.
 pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ConfigCommand::Get { config, revision } => {
-            let version = config.version(revision).await?;
-            if config.target.json {
-                return config.target.report(&version, "");
-            }
-            // Exactly the content, so that a file written from it is the same.
-            std::io::stdout().write_all(version.content.as_bytes())?;
-            Ok(ExitCode::SUCCESS)
-        }
+        ConfigCommand::Get { config, revision } => get(&config, revision).await,
         ConfigCommand::Set(args) => set(*args).await,
-        ConfigCommand::Promote(args) => {
-            let done = format!("promoted the gray release {}", args.name());
-            let message = (&args.change.message).into();
-            let request = PromoteRequest {
-                config: args.config.reference(),
-                gray: args.name().into(),
-                expected_md5: None,
-                replaced_md5: None,
-                message,
-            };
-            let answer = args
-                .config
-                .target
-                .post("/configs/promote", &request)
-                .await?;
-            args.config
-                .report_published(&answer, &args.change, &done)
-                .await
-        }
+        ConfigCommand::Promote(args) => promote(&args).await,
         ConfigCommand::Stop(args) => args.config.remove(&args.name(), &args.change).await,
         ConfigCommand::Remove { config, change } => config.remove("", &change).await,
         ConfigCommand::List(args) => list(args).await,
         ConfigCommand::History(config) => history(&config).await,
-        ConfigCommand::Compare { config, from, to } => {
-            let diff = compare(
-                &config.version(Some(from)).await?.content,
-                &config.version(to).await?.content,
-            );
-            let shown = if diff.hunks.is_empty() {
-                "both have the same content".into()
-            } else {
-                format_diff(&diff)
-            };
-            config.target.report(&diff, &shown)
-        }
+        ConfigCommand::Compare { config, from, to } => compare_versions(&config, from, to).await,
         ConfigCommand::Restore {
             config,
             revision,
             change,
-        } => {
-            let message = (&change.message).into();
-            let request = RestoreConfigRequest {
-                config: config.reference(),
-                revision,
-                expected_md5: None,
-                message,
-            };
-            let answer: RestoreConfigResponse =
-                config.target.post("/configs/restore", &request).await?;
-            config.target.report(
-                &answer,
-                &format!("{} has the content of revision {revision}", config.data_id),
-            )?;
-            change
-                .wait
-                .until_delivered(&config.target, &[request.config], None)
-                .await
-        }
+        } => restore(&config, revision, &change).await,
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
         ConfigCommand::Diff(directory) => Ok(directory.diff().await.unwrap_or_else(|error| {
             // As with diff(1), scripts must be able to tell an error from a difference.
@@ -355,125 +298,161 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
-async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
-    let SetConfigArgs {
-        config,
-        file,
-        format,
-        skip_check,
-        expected,
-        description,
-        app,
-        tags,
-        beta_ips,
-        tag,
-        change,
-    } = args;
-    let clients = beta_ips
-        .as_ref()
-        .or(tag.as_ref())
-        .map(|clients| format!(" for {clients}"))
-        .unwrap_or_default();
-    let request = PublishRequest {
+/// Runs `roster config get`: prints the content of a version.
+async fn get(config: &ConfigArgs, revision: Option<u64>) -> anyhow::Result<ExitCode> {
+    let version = config.version(revision).await?;
+    if config.target.json {
+        return config.target.report(&version, "");
+    }
+
+    // Exactly the content, so that a file written from it is the same.
+    std::io::stdout().write_all(version.content.as_bytes())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs `roster config promote`: gives the content of a gray release to all clients.
+async fn promote(args: &GrayReleaseArgs) -> anyhow::Result<ExitCode> {
+    let GrayReleaseArgs { config, change, .. } = args;
+    let request = PromoteRequest {
         config: config.reference(),
-        content: read(&file)?,
-        format: format.unwrap_or_default().into(),
-        description,
-        app,
-        tags,
-        beta_ips: beta_ips.unwrap_or_default().into(),
-        tag: tag.unwrap_or_default().into(),
-        skip_check,
-        expected_md5: expected,
-        message: (&change.message).into(),
+        gray: args.name().into(),
+        message: change.message.as_str().into(),
+        ..Default::default()
     };
-    let answer = config.target.post("/configs/content", &request).await?;
-    config
-        .report_published(
-            &answer,
-            &change,
-            &format!("set {}{clients}", config.data_id),
-        )
+    let answer = config
+        .target
+        .call(endpoints::PROMOTE_GRAY_RELEASE, &request)
+        .await?;
+
+    let done = format!("promoted the gray release {}", request.gray);
+    config.report_published(&answer, change, &done).await
+}
+
+/// Runs `roster config compare`: prints the changes between two revisions.
+async fn compare_versions(
+    config: &ConfigArgs,
+    from: u64,
+    to: Option<u64>,
+) -> anyhow::Result<ExitCode> {
+    let before = config.version(Some(from)).await?;
+    let after = config.version(to).await?;
+
+    let diff = compare(&before.content, &after.content);
+    if diff.hunks.is_empty() {
+        return config.target.report(&diff, "both have the same content");
+    }
+    config.target.report(&diff, &format_diff(&diff))
+}
+
+/// Runs `roster config restore`: makes a former version the current one.
+async fn restore(
+    config: &ConfigArgs,
+    revision: u64,
+    change: &ChangeOptions,
+) -> anyhow::Result<ExitCode> {
+    let target = &config.target;
+    let request = RestoreConfigRequest {
+        config: config.reference(),
+        revision,
+        expected_md5: None,
+        message: change.message.as_str().into(),
+    };
+    let answer = target.call(endpoints::RESTORE_CONFIG, &request).await?;
+
+    let done = format!("{} has the content of revision {revision}", config.data_id);
+    target.report(&answer, &done)?;
+    change
+        .wait
+        .until_delivered(target, &[request.config], None)
         .await
 }
 
+/// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
+async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
+    let config = &args.config;
+    let done = match args.beta_ips.as_ref().or(args.tag.as_ref()) {
+        Some(clients) => format!("set {} for {clients}", config.data_id),
+        None => format!("set {}", config.data_id),
+    };
+
+    let request = PublishRequest {
+        config: config.reference(),
+        content: read(&args.file)?,
+        format: args.format.unwrap_or_default().into(),
+        description: args.description,
+        app: args.app,
+        tags: args.tags,
+        beta_ips: args.beta_ips.unwrap_or_default().into(),
+        tag: args.tag.unwrap_or_default().into(),
+        skip_check: args.skip_check,
+        expected_md5: args.expected,
+        message: args.change.message.as_str().into(),
+    };
+    let answer = config
+        .target
+        .call(endpoints::PUBLISH_CONFIG, &request)
+        .await?;
+
+    config.report_published(&answer, &args.change, &done).await
+}
+
 /// Runs `roster config list`: prints the configs of a namespace that match all filters.
-async fn list(
-    ListConfigsArgs {
-        data_id,
-        group,
-        app,
-        tags,
-        containing,
-        namespace,
-        target,
-    }: ListConfigsArgs,
-) -> anyhow::Result<ExitCode> {
-    let containing = containing.map(|text| format!("*{text}*"));
-    let filters = [
-        ("dataId", &data_id),
-        ("group", &group),
-        ("app", &app),
-        ("tags", &tags),
-        ("text", &containing),
-    ];
-    let mut query: Vec<_> = filters
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value.as_deref()?)))
-        .collect();
-    query.push(("namespace", &namespace));
-    let all: Vec<ConfigVersion> = target.get("/configs", &query).await?;
+async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
+    let params = ConfigListParams {
+        namespace: args.namespace.into(),
+        group: args.group.into(),
+        data_id: args.data_id.into(),
+        app: args.app.into(),
+        tags: args.tags.into(),
+        text: args.containing.map(|text| format!("*{text}*")).into(),
+        ..Default::default()
+    };
+    let versions = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
+
     let mut table = table(&[&VERSION_COLUMNS[..], &["GROUP", "DATA ID", "APP"]].concat());
-    for one in &all {
-        table.add_row(
-            [
-                version_cells(one),
-                row(&[&one.config.group, &one.config.data_id, &one.app]),
-            ]
-            .concat(),
-        );
+    for version in &versions {
+        let names = &version.config;
+        let mut cells = version_cells(version);
+        cells.extend(row(&[&names.group, &names.data_id, &version.app]));
+        table.add_row(cells);
     }
-    target.report(&all, &table.to_string())
+    args.target.report(&versions, &table.to_string())
 }
 
 /// Runs `roster config history`: prints the versions of a config and of its gray releases.
 async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
-    let all: Vec<HistoricalVersion> = config
+    let params = ConfigParams {
+        config: config.reference(),
+    };
+    let history = config
         .target
-        .get("/configs/versions", &config.reference().query())
+        .call(endpoints::LIST_CONFIG_VERSIONS, &params)
         .await?;
+
     let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());
-    for HistoricalVersion {
-        version,
-        current,
-        removed,
-    } in &all
-    {
+    for entry in &history {
+        let version = &entry.version;
         let clients = if version.gray.is_empty() {
             "all".into()
         } else {
             format!("{} {}", version.gray, version.gray_clients)
         };
-        let state = match removed {
+        let state = match &entry.removed {
             Some(removal) => format!(
                 "removed {} by {} {}",
                 moment(removal.at),
                 removal.by.name(),
                 removal.by.message
             ),
-            None if *current => "current".into(),
+            None if entry.current => "current".into(),
             None => String::new(),
         };
-        table.add_row(
-            [
-                version_cells(version),
-                row(&[&clients, &version.by.message, &state]),
-            ]
-            .concat(),
-        );
+
+        let mut cells = version_cells(version);
+        cells.extend(row(&[&clients, &version.by.message, &state]));
+        table.add_row(cells);
     }
-    config.target.report(&all, &table.to_string())
+    config.target.report(&history, &table.to_string())
 }
 
 /// The columns with which each table of versions begins.
@@ -493,28 +472,33 @@ fn version_cells(version: &ConfigVersion) -> Vec<String> {
 /// Formats a diff so that it is safe to print. Each hunk begins with its header, and each line with
 /// its numbers in both contents.
 fn format_diff(diff: &ContentDiff) -> String {
-    let all = diff.hunks.iter().flat_map(|hunk| &hunk.lines);
-    let width = all
+    let highest_number = diff
+        .hunks
+        .iter()
+        .flat_map(|hunk| &hunk.lines)
         .filter_map(|line| line.before.max(line.after))
-        .max()
-        .unwrap_or_default()
-        .to_string()
-        .len();
-    let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
+        .max();
+    let width = highest_number.unwrap_or_default().to_string().len();
+
     let mut lines = Vec::new();
     for hunk in &diff.hunks {
         lines.push(hunk.header.clone());
-        lines.extend(hunk.lines.iter().map(|line| {
-            format!(
-                "{:>width$} {:>width$} {} {}",
-                number(line.before),
-                number(line.after),
-                line.sign(),
-                printable(&line.text)
-            )
-        }));
+        for line in &hunk.lines {
+            let before = format_line_number(line.before, width);
+            let after = format_line_number(line.after, width);
+            let text = printable(&line.text);
+            lines.push(format!("{before} {after} {} {text}", line.sign()));
+        }
     }
     lines.join("\n")
+}
+
+/// Fills a column of line numbers. It is blank if that content lacks the line.
+fn format_line_number(number: Option<u32>, width: usize) -> String {
+    match number {
+        Some(number) => format!("{number:>width$}"),
+        None => " ".repeat(width),
+    }
 }
 
 /// Reads a text file, or the standard input for `-`.

@@ -4,9 +4,13 @@
 //! for these two tables are read further. The others may have any syntax, and tools write much that
 //! no parser knows.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use compact_str::CompactString;
 use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace,
     ParamName, check_param, limits::CONFIG_WORDS,
@@ -67,6 +71,36 @@ struct DumpRow<'a> {
     values: BTreeMap<&'a str, Tokens<'a>>,
 }
 
+/// The columns for which the rows of an `INSERT` have values.
+struct InsertColumns {
+    names: Vec<String>,
+    /// The fewest values that a row may have.
+    required: usize,
+}
+
+impl InsertColumns {
+    /// Removes the row at the start of `tokens`, which begins in `line`.
+    fn take_row<'row, 'dump: 'row>(
+        &'row self,
+        tokens: &mut Tokens<'dump>,
+        line: u64,
+    ) -> Result<DumpRow<'row>> {
+        let items = list(tokens).with_context(|| format!("line {line}: the row is incomplete"))?;
+        ensure!(
+            (self.required..=self.names.len()).contains(&items.len()),
+            "line {line}: the row has {} values for {} columns",
+            items.len(),
+            self.names.len()
+        );
+
+        let mut values = BTreeMap::new();
+        for (name, item) in self.names.iter().zip(items) {
+            values.insert(name.as_str(), item);
+        }
+        Ok(DumpRow { line, values })
+    }
+}
+
 /// What the statements so far have done.
 #[derive(Default)]
 struct DumpTables {
@@ -86,6 +120,31 @@ struct DumpTables {
 /// what is left out. The configs of the dump's default namespace go to `default_namespace`. An
 /// error names its line in the dump.
 pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportContent> {
+    let tokens = tokenize(bytes)?;
+
+    let mut tables = DumpTables::default();
+    for statement in tokens.split(is_semicolon) {
+        if !statement.is_empty() {
+            tables.apply(statement, default_namespace)?;
+        }
+    }
+
+    // MySQL needs no semicolon after the last statement, but nothing else tells a whole dump from
+    // one cut after a row.
+    let unfinished = tokens.rsplit(is_semicolon).next().unwrap_or_default();
+    let may_be_cut = (0..unfinished.len()).any(|start| is_insert(&unfinished[start..]));
+    ensure!(
+        !may_be_cut,
+        "line {}: the dump ends without a semicolon, so rows may be cut off; if it is whole, add \
+         one",
+        line(&tokens[tokens.len() - 1..])
+    );
+
+    Ok(tables.into_content(default_namespace))
+}
+
+/// Splits a dump into tokens, without white space and comments.
+fn tokenize(bytes: &[u8]) -> Result<Vec<TokenWithSpan>> {
     let text = str::from_utf8(bytes).map_err(|error| {
         let line = bytes[..error.valid_up_to()]
             .split(|byte| *byte == b'\n')
@@ -95,32 +154,43 @@ pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportConten
              utf8mb4"
         )
     })?;
+
     let tokens = Tokenizer::new(&MySqlDialect {}, text.trim_start_matches('\u{feff}'))
         .with_unescape(false)
         .tokenize_with_location();
     let mut tokens =
         tokens.map_err(|error| anyhow!("line {}: {}", error.location.line, error.message))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    let mut tables = DumpTables::default();
-    for statement in tokens
-        .split(|token| token.token == Token::SemiColon)
-        .filter(|statement| !statement.is_empty())
-    {
-        tables.apply(statement, default_namespace)?;
+    Ok(tokens)
+}
+
+fn is_semicolon(token: &TokenWithSpan) -> bool {
+    token.token == Token::SemiColon
+}
+
+/// Fails if an insert of configs or namespaces begins inside `statement`, where its rows would be
+/// skipped unnoticed.
+fn check_no_inner_insert(statement: Tokens<'_>) -> Result<()> {
+    for start in 1..statement.len() {
+        let inner = &statement[start..];
+        if is_insert(inner) && table(inner, &[CONFIGS, NAMESPACES]).is_some() {
+            bail!(
+                "line {}: the statement before this one lacks its semicolon",
+                line(inner)
+            );
+        }
     }
-    // MySQL needs no semicolon after the last statement, but nothing else tells a whole dump from
-    // one cut after a row.
-    let unfinished = tokens
-        .rsplit(|token| token.token == Token::SemiColon)
-        .next()
-        .unwrap_or_default();
-    ensure!(
-        !(0..unfinished.len()).any(|start| is_insert(&unfinished[start..])),
-        "line {}: the dump ends without a semicolon, so rows may be cut off; if it is whole, add \
-         one",
-        line(&tokens[tokens.len() - 1..])
-    );
-    Ok(tables.into_content(default_namespace))
+    Ok(())
+}
+
+/// The text that a hexadecimal literal encodes. `None` if it is malformed, or no UTF-8.
+fn decode_hex(digits: &str) -> Option<String> {
+    let mut bytes = Vec::new();
+    for start in (0..digits.len()).step_by(2) {
+        let pair = digits.get(start..start + 2)?;
+        bytes.push(u8::from_str_radix(pair, 16).ok()?);
+    }
+    String::from_utf8(bytes).ok()
 }
 
 /// The line of the dump in which the tokens begin, for messages. 0 if there are no tokens.
@@ -152,22 +222,27 @@ fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
 /// between its commas. If no complete list begins there, returns `None` and leaves `tokens`
 /// unchanged.
 fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
+    if tokens.first()?.token != Token::LParen {
+        return None;
+    }
+
     let mut items = Vec::new();
-    let mut start = 1;
+    let mut item_start = 1;
+    // The parentheses that are open inside the current item, as in `md5('x')`.
     let mut depth = 0;
-    for (index, token) in tokens.iter().enumerate() {
-        match (&token.token, depth) {
-            (Token::LParen, _) => depth += 1,
-            (_, 0) => break,
-            (Token::Comma | Token::RParen, 1) => {
-                items.push(&tokens[start..index]);
-                start = index + 1;
-                if token.token == Token::RParen {
-                    *tokens = &tokens[start..];
-                    return Some(items);
-                }
+    for (index, token) in tokens.iter().enumerate().skip(1) {
+        match token.token {
+            Token::LParen => depth += 1,
+            Token::RParen if depth > 0 => depth -= 1,
+            Token::Comma if depth == 0 => {
+                items.push(&tokens[item_start..index]);
+                item_start = index + 1;
             }
-            (Token::RParen, _) => depth -= 1,
+            Token::RParen => {
+                items.push(&tokens[item_start..index]);
+                *tokens = &tokens[index + 1..];
+                return Some(items);
+            }
             _ => {}
         }
     }
@@ -198,12 +273,13 @@ fn unescape(literal: &str, quote: char) -> String {
     let mut value = String::new();
     let mut chars = literal.chars();
     while let Some(c) = chars.next() {
-        let escaped = if c == '\\' || c == quote {
-            chars.next()
-        } else {
-            None
-        };
-        match escaped {
+        // A quote inside the literal is doubled, so it escapes as a backslash does.
+        if c != '\\' && c != quote {
+            value.push(c);
+            continue;
+        }
+
+        match chars.next() {
             None => value.push(c),
             Some('0') => value.push('\0'),
             Some('b') => value.push('\x08'),
@@ -225,32 +301,37 @@ impl DumpRow<'_> {
         let Some(value) = self.values.get(column) else {
             return Ok(String::new());
         };
+
         // A character set may come first, as in `_utf8mb4'text'`.
         let literal = if word(value).starts_with('_') {
             &value[1..]
         } else {
             value
         };
-        let text = match Vec::from_iter(literal.iter().map(|token| &token.token))[..] {
+
+        let tokens: Vec<&Token> = literal.iter().map(|token| &token.token).collect();
+        let text = match tokens[..] {
             [Token::SingleQuotedString(text) | Token::NationalStringLiteral(text)] => {
                 Some(unescape(text, '\''))
             }
             [Token::DoubleQuotedString(text)] => Some(unescape(text, '"')),
             [Token::Number(digits, _)] => Some(digits.clone()),
-            [Token::HexStringLiteral(digits)] => {
-                let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-                (0..digits.len())
-                    .step_by(2)
-                    .map(byte)
-                    .collect::<Option<_>>()
-                    .and_then(|bytes| String::from_utf8(bytes).ok())
-            }
+            [Token::HexStringLiteral(digits)] => decode_hex(digits),
             [Token::Word(_)] if ["null", "default"].contains(&word(literal).as_str()) => {
                 Some(String::new())
             }
             _ => None,
         };
         text.with_context(|| format!("{column} is no text in quotes"))
+    }
+
+    /// Like [`DumpRow::text`], but `None` instead of an empty text.
+    fn optional_text(&self, column: &str) -> Result<Option<CompactString>> {
+        let text = self.text(column)?;
+        if text.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(text.into()))
     }
 }
 
@@ -263,18 +344,8 @@ impl DumpTables {
         while skip(&mut statement, &Token::Minus) {}
         let verb = word(statement);
         let first_line = line(statement);
-        let adds_rows = |tokens: &Tokens<'_>| {
-            is_insert(tokens) && table(tokens, &[CONFIGS, NAMESPACES]).is_some()
-        };
-        if let Some(inner) = (1..statement.len())
-            .map(|start| &statement[start..])
-            .find(adds_rows)
-        {
-            bail!(
-                "line {}: the statement before this one lacks its semicolon",
-                line(inner)
-            );
-        }
+        check_no_inner_insert(statement)?;
+
         if is_insert(statement)
             && let Some((table, _)) = table(statement, &IGNORED_TABLES)
             && self.ignored_tables.insert(table.clone())
@@ -282,27 +353,26 @@ impl DumpTables {
             self.ignored
                 .push(format!("line {first_line}: the rows of {table}"));
         }
+
         let Some((table, mut rest)) = table(statement, &[CONFIGS, NAMESPACES]) else {
             return Ok(());
         };
+
+        // Other databases put the name of the table in double quotes.
         let name = &statement[statement.len() - rest.len() - 1].token;
         ensure!(
             matches!(name, Token::Word(_)),
             "line {first_line}: this is no dump of MySQL, so its backslashes would be misread"
         );
+
         match verb.as_str() {
             "create" => {
                 let items = list(&mut rest).with_context(|| {
                     format!("line {first_line}: {table} has no list of columns")
                 })?;
-                self.columns.insert(
-                    table,
-                    items
-                        .into_iter()
-                        .map(word)
-                        .filter(|name| !CONSTRAINTS.contains(&name.as_str()))
-                        .collect(),
-                );
+                let mut columns: Vec<String> = items.into_iter().map(word).collect();
+                columns.retain(|name| !CONSTRAINTS.contains(&name.as_str()));
+                self.columns.insert(table, columns);
             }
             "insert" | "replace" => self.insert(statement, &table, rest, default_namespace)?,
             "drop" | "truncate" | "delete" if table == CONFIGS && rest.is_empty() => {
@@ -323,9 +393,29 @@ impl DumpTables {
         Ok(())
     }
 
-    /// Adds the rows of an `INSERT` or `REPLACE`. `rest` is what follows the name of the table. The
-    /// columns come from the statement, from an earlier `CREATE`, or else from the standard schema
-    /// of Nacos.
+    /// Finds the columns of an insert into `table`. They are a list at the start of `rest`, which
+    /// is removed. Or they come from an earlier `CREATE`, or else from the schema of Nacos.
+    fn take_columns(&self, table: &str, rest: &mut Tokens<'_>) -> InsertColumns {
+        let mut optional = 0;
+        let names: Vec<String> = if let Some(items) = list(rest) {
+            items.into_iter().map(word).collect()
+        } else if let Some(created) = self.columns.get(table) {
+            created.clone()
+        } else if table == CONFIGS {
+            // Old versions of Nacos lack the last column.
+            optional = 1;
+            CONFIG_COLUMNS.split(' ').map(String::from).collect()
+        } else {
+            NAMESPACE_COLUMNS.split(' ').map(String::from).collect()
+        };
+
+        InsertColumns {
+            required: names.len() - optional,
+            names,
+        }
+    }
+
+    /// Adds the rows of an `INSERT` or `REPLACE`. `rest` is what follows the name of the table.
     fn insert(
         &mut self,
         statement: Tokens<'_>,
@@ -333,53 +423,38 @@ impl DumpTables {
         mut rest: Tokens<'_>,
         default_namespace: &str,
     ) -> Result<()> {
-        let named = list(&mut rest)
-            .map(|names| names.into_iter().map(word).collect())
-            .or_else(|| self.columns.get(table).cloned());
-        let optional = usize::from(named.is_none() && table == CONFIGS);
-        let usual = if table == CONFIGS {
-            CONFIG_COLUMNS
-        } else {
-            NAMESPACE_COLUMNS
-        };
-        let columns = named.unwrap_or_else(|| usual.split(' ').map(Into::into).collect());
-        let mut at = line(statement);
-        if word(rest) == "select" {
-            self.ignored.push(format!(
-                "line {at}: the rows that this query inserts into {table}"
-            ));
-            return Ok(());
+        let columns = self.take_columns(table, &mut rest);
+        let mut current_line = line(statement);
+
+        match word(rest).as_str() {
+            "values" | "value" => rest = &rest[1..],
+            "select" => {
+                self.ignored.push(format!(
+                    "line {current_line}: the rows that this query inserts into {table}"
+                ));
+                return Ok(());
+            }
+            _ => bail!("line {current_line}: VALUES is missing"),
         }
-        ensure!(
-            ["values", "value"].contains(&word(rest).as_str()),
-            "line {at}: VALUES is missing"
-        );
-        rest = &rest[1..];
-        let keeps_first = (1..=2).any(|position| word(&statement[position..]) == "ignore");
+
+        // `INSERT IGNORE`, perhaps with a priority between the two words.
+        let keeps_first = word(&statement[1..]) == "ignore" || word(&statement[2..]) == "ignore";
         loop {
-            at = at.max(line(rest));
-            let values =
-                list(&mut rest).with_context(|| format!("line {at}: the row is incomplete"))?;
-            let found = values.len();
-            let expected = columns.len();
-            ensure!(
-                (expected - optional..=expected).contains(&found),
-                "line {at}: the row has {found} values for {expected} columns"
-            );
-            let row = DumpRow {
-                line: at,
-                values: columns.iter().map(String::as_str).zip(values).collect(),
-            };
+            // At the end of the statement there is no token to tell the line.
+            current_line = current_line.max(line(rest));
+            let row = columns.take_row(&mut rest, current_line)?;
             let added = if table == CONFIGS {
                 self.add_config(&row, default_namespace, keeps_first)
             } else {
                 self.add_namespace(&row)
             };
-            added.with_context(|| format!("line {at}"))?;
+            added.with_context(|| format!("line {current_line}"))?;
+
             if !skip(&mut rest, &Token::Comma) {
                 break;
             }
         }
+
         // `ON DUPLICATE KEY UPDATE` may follow.
         ensure!(
             rest.is_empty() || word(rest) == "on",
@@ -407,6 +482,7 @@ impl DumpTables {
             &tenant
         };
         let key = ConfigKey::new(namespace, &row.text("group_id")?, &row.text("data_id")?)?;
+
         ensure!(
             row.text("encrypted_data_key")?.is_empty(),
             "{key} is encrypted by a plugin; remove this row, and publish the config anew"
@@ -415,45 +491,53 @@ impl DumpTables {
             self.ignored.push(format!("line {line}: {key} is empty"));
             return Ok(());
         }
-        let optional = |column| {
-            row.text(column)
-                .map(|text| (!text.is_empty()).then(|| text.into()))
-        };
-        let format =
-            ConfigFormat::named(&row.text("type")?).unwrap_or(ConfigFormat::of_file(&key.id));
-        let description = optional("c_desc")?.map(|whole: compact_str::CompactString| {
-            if whole.chars().count() > CONFIG_WORDS {
-                self.ignored.push(format!(
-                    "line {line}: the description of {key} after {CONFIG_WORDS} characters"
-                ));
-            }
-            whole.chars().take(CONFIG_WORDS).collect()
-        });
-        let attributes = ConfigAttributes {
-            format,
-            description,
-            app: optional("app_name")?,
-            ..ConfigAttributes::default()
-        };
+
+        let attributes = self.read_attributes(row, &key)?;
         let config = Config::new(key.clone(), &content, attributes, ChangedBy::default());
         check(&config)?;
-        let known = self
-            .configs
-            .entry((key.clone(), tenant.is_empty()))
-            .or_insert_with(|| config.clone());
-        if known.md5 != config.md5 && !keeps_first {
+
+        let slot = (key.clone(), tenant.is_empty());
+        if let Some(earlier) = self.configs.get(&slot) {
+            if keeps_first || earlier.md5 == config.md5 {
+                return Ok(());
+            }
             self.ignored
                 .push(format!("the content that {key} had before line {line}"));
-            *known = config;
         }
+        self.configs.insert(slot, config);
         Ok(())
+    }
+
+    /// Reads the attributes in a row of `config_info`. A description that is too long is cut.
+    fn read_attributes(&mut self, row: &DumpRow<'_>, key: &ConfigKey) -> Result<ConfigAttributes> {
+        let format =
+            ConfigFormat::named(&row.text("type")?).unwrap_or(ConfigFormat::of_file(&key.id));
+
+        let mut description = row.optional_text("c_desc")?;
+        if let Some(text) = &mut description
+            && text.chars().count() > CONFIG_WORDS
+        {
+            *text = text.chars().take(CONFIG_WORDS).collect();
+            self.ignored.push(format!(
+                "line {}: the description of {key} after {CONFIG_WORDS} characters",
+                row.line
+            ));
+        }
+
+        Ok(ConfigAttributes {
+            format,
+            description,
+            app: row.optional_text("app_name")?,
+            ..ConfigAttributes::default()
+        })
     }
 
     /// Adds a row of `tenant_info`. An illegal or blank name is replaced by the id.
     fn add_namespace(&mut self, row: &DumpRow<'_>) -> Result<()> {
         let id = row.text("tenant_id")?;
-        let name = row.text("tenant_name")?;
+        let mut name = row.text("tenant_name")?;
         check_param(ParamName::Namespace, &id)?;
+
         let is_illegal = check_param(ParamName::NamespaceName, &name).is_err();
         if is_illegal {
             self.ignored.push(format!(
@@ -461,20 +545,16 @@ impl DumpTables {
                 row.line
             ));
         }
-        let name = if is_illegal || name.trim().is_empty() {
-            &id
-        } else {
-            &name
+        if is_illegal || name.trim().is_empty() {
+            name.clone_from(&id);
         }
-        .into();
-        self.namespaces.insert(
-            id.clone(),
-            Namespace {
-                id: id.into(),
-                name,
-                description: Some(row.text("tenant_desc")?.into()),
-            },
-        );
+
+        let namespace = Namespace {
+            id: id.as_str().into(),
+            name: name.into(),
+            description: Some(row.text("tenant_desc")?.into()),
+        };
+        self.namespaces.insert(id, namespace);
         Ok(())
     }
 
@@ -482,23 +562,26 @@ impl DumpTables {
     /// default one. If a config exists under a named and under the empty tenant, the named tenant
     /// wins.
     fn into_content(self, default_namespace: &str) -> ImportContent {
-        let Self {
-            configs,
-            mut namespaces,
-            mut ignored,
-            ..
-        } = self;
-        let mut configs: Vec<Config> = configs.into_values().collect();
-        configs.dedup_by(|empty_tenant, kept| {
-            let is_twin = empty_tenant.key == kept.key;
-            if is_twin && empty_tenant.md5 != kept.md5 {
-                ignored.push(format!(
-                    "the other content that {} has under the empty tenant",
-                    kept.key
-                ));
+        let mut ignored = self.ignored;
+        let mut namespaces = self.namespaces;
+
+        // The map has a config of the empty tenant right after its twin of the named tenant.
+        let mut configs: Vec<Config> = Vec::new();
+        for config in self.configs.into_values() {
+            match configs.last() {
+                Some(twin) if twin.key == config.key => {
+                    if twin.md5 != config.md5 {
+                        ignored.push(format!(
+                            "the other content that {} has under the empty tenant",
+                            twin.key
+                        ));
+                    }
+                }
+                _ => configs.push(config),
             }
-            is_twin
-        });
+        }
+
+        // Nacos also stores configs in namespaces that nobody created.
         for id in configs.iter().map(|config| &config.key.namespace) {
             namespaces
                 .entry(id.to_string())
@@ -509,6 +592,7 @@ impl DumpTables {
                 });
         }
         namespaces.retain(|id, _| !["", DEFAULT_NAMESPACE, default_namespace].contains(&id.trim()));
+
         ImportContent {
             configs,
             namespaces: namespaces.into_values().collect(),

@@ -99,6 +99,7 @@ impl DevCluster {
             .map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST))
             .collect();
         let peers = addresses.join(",");
+
         let mut cluster = Self {
             nodes: Vec::new(),
             ends: JoinSet::new(),
@@ -107,6 +108,7 @@ impl DevCluster {
         for (position, (address, port)) in addresses.into_iter().zip(ports).enumerate() {
             let data = args.data.join(format!("node{}", position + 1));
             let (node, end) = DevNode::start(position + 1, &address, *port, &peers, data)?;
+
             cluster
                 .starts
                 .spawn(async move { (position, node::becomes_ready(&address).await) });
@@ -120,7 +122,9 @@ impl DevCluster {
     async fn watch(&mut self) {
         loop {
             tokio::select! {
-                Some(Ok((position, ready))) = self.starts.join_next() => self.started(position, ready),
+                Some(Ok((position, ready))) = self.starts.join_next() => {
+                    self.started(position, ready);
+                }
                 ended = self.ends.join_next() => match ended {
                     Some(Ok((position, status))) => self.ended(position, status),
                     // `join_next` fails only if the task panicked or was aborted, and neither
@@ -160,13 +164,16 @@ impl DevCluster {
 
     /// Prints the addresses, once every node has started or failed.
     fn announce(&self) {
-        if self
-            .nodes
-            .iter()
-            .any(|node| matches!(node.state, DevNodeState::Starting))
-        {
-            return;
+        let mut is_any_running = false;
+        for node in &self.nodes {
+            match node.state {
+                DevNodeState::Starting => return,
+                DevNodeState::Ready | DevNodeState::Late => is_any_running = true,
+                DevNodeState::Ended(_) => {}
+            }
         }
+
+        let mut addresses = Vec::new();
         let mut table = table(&["NODE", "ADDRESS", "STATE", "PID", "DATA"]);
         for node in &self.nodes {
             let pid = node.pid.map(|pid| pid.to_string()).unwrap_or_default();
@@ -178,26 +185,19 @@ impl DevCluster {
                 pid,
                 data,
             ]);
+            addresses.push(node.address.as_str());
         }
-        let addresses: Vec<&str> = self
-            .nodes
-            .iter()
-            .map(|node| node.address.as_str())
-            .collect();
-        let where_to = if self
-            .nodes
-            .iter()
-            .all(|node| matches!(node.state, DevNodeState::Ended(_)))
-        {
-            "no node runs".to_owned()
-        } else {
+
+        let advice = if is_any_running {
             format!(
                 "clients connect to {}; Ctrl-C stops all nodes",
                 addresses.join(",")
             )
+        } else {
+            "no node runs".to_owned()
         };
         // If standard output is closed, the nodes still run on.
-        let _ = print(format_args!("{table}\n\n{where_to}"));
+        let _ = print(format_args!("{table}\n\n{advice}"));
     }
 
     /// Asks all nodes to stop, and kills the nodes that still run after [`STOP_TIMEOUT`].

@@ -80,29 +80,30 @@ impl DevNode {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true);
+
         let mut child = command
             .spawn()
             .with_context(|| format!("node {number} cannot be started"))?;
         let input = child.stdin.take();
         let pid = child.id();
-        let forwarders = [
-            child
-                .stdout
-                .take()
-                .map(|from| tokio::spawn(forward_output(number, from))),
-            child
-                .stderr
-                .take()
-                .map(|from| tokio::spawn(forward_output(number, from))),
-        ];
+
+        let mut forwarders = Vec::new();
+        if let Some(stdout) = child.stdout.take() {
+            forwarders.push(tokio::spawn(forward_output(number, Box::new(stdout))));
+        }
+        if let Some(stderr) = child.stderr.take() {
+            forwarders.push(tokio::spawn(forward_output(number, Box::new(stderr))));
+        }
+
         let end = async move {
             let status = child.wait().await;
-            for forwarder in forwarders.into_iter().flatten() {
+            for forwarder in forwarders {
                 // Output that comes later is lost.
                 let _ = tokio::time::timeout(OUTPUT_TIMEOUT, forwarder).await;
             }
             status
         };
+
         let node = Self {
             number,
             address: address.to_owned(),
@@ -146,7 +147,7 @@ pub(super) async fn becomes_ready(address: &str) -> bool {
 }
 
 /// Copies the output of a node to standard error, with the node's number before each line.
-async fn forward_output(number: usize, from: impl AsyncRead + Unpin) {
+async fn forward_output(number: usize, from: Box<dyn AsyncRead + Send + Unpin>) {
     let mut lines = BufReader::new(from).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         say(format_args!("[{number}] {line}"));

@@ -1,6 +1,6 @@
 //! Dumps as people and tools write them.
 
-use super::sql_dump::read;
+use super::read;
 
 const DUMP: &str = r#"-- it's a comment; with a semicolon
 /*!40101 SET NAMES utf8mb4 */;
