@@ -3,7 +3,7 @@
 use askama::Template;
 use compact_str::CompactString;
 use roster_model::{ADMIN_ROLE, Action};
-use roster_schema::{AccountList, RolePermission};
+use roster_schema::{AccountList, NoInput, RolePermission, endpoints};
 
 use crate::{
     frame::{Frame, Pager, Section},
@@ -36,7 +36,7 @@ impl UsersPage<'_> {
 
 /// `GET /console/users?page=`: one page of the users, the roles and the permissions.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let accounts: AccountList = visit.ask("/roster/v1/access/accounts", []).await?;
+    let accounts = visit.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
     let roles = Vec::from_iter(accounts.role_names());
     let longest = accounts
         .users
@@ -44,6 +44,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         .max(roles.len())
         .max(accounts.permissions.len());
     let pager = Pager::new("/console/users", &[], visit.page_number(), longest);
+
     let page = UsersPage {
         frame: visit.frame(Section::Users, visit.t("users")),
         accounts: &accounts,

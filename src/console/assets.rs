@@ -73,6 +73,21 @@ impl Assets {
     pub(super) fn get() -> &'static Self {
         &ASSETS
     }
+
+    /// The file with this URL.
+    fn find(&self, href: &str) -> Option<&Asset> {
+        let assets = [
+            &self.style,
+            &self.icon,
+            &self.live_updates,
+            &self.forms,
+            &self.charts,
+            &self.plot,
+            &self.editor,
+            &self.codemirror,
+        ];
+        assets.into_iter().find(|asset| asset.href == href)
+    }
 }
 
 impl Asset {
@@ -102,49 +117,29 @@ impl Asset {
 /// `GET /console/assets/{name}`: an embedded file, cacheable for a year, and compressed if the
 /// browser accepts gzip.
 pub(super) fn serve(request: &Request) -> Response {
-    let Assets {
-        style,
-        icon,
-        live_updates,
-        forms,
-        charts,
-        plot,
-        editor,
-        codemirror,
-    } = Assets::get();
-    let Some(asset) = [
-        style,
-        icon,
-        live_updates,
-        forms,
-        charts,
-        plot,
-        editor,
-        codemirror,
-    ]
-    .into_iter()
-    .find(|asset| asset.href == request.uri().path()) else {
+    let Some(asset) = Assets::get().find(request.uri().path()) else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let shared = [
+
+    let headers = [
         (header::CONTENT_TYPE, asset.kind),
         (header::CACHE_CONTROL, "public, max-age=31536000, immutable"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::VARY, "accept-encoding"),
     ];
+    if accepts_gzip(request) {
+        let encoding = [(header::CONTENT_ENCODING, "gzip")];
+        (headers, encoding, asset.compressed()).into_response()
+    } else {
+        (headers, asset.text).into_response()
+    }
+}
+
+fn accepts_gzip(request: &Request) -> bool {
     let accepted = request
         .headers()
         .get(header::ACCEPT_ENCODING)
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default();
-    if accepted.split(',').any(|one| one.trim() == "gzip") {
-        (
-            shared,
-            [(header::CONTENT_ENCODING, "gzip")],
-            asset.compressed(),
-        )
-            .into_response()
-    } else {
-        (shared, asset.text).into_response()
-    }
+    accepted.split(',').any(|coding| coding.trim() == "gzip")
 }

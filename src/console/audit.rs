@@ -1,7 +1,8 @@
 //! The audit trail: who changed what.
 
 use askama::Template;
-use roster_ops::audit::AuditReport;
+use roster_ops::{audit::AuditReport, endpoints::GET_AUDIT_TRAIL};
+use roster_schema::{AuditParams, QueryNumber};
 
 use crate::{
     frame::{Frame, Section},
@@ -10,7 +11,7 @@ use crate::{
 };
 
 /// The most entries on the page. The newest ones are shown.
-const MAX_ENTRIES: &str = "200";
+const MAX_ENTRIES: usize = 200;
 
 #[derive(Template)]
 #[template(path = "audit.html")]
@@ -28,31 +29,30 @@ struct AuditPage<'a> {
 /// `GET /console/audit?target=&user=&operation=&within=`: the newest matching entries of the audit
 /// trail.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let [target, user, operation, within] =
-        ["target", "user", "operation", "within"].map(|name| visit.param(name));
-    let query = [
-        ("within", within),
-        ("target", target),
-        ("user", user),
-        ("operation", operation),
-        ("limit", MAX_ENTRIES),
-    ];
-    let report = visit.ask("/roster/v1/access/audit", query).await?;
+    let within = visit.param("within");
+    let params = AuditParams {
+        target: visit.param("target").into(),
+        user: visit.param("user").into(),
+        operation: visit.param("operation").into(),
+        within: QueryNumber::unparsed(within),
+        limit: MAX_ENTRIES.into(),
+    };
+    let report = visit.ask(GET_AUDIT_TRAIL, &params).await?;
+
     let periods = [
         (visit.t("any-time"), ""),
         (visit.t("last-hour"), "3600000"),
         (visit.t("last-day"), "86400000"),
         (visit.t("last-week"), "604800000"),
     ];
-    let frame = visit.frame(Section::Audit, visit.t("audit"));
-    Ok(AuditPage {
-        frame,
-        target,
-        user,
-        operation,
+    let page = AuditPage {
+        frame: visit.frame(Section::Audit, visit.t("audit")),
+        target: &params.target,
+        user: &params.user,
+        operation: &params.operation,
         periods,
         within,
         report,
-    }
-    .render()?)
+    };
+    Ok(page.render()?)
 }

@@ -2,16 +2,17 @@
 
 use askama::Template;
 use roster_schema::{
-    DependencyEntry, DependencyList, InstanceDetail, InstancePage, ServiceName, SubscriberList,
+    DependencyEntry, InstanceDetail, InstancePage, InstancePageParams, ServiceName, ServiceParams,
+    SubscriberList, endpoints,
 };
 
 use crate::{
     dependencies,
     frame::{Frame, Section},
-    links::{self, service_query},
+    links,
     service::{detailed_state, instance_key},
     visit::{PageError, PageResult, Visit},
-    widgets::{KeyFigure, Texts},
+    widgets::{KeyFigure, Label, Texts},
 };
 
 /// The most instances that are changed at once.
@@ -44,6 +45,34 @@ impl InstanceAction {
             _ => Self::Disable,
         }
     }
+
+    fn title(self, visit: &Visit) -> Label {
+        match self {
+            Self::Enable => visit.t("enable"),
+            Self::Disable => visit.t("disable"),
+            Self::Drain => visit.t("drain"),
+            Self::Remove => visit.t("remove"),
+            Self::Weight => visit.t("change-weight"),
+            Self::Metadata => visit.t("edit-metadata"),
+        }
+    }
+
+    /// How many instances would be callable after this change of the `chosen` ones, if `callable`
+    /// are now. `None` for the changes whose values the visitor has yet to enter.
+    fn callable_after(self, callable: usize, chosen: &[InstanceDetail]) -> Option<usize> {
+        let hosts = chosen.iter().map(|instance| &instance.host);
+        match self {
+            Self::Enable => {
+                let gained = hosts.filter(|host| !host.is_callable() && host.healthy);
+                Some(callable + gained.count())
+            }
+            Self::Disable | Self::Drain | Self::Remove => {
+                let lost = hosts.filter(|host| host.is_callable());
+                Some(callable.saturating_sub(lost.count()))
+            }
+            Self::Weight | Self::Metadata => None,
+        }
+    }
 }
 
 #[derive(Template)]
@@ -60,72 +89,73 @@ struct ChangesPage<'a> {
     leaves_none: bool,
 }
 
+/// Reads the instances that the URL names, with the totals of their whole service.
+async fn read_chosen(visit: &Visit, service: &ServiceName) -> Result<InstancePage, PageError> {
+    let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
+    let mut addresses = Vec::new();
+    for key in &keys {
+        let (address, _cluster) = key.rsplit_once('/').unwrap_or((key, ""));
+        addresses.push(address);
+    }
+
+    let params = InstancePageParams {
+        service: service.reference(),
+        address: addresses.join(",").into(),
+        page_size: FOUND.into(),
+        ..Default::default()
+    };
+    let mut page = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
+
+    // The API matches parts of addresses, in any cluster.
+    page.instances
+        .retain(|instance| keys.contains(&instance_key(&instance.host).as_str()));
+    Ok(page)
+}
+
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`: asks the
 /// visitor to confirm a change, and shows how many callable instances would remain and who calls
 /// them. Changes nothing itself.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
-    let names = service_query(&service);
     let change = InstanceAction::parse(visit.param("action"));
     if !visit.may_change(&service) {
         return Err(PageError::Forbidden);
     }
-    let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
-    let addresses: Vec<&str> = keys
-        .iter()
-        .map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address))
-        .collect();
-    let addresses = addresses.join(",");
-    let page_size = FOUND.to_string();
-    let query = names
-        .into_iter()
-        .chain([("address", addresses.as_str()), ("pageSize", &page_size)]);
-    let (found, readers, dependencies) = tokio::join!(
-        visit.ask::<InstancePage>("/roster/v1/services/instances", query),
-        visit.ask::<SubscriberList>("/roster/v1/services/subscribers", names),
-        visit.ask::<DependencyList>("/roster/v1/services/dependencies", names),
-    );
-    let InstancePage {
-        totals,
-        instances: mut chosen,
-        ..
-    } = found?;
-    let readers = readers?;
-    chosen.retain(|one| keys.contains(&instance_key(&one.host).as_str()));
-    let hosts = chosen.iter().map(|one| &one.host);
-    let ready = totals.callable;
-    let with_them = ready
-        + hosts
-            .clone()
-            .filter(|host| !host.is_callable() && host.healthy)
-            .count();
-    let without_them = ready.saturating_sub(hosts.filter(|host| host.is_callable()).count());
-    let (title, ready_after) = match change {
-        InstanceAction::Enable => (visit.t("enable"), Some(with_them)),
-        InstanceAction::Disable => (visit.t("disable"), Some(without_them)),
-        InstanceAction::Drain => (visit.t("drain"), Some(without_them)),
-        InstanceAction::Remove => (visit.t("remove"), Some(without_them)),
-        InstanceAction::Weight => (visit.t("change-weight"), None),
-        InstanceAction::Metadata => (visit.t("edit-metadata"), None),
+
+    let params = ServiceParams {
+        service: service.reference(),
     };
+    let (chosen, readers, dependencies) = tokio::join!(
+        read_chosen(visit, &service),
+        visit.ask(endpoints::LIST_SUBSCRIBERS, &params),
+        visit.ask(endpoints::LIST_DEPENDENCIES, &params),
+    );
+    let chosen = chosen?;
+    let readers = readers?;
+
+    let callable = chosen.totals.callable;
+    let callable_after = change.callable_after(callable, &chosen.instances);
     let mut figures = vec![
         KeyFigure::new(
             visit.t("get-new-list"),
             readers.count as usize,
             "#subscribers",
         ),
-        KeyFigure::new(visit.t("ready-before"), ready, ""),
+        KeyFigure::new(visit.t("ready-before"), callable, ""),
     ];
-    figures.extend(ready_after.map(|count| KeyFigure::new(visit.t("ready-after"), count, "")));
+    if let Some(count) = callable_after {
+        figures.push(KeyFigure::new(visit.t("ready-after"), count, ""));
+    }
+
     let page = ChangesPage {
-        frame: visit.frame(Section::Services, title),
+        frame: visit.frame(Section::Services, change.title(visit)),
         service: &service,
         change,
-        chosen,
+        chosen: chosen.instances,
         readers,
         callers: dependencies?.callers,
         figures,
-        leaves_none: ready_after == Some(0),
+        leaves_none: callable_after == Some(0),
     };
     Ok(page.render()?)
 }

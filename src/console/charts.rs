@@ -3,15 +3,17 @@
 
 use roster_model::Millis;
 use roster_schema::{
-    ClusterTrendPoint, ClusterTrendReport, ErrorCode, ServiceName, ServiceTrendReport, TrendMark,
+    ClusterTrendParams, ErrorCode, ServiceName, ServiceTrendParams, TrendMark, endpoints,
 };
-use serde::de::DeserializeOwned;
 
 use crate::{
     links::{service_query, url},
-    visit::{PageError, Visit},
+    visit::{PageError, Visit, none_if},
     widgets::{Label, Texts},
 };
+
+const HOUR: Millis = 3_600_000;
+const DAY: Millis = 24 * HOUR;
 
 /// One graph.
 pub(super) struct Chart {
@@ -34,6 +36,16 @@ pub(super) struct Charts {
 }
 
 impl Chart {
+    /// A graph without values.
+    fn new(title: Label, series: Vec<Label>) -> Self {
+        Self {
+            title,
+            series,
+            rows: Vec::new(),
+            marks: Vec::new(),
+        }
+    }
+
     /// For each series with values: its label, and its lowest, highest and last value. Series
     /// without any value are left out.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (&Label, [u64; 3])> {
@@ -51,102 +63,85 @@ impl Chart {
     }
 }
 
+/// The period that the visitor has chosen for the graphs.
+fn chosen_period(visit: &Visit) -> Millis {
+    if visit.param("period") == "day" {
+        DAY
+    } else {
+        HOUR
+    }
+}
+
 impl Charts {
-    /// Reads the trend of the last hour or day from the path `api`, and builds its graphs with
-    /// `charts`. `page` is the path for the link to the other period. None if the flight recorder
-    /// is off.
-    async fn read<T: DeserializeOwned>(
-        visit: &Visit,
-        page: &str,
-        api: &str,
-        query: &[(&str, &str)],
-        charts: impl FnOnce(T) -> Vec<Chart>,
-    ) -> Result<Option<Self>, PageError> {
-        let is_day = visit.param("period") == "day";
-        let within = [("within", if is_day { "86400000" } else { "3600000" })];
-        let trend = visit
-            .ask_unless(
-                ErrorCode::RecorderOff,
-                api,
-                query.iter().copied().chain(within),
-            )
-            .await?;
-        let other = url(
-            page,
-            query
-                .iter()
-                .copied()
-                .chain([("period", if is_day { "" } else { "day" })]),
-        );
-        Ok(trend.map(|trend| Self {
-            all: charts(trend),
+    /// Adds the link to the other period to the graphs of the page with this `path` and `query`.
+    fn new(visit: &Visit, path: &str, query: &[(&str, &str)], charts: Vec<Chart>) -> Self {
+        let is_day = chosen_period(visit) == DAY;
+        let mut other_query = query.to_vec();
+        if !is_day {
+            other_query.push(("period", "day"));
+        }
+
+        Self {
+            all: charts,
             is_day,
-            other,
-        }))
+            other: url(path, other_query),
+        }
     }
 
     /// The graph of all and of healthy instances of a service. None if the flight recorder is off.
-    pub(super) async fn of_service(
+    pub(super) async fn read_for_service(
         visit: &Visit,
         service: &ServiceName,
     ) -> Result<Option<Self>, PageError> {
-        let charts = |ServiceTrendReport { points, marks }| {
-            let rows = points.iter().map(|one| {
-                (
-                    one.at,
-                    vec![Some(one.instances as u64), Some(one.healthy as u64)],
-                )
-            });
-            let series = vec![visit.t("total"), visit.t("healthy")];
-            vec![Chart {
-                title: visit.t("instances"),
-                series,
-                rows: rows.collect(),
-                marks,
-            }]
+        let params = ServiceTrendParams {
+            service: service.reference(),
+            within: chosen_period(visit).into(),
         };
-        Self::read(
-            visit,
-            "/console/service",
-            "/roster/v1/services/trend",
-            &service_query(service),
-            charts,
-        )
-        .await
+        let trend = visit.ask(endpoints::GET_SERVICE_TREND, &params).await;
+        let Some(trend) = none_if(ErrorCode::RecorderOff, trend)? else {
+            return Ok(None);
+        };
+
+        let series = vec![visit.t("total"), visit.t("healthy")];
+        let mut chart = Chart::new(visit.t("instances"), series);
+        chart.marks = trend.marks;
+        for point in trend.points {
+            let values = vec![Some(point.instances as u64), Some(point.healthy as u64)];
+            chart.rows.push((point.at, values));
+        }
+
+        let query = service_query(service);
+        let charts = Self::new(visit, "/console/service", &query, vec![chart]);
+        Ok(Some(charts))
     }
 
     /// The graphs of the overview: instances, connections and push latency. None if the flight
     /// recorder is off.
-    pub(super) async fn of_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
-        let charts = |trend: ClusterTrendReport| {
-            let chart = |title, series, values: fn(&ClusterTrendPoint) -> Vec<Option<u64>>| {
-                let rows = trend
-                    .points
-                    .iter()
-                    .map(|point| (point.at, values(point)))
-                    .collect();
-                Chart {
-                    title,
-                    series,
-                    rows,
-                    marks: Vec::new(),
-                }
-            };
-            let latencies = vec![visit.t("slowest"), visit.t("mean")];
-            vec![
-                chart(visit.t("instances"), vec![visit.t("instances")], |point| {
-                    vec![Some(point.instances)]
-                }),
-                chart(
-                    visit.t("connections"),
-                    vec![visit.t("connections")],
-                    |point| vec![Some(point.connections)],
-                ),
-                chart(visit.t("push-latency"), latencies, |point| {
-                    vec![point.slowest_push, point.mean_push]
-                }),
-            ]
+    pub(super) async fn read_for_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
+        let params = ClusterTrendParams {
+            within: chosen_period(visit).into(),
         };
-        Self::read(visit, super::ROOT, "/roster/v1/cluster/trend", &[], charts).await
+        let trend = visit.ask(endpoints::GET_CLUSTER_TREND, &params).await;
+        let Some(trend) = none_if(ErrorCode::RecorderOff, trend)? else {
+            return Ok(None);
+        };
+
+        let mut instances = Chart::new(visit.t("instances"), vec![visit.t("instances")]);
+        let mut connections = Chart::new(visit.t("connections"), vec![visit.t("connections")]);
+        let mut latency = Chart::new(
+            visit.t("push-latency"),
+            vec![visit.t("slowest"), visit.t("mean")],
+        );
+        for point in trend.points {
+            let at = point.at;
+            instances.rows.push((at, vec![Some(point.instances)]));
+            connections.rows.push((at, vec![Some(point.connections)]));
+            latency
+                .rows
+                .push((at, vec![point.slowest_push, point.mean_push]));
+        }
+
+        let charts = vec![instances, connections, latency];
+        Ok(Some(Self::new(visit, super::ROOT, &[], charts)))
     }
 }

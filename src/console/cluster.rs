@@ -3,7 +3,9 @@
 use askama::Template;
 use compact_str::CompactString;
 use roster_model::Millis;
-use roster_schema::{ClusterStatus, NodePhase, NodeReport, PeerNodeStatus, PeerState};
+use roster_schema::{
+    LocalNodeStatus, NoInput, NodePhase, NodeReport, PeerNodeStatus, PeerState, endpoints,
+};
 
 use crate::{
     frame::{Frame, Section},
@@ -32,6 +34,73 @@ pub(super) struct NodeRow {
     pub(super) report: Option<NodeReport>,
 }
 
+impl NodeRow {
+    /// The row of the node that serves the page. `leader` is the address of the Raft leader.
+    fn local(visit: &Visit, node: LocalNodeStatus, leader: Option<&str>) -> Self {
+        let is_leader = leader == Some(&node.address);
+        Self {
+            address: node.address,
+            is_this: true,
+            is_leader,
+            is_non_voter: node.non_voter,
+            is_up: true,
+            state: Badge::good(visit.t("up")),
+            role: role_label(visit, is_leader, node.non_voter),
+            remark: phase_remark(visit, node.phase),
+            heard: None,
+            behind: 0,
+            report: None,
+        }
+    }
+
+    /// The row of another member.
+    fn peer(visit: &Visit, peer: PeerNodeStatus, leader: Option<&str>) -> Self {
+        let is_leader = leader == Some(&peer.address);
+        let state = match peer.state {
+            PeerState::Up => Badge::good(visit.t("up")),
+            PeerState::Suspect => Badge::weak(visit.t("suspect")),
+            PeerState::Down => Badge::bad(visit.t("down")),
+        };
+        let remark = if peer.skewed {
+            Some(visit.t("wrong-clock"))
+        } else {
+            phase_remark(visit, peer.phase)
+        };
+
+        Self {
+            address: peer.address,
+            is_this: false,
+            is_leader,
+            is_non_voter: peer.non_voter,
+            is_up: peer.state == PeerState::Up,
+            state,
+            role: role_label(visit, is_leader, peer.non_voter),
+            remark,
+            heard: peer.heard,
+            behind: peer.behind,
+            report: None,
+        }
+    }
+}
+
+fn role_label(visit: &Visit, is_leader: bool, is_non_voter: bool) -> Label {
+    if is_leader {
+        visit.t("leader")
+    } else if is_non_voter {
+        visit.t("non-voter")
+    } else {
+        visit.t("follower")
+    }
+}
+
+fn phase_remark(visit: &Visit, phase: NodePhase) -> Option<Label> {
+    match phase {
+        NodePhase::Loading => Some(visit.t("loading")),
+        NodePhase::Leaving => Some(visit.t("leaving")),
+        NodePhase::Serving => None,
+    }
+}
+
 /// The nodes, sorted by address, and the Raft leader.
 pub(super) struct ClusterSummary {
     pub(super) nodes: Vec<NodeRow>,
@@ -41,71 +110,14 @@ pub(super) struct ClusterSummary {
 impl ClusterSummary {
     /// Asks the API for the cluster as this node sees it. No other node is asked.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
-        let ClusterStatus {
-            node,
-            members,
-            raft,
-        } = visit.ask("/roster/v1/cluster", []).await?;
-        let leader = raft.member.and_then(|member| member.leader);
-        let row = |address: CompactString, state, phase, is_non_voter| {
-            let is_leader = leader.as_deref() == Some(&address);
-            NodeRow {
-                is_this: address == node.address,
-                address,
-                is_leader,
-                is_non_voter,
-                is_up: state == PeerState::Up,
-                state: match state {
-                    PeerState::Up => Badge::good(visit.t("up")),
-                    PeerState::Suspect => Badge::weak(visit.t("suspect")),
-                    PeerState::Down => Badge::bad(visit.t("down")),
-                },
-                role: match (is_leader, is_non_voter) {
-                    (true, _) => visit.t("leader"),
-                    (_, true) => visit.t("non-voter"),
-                    _ => visit.t("follower"),
-                },
-                remark: match phase {
-                    NodePhase::Loading => Some(visit.t("loading")),
-                    NodePhase::Leaving => Some(visit.t("leaving")),
-                    NodePhase::Serving => None,
-                },
-                heard: None,
-                behind: 0,
-                report: None,
-            }
-        };
-        let mut nodes = vec![row(
-            node.address.clone(),
-            PeerState::Up,
-            node.phase,
-            node.non_voter,
-        )];
-        for PeerNodeStatus {
-            address,
-            state,
-            phase,
-            non_voter,
-            skewed,
-            heard,
-            behind,
-            ..
-        } in members
-        {
-            let row = row(address, state, phase, non_voter);
-            let remark = if skewed {
-                Some(visit.t("wrong-clock"))
-            } else {
-                row.remark
-            };
-            nodes.push(NodeRow {
-                remark,
-                heard,
-                behind,
-                ..row
-            });
+        let cluster = visit.ask(endpoints::GET_CLUSTER, &NoInput).await?;
+        let leader = cluster.raft.member.and_then(|member| member.leader);
+
+        let mut nodes = vec![NodeRow::local(visit, cluster.node, leader.as_deref())];
+        for peer in cluster.members {
+            nodes.push(NodeRow::peer(visit, peer, leader.as_deref()));
         }
-        nodes.sort_by(|a, b| a.address.cmp(&b.address));
+        nodes.sort_unstable_by(|a, b| a.address.cmp(&b.address));
         Ok(Self { nodes, leader })
     }
 
@@ -116,30 +128,28 @@ impl ClusterSummary {
     /// The key figures of the cluster page.
     fn key_figures(&self, visit: &Visit) -> [KeyFigure; 4] {
         let up = self.nodes.iter().filter(|node| node.is_up).count();
-        let nodes = KeyFigure::text(
-            visit.t("nodes-up"),
-            format!("{up} / {}", self.nodes.len()),
-            "#nodes",
-        );
-        let leader = KeyFigure::text(visit.t("leader"), self.leader.as_deref().unwrap_or("–"), "");
-        let connections: u64 = self.reports().map(|report| report.connections).sum();
-        let instances = self.reports().filter_map(|report| report.instances);
-        let instances = match (
-            instances.clone().min().unwrap_or_default(),
-            instances.max().unwrap_or_default(),
-        ) {
-            (fewest, most) if fewest == most => grouped(most),
-            (fewest, most) => format!("{} – {}", grouped(fewest), grouped(most)),
+        let total = self.nodes.len();
+        let mut nodes = KeyFigure::text(visit.t("nodes-up"), format!("{up} / {total}"), "#nodes");
+        nodes.is_alarming = up < total;
+
+        let leader_address = self.leader.as_deref().unwrap_or("–");
+        let mut leader = KeyFigure::text(visit.t("leader"), leader_address, "");
+        leader.is_alarming = self.leader.is_none();
+
+        // Each node has all instances, so a range shows that some node is behind.
+        let counts = self.reports().filter_map(|report| report.instances);
+        let fewest = counts.clone().min().unwrap_or_default();
+        let most = counts.max().unwrap_or_default();
+        let instances = if fewest == most {
+            grouped(most)
+        } else {
+            format!("{} – {}", grouped(fewest), grouped(most))
         };
+
+        let connections: u64 = self.reports().map(|report| report.connections).sum();
         [
-            KeyFigure {
-                is_alarming: up < self.nodes.len(),
-                ..nodes
-            },
-            KeyFigure {
-                is_alarming: self.leader.is_none(),
-                ..leader
-            },
+            nodes,
+            leader,
             KeyFigure::text(visit.t("connections"), grouped(connections), ""),
             KeyFigure::text(visit.t("instances-on-each"), instances, ""),
         ]
@@ -164,8 +174,9 @@ struct ClusterPage<'a> {
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let (cluster, reports) = tokio::join!(
         ClusterSummary::read(visit),
-        visit.ask::<Vec<NodeReport>>("/roster/v1/cluster/nodes", [])
+        visit.ask(endpoints::LIST_NODES, &NoInput)
     );
+
     let mut cluster = cluster?;
     for report in reports? {
         if let Some(node) = cluster
@@ -176,6 +187,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             node.report = Some(report);
         }
     }
+
     let page = ClusterPage {
         frame: visit.frame(Section::Cluster, visit.t("cluster")),
         cluster: &cluster,

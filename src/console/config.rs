@@ -2,17 +2,17 @@
 
 use askama::Template;
 use roster_engine::acl::OperationId;
-use roster_model::{Action, ConfigFormat, ConfigKey, ResourceKind};
+use roster_model::{ConfigFormat, ConfigKey, ResourceKind};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion, ContentDiff, ErrorCode,
-    HistoricalVersion,
+    ConfigContentParams, ConfigDocument, ConfigListenerList, ConfigParams, ConfigReference,
+    ConfigVersion, ContentDiff, ErrorCode, HistoricalVersion, QueryNumber, endpoints,
 };
 
 use crate::{
     frame::{Frame, PAGE_SIZE, Section},
     links::{self, url},
-    visit::{PageError, PageResult, Visit},
+    visit::{PageError, PageResult, Visit, none_if},
     widgets::Texts,
 };
 
@@ -23,15 +23,35 @@ pub(super) async fn document(
     config: &ConfigReference,
     revision: &str,
 ) -> Result<ConfigDocument, PageError> {
-    let query = config.query().into_iter().chain([("revision", revision)]);
-    Ok(visit
-        .ask_unless(
-            ErrorCode::ConfigNotFound,
-            "/roster/v1/configs/content",
-            query,
-        )
-        .await?
-        .unwrap_or_default())
+    let params = ConfigContentParams {
+        config: config.clone(),
+        revision: QueryNumber::unparsed(revision),
+        ..Default::default()
+    };
+    let document = visit.ask(endpoints::GET_CONFIG, &params).await;
+    Ok(none_if(ErrorCode::ConfigNotFound, document)?.unwrap_or_default())
+}
+
+/// Asks all nodes which clients listen to a config.
+pub(super) async fn read_listeners(
+    visit: &Visit,
+    config: &ConfigReference,
+) -> Result<ConfigListenerList, PageError> {
+    let params = ConfigParams {
+        config: config.clone(),
+    };
+    visit.ask(endpoints::LIST_CONFIG_LISTENERS, &params).await
+}
+
+/// Whether the visitor may write a config. Without a valid name, any in its namespace will do.
+fn may_publish(visit: &Visit, config: &ConfigReference) -> bool {
+    match ConfigKey::new(&config.namespace, &config.group, &config.data_id) {
+        Ok(key) if !config.data_id.is_empty() => visit
+            .principal
+            .filter(OperationId::PublishConfig, key)
+            .is_some(),
+        _ => visit.may_write_in(ResourceKind::Configs, &config.namespace),
+    }
 }
 
 #[derive(Template)]
@@ -134,29 +154,18 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let config = visit.config();
     let revision = visit.param("revision");
     let is_new = config.data_id.is_empty();
-    let may_write = match ConfigKey::new(&config.namespace, &config.group, &config.data_id) {
-        Ok(key) if !is_new => visit
-            .principal
-            .filter(OperationId::PublishConfig, key)
-            .is_some(),
-        _ => visit.principal.may_some(
-            Action::Write,
-            ResourceKind::Configs,
-            Some(&config.namespace),
-        ),
-    };
+    let may_write = may_publish(visit, &config);
     if is_new && !may_write {
         return Err(PageError::Forbidden);
     }
+
+    let title = if is_new {
+        visit.t("new-config")
+    } else {
+        config.data_id.to_string().into()
+    };
     let mut page = ConfigPage {
-        frame: visit.frame(
-            Section::Configs,
-            if is_new {
-                visit.t("new-config")
-            } else {
-                config.data_id.to_string().into()
-            },
-        ),
+        frame: visit.frame(Section::Configs, title),
         config: &config,
         shown: ConfigDocument::default(),
         is_chosen: !revision.is_empty(),
@@ -165,19 +174,24 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         versions: Vec::new(),
         listeners: ConfigListenerList::default(),
     };
-    if !is_new {
-        (page.versions, page.listeners, page.shown) = tokio::try_join!(
-            visit.ask("/roster/v1/configs/versions", config.query()),
-            visit.ask("/roster/v1/configs/listeners", config.query()),
-            document(visit, &config, revision),
-        )?;
-        if !visit.param("compare").is_empty() {
-            let second = document(visit, &config, visit.param("compare")).await?;
-            page.compared = Some((
-                second.version.revision,
-                compare(&page.shown.content, &second.content),
-            ));
-        }
+    if is_new {
+        return Ok(page.render()?);
+    }
+
+    let params = ConfigParams {
+        config: config.clone(),
+    };
+    (page.versions, page.listeners, page.shown) = tokio::try_join!(
+        visit.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
+        read_listeners(visit, &config),
+        document(visit, &config, revision),
+    )?;
+
+    let compared_revision = visit.param("compare");
+    if !compared_revision.is_empty() {
+        let compared = document(visit, &config, compared_revision).await?;
+        let diff = compare(&page.shown.content, &compared.content);
+        page.compared = Some((compared.version.revision, diff));
     }
     Ok(page.render()?)
 }

@@ -6,12 +6,14 @@ use std::collections::BTreeSet;
 use askama::Template;
 use compact_str::CompactString;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use roster_model::{Action, DEFAULT_NAMESPACE, ResourceKind};
+use roster_model::{DEFAULT_NAMESPACE, ResourceKind};
 use roster_schema::{
-    ConfigListenerList, ConfigVersion, ImportAction, ImportPreview, NamespaceEntry,
+    ConfigListParams, ConfigListenerList, ConfigVersion, ImportAction, ImportPreview,
+    NamespaceEntry, endpoints,
 };
 
 use crate::{
+    config::read_listeners,
     frame::{Frame, PAGE_SIZE, Section},
     links,
     visit::{PageError, PageResult, Visit},
@@ -48,75 +50,86 @@ impl RemovalPage<'_> {
 
     /// The nodes that did not name their listeners.
     fn silent_nodes(&self) -> BTreeSet<&CompactString> {
-        self.chosen
-            .iter()
-            .flat_map(|(_, list)| &list.silent_nodes)
-            .collect()
+        let mut nodes = BTreeSet::new();
+        for (_, list) in &self.chosen {
+            nodes.extend(&list.silent_nodes);
+        }
+        nodes
     }
 
     /// The applications that listen to a config. A client without an application counts by its
     /// address.
     fn applications<'a>(&self, list: &'a ConfigListenerList) -> Vec<&'a str> {
-        let names = list.listeners.iter().map(|one| {
-            if one.app.is_empty() {
-                &*one.address
+        let mut names = BTreeSet::new();
+        for listener in &list.listeners {
+            let name = if listener.app.is_empty() {
+                &listener.address
             } else {
-                &*one.app
-            }
-        });
-        names.collect::<BTreeSet<_>>().into_iter().take(8).collect()
+                &listener.app
+            };
+            names.insert(name.as_str());
+        }
+        names.into_iter().take(8).collect()
     }
 }
 
 /// `GET /console/configs/change?namespace=&action=&ids=&ids=…`: asks the visitor to confirm that
 /// some configs are cloned, or removed. Changes nothing itself.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let namespace = visit.namespace();
-    let may_write = |namespace: &str| {
-        visit
-            .principal
-            .may_some(Action::Write, ResourceKind::Configs, Some(namespace))
-    };
     let ids: Vec<u64> = visit
         .all("ids")
         .take(PAGE_SIZE)
         .filter_map(|id| id.parse().ok())
         .collect();
-    let mut chosen: Vec<ConfigVersion> = visit
-        .ask("/roster/v1/configs", [("namespace", namespace)])
-        .await?;
-    chosen.retain(|one| ids.contains(&one.id));
+    let params = ConfigListParams {
+        namespace: visit.namespace().into(),
+        ..Default::default()
+    };
+    let mut chosen = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+    chosen.retain(|version| ids.contains(&version.id));
+
     if visit.param("action") == "clone" {
-        let existing = visit
-            .namespaces
-            .iter()
-            .filter(|one| one.created || one.id == DEFAULT_NAMESPACE);
-        let targets = existing.filter(|one| may_write(&one.id)).collect();
-        return Ok(ClonePage {
-            frame: visit.frame(Section::Configs, visit.t("clone-configs")),
-            chosen,
-            targets,
+        confirm_clone(visit, chosen)
+    } else {
+        confirm_removal(visit, chosen).await
+    }
+}
+
+/// The page on which the visitor chooses the namespace for the copies.
+fn confirm_clone(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
+    let mut targets = Vec::new();
+    for namespace in &visit.namespaces {
+        let exists = namespace.created || namespace.id == DEFAULT_NAMESPACE;
+        if exists && visit.may_write_in(ResourceKind::Configs, &namespace.id) {
+            targets.push(namespace);
         }
-        .render()?);
-    } else if !may_write(namespace) {
+    }
+
+    let page = ClonePage {
+        frame: visit.frame(Section::Configs, visit.t("clone-configs")),
+        chosen,
+        targets,
+    };
+    Ok(page.render()?)
+}
+
+/// The page that shows who listens to the configs that would be removed.
+async fn confirm_removal(visit: &Visit, chosen: Vec<ConfigVersion>) -> PageResult {
+    if !visit.may_write_in(ResourceKind::Configs, visit.namespace()) {
         return Err(PageError::Forbidden);
     }
-    let with_listeners = |one: ConfigVersion| async move {
-        let listeners = visit
-            .ask("/roster/v1/configs/listeners", one.config.query())
-            .await?;
-        Ok::<_, PageError>((one, listeners))
-    };
-    let chosen = stream::iter(chosen)
-        .map(with_listeners)
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await?;
-    Ok(RemovalPage {
+
+    let reads = stream::iter(chosen).map(|version| async move {
+        let listeners = read_listeners(visit, &version.config).await?;
+        Ok::<_, PageError>((version, listeners))
+    });
+    let chosen = reads.buffered(AT_ONCE).try_collect().await?;
+
+    let page = RemovalPage {
         frame: visit.frame(Section::Configs, visit.t("remove-configs")),
         chosen,
-    }
-    .render()?)
+    };
+    Ok(page.render()?)
 }
 
 #[derive(Template)]
@@ -140,7 +153,7 @@ impl ImportDialog<'_> {
 /// `POST /console/configs/import`, with the body of `/roster/v1/configs/import`: what that import
 /// would do.
 pub(super) async fn preview_import(visit: &Visit) -> PageResult {
-    let preview = visit.forward("/roster/v1/configs/import/preview").await?;
+    let preview = visit.forward(endpoints::PREVIEW_IMPORT).await?;
     Ok(ImportDialog {
         frame: visit.frame(Section::Configs, visit.t("import-preview")),
         preview,

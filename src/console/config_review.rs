@@ -5,18 +5,19 @@
 //! change if the config changes once more, and the browser asks for a new review.
 
 use askama::Template;
+use compact_str::CompactString;
 use roster_model::{Audience, Recipient};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion, ContentDiff,
-    DraftComparison, ErrorCode, SyntaxError,
+    ConfigContentParams, ConfigDocument, ConfigListenerList, ConfigReference, ConfigVersion,
+    ContentDiff, ErrorCode, SyntaxError, endpoints,
 };
 
 use crate::{
-    config::document,
+    config::{document, read_listeners},
     frame::{Frame, Section},
     links,
-    visit::{PageError, PageResult, Visit},
+    visit::{PageError, PageResult, Visit, none_if},
     widgets::Texts,
 };
 
@@ -47,12 +48,12 @@ struct ReviewDialog<'a> {
     config: &'a ConfigReference,
     change: ReviewedChange,
     /// The MD5 of the content that the change replaces. Empty if there is none.
-    md5: &'a str,
+    md5: CompactString,
     diff: &'a ContentDiff,
     syntax_error: Option<&'a SyntaxError>,
     concurrent: Option<ConcurrentChange>,
     /// The running gray release that a new one would replace, and how it differs from the config.
-    replaced_gray: Option<(&'a ConfigVersion, ContentDiff)>,
+    replaced_gray: Option<(ConfigVersion, ContentDiff)>,
     listeners: &'a ConfigListenerList,
     /// The number of listeners that would get the new content.
     reached: usize,
@@ -96,101 +97,99 @@ async fn concurrent_change(
     })
 }
 
+/// Reads the running gray release with the name `gray`, and how it differs from the config.
+async fn running_gray(
+    visit: &Visit,
+    config: &ConfigReference,
+    gray: &str,
+) -> Result<Option<(ConfigVersion, ContentDiff)>, PageError> {
+    let params = ConfigContentParams {
+        config: config.clone(),
+        gray: gray.into(),
+        ..Default::default()
+    };
+    let running = visit.ask(endpoints::GET_CONFIG, &params).await;
+    let Some(running) = none_if(ErrorCode::GrayReleaseNotFound, running)? else {
+        return Ok(None);
+    };
+
+    let current = document(visit, config, "").await?;
+    let diff = compare(&current.content, &running.content);
+    Ok(Some((running.version, diff)))
+}
+
 /// `POST /console/config/review?namespace=&group=&dataId=&base=&betaIps=&tag=`, with the body of
 /// `/roster/v1/configs/compare`: the review of a draft that began with the revision `base`.
-pub(super) async fn of_draft(visit: &Visit) -> PageResult {
+pub(super) async fn review_draft(visit: &Visit) -> PageResult {
     let config = visit.config();
-    let draft: DraftComparison = visit.forward("/roster/v1/configs/compare").await?;
-    let listeners = visit
-        .ask("/roster/v1/configs/listeners", config.query())
-        .await?;
-    let base = visit.param("base").parse().unwrap_or_default();
-    let is_overtaken = draft.revision.unwrap_or_default() != base;
-    let concurrent = if is_overtaken {
-        Some(concurrent_change(visit, &config, base).await?)
-    } else {
-        None
-    };
-    // The API says what is wrong with an invalid audience when the form is sent.
-    let audience = Audience::new(visit.param("betaIps"), visit.param("tag")).ok();
-    let gray = audience
-        .as_ref()
-        .map(Audience::gray_name)
-        .unwrap_or_default();
-    let mut running: Option<ConfigDocument> = None;
-    if !gray.is_empty() {
-        let query = config.query().into_iter().chain([("gray", &*gray)]);
-        running = visit
-            .ask_unless(
-                ErrorCode::GrayReleaseNotFound,
-                "/roster/v1/configs/content",
-                query,
-            )
-            .await?;
-    }
-    let replaced_gray = match &running {
-        Some(running) => Some((
-            &running.version,
-            compare(
-                &document(visit, &config, "").await?.content,
-                &running.content,
-            ),
-        )),
-        None => None,
-    };
-    let dialog = ReviewDialog {
-        frame: visit.frame(
-            Section::Configs,
-            if gray.is_empty() {
-                visit.t("review")
-            } else {
-                visit.t("start-gray")
-            },
-        ),
+    let draft = visit.forward(endpoints::COMPARE_CONFIG).await?;
+    let listeners = read_listeners(visit, &config).await?;
+
+    let mut dialog = ReviewDialog {
+        frame: visit.frame(Section::Configs, visit.t("review")),
         config: &config,
         change: ReviewedChange::Publish {
             is_new: draft.revision.is_none(),
         },
-        md5: if gray.is_empty() {
-            &draft.md5
-        } else {
-            running.as_ref().map_or("", |running| &running.version.md5)
-        },
+        md5: draft.md5,
         diff: &draft.diff,
         syntax_error: draft.syntax_error.as_ref(),
-        concurrent,
-        replaced_gray,
-        reached: audience.map_or(0, |audience| reached(&listeners, &audience)),
+        concurrent: None,
+        replaced_gray: None,
+        reached: 0,
         listeners: &listeners,
     };
+
+    // Somebody else may have changed the config since the editor was opened.
+    let base = visit.param("base").parse().unwrap_or_default();
+    if draft.revision.unwrap_or_default() != base {
+        dialog.concurrent = Some(concurrent_change(visit, &config, base).await?);
+    }
+
+    // The API says what is wrong with an invalid audience when the form is sent.
+    let Ok(audience) = Audience::new(visit.param("betaIps"), visit.param("tag")) else {
+        return Ok(dialog.render()?);
+    };
+    dialog.reached = reached(&listeners, &audience);
+
+    // A gray release replaces the running one of its name, and not the config itself.
+    let gray = audience.gray_name();
+    if !gray.is_empty() {
+        dialog.frame.title = visit.t("start-gray").into_owned();
+        dialog.replaced_gray = running_gray(visit, &config, &gray).await?;
+        dialog.md5 = match &dialog.replaced_gray {
+            Some((running, _)) => running.md5.clone(),
+            None => CompactString::default(),
+        };
+    }
     Ok(dialog.render()?)
 }
 
 /// `GET /console/config/review?namespace=&group=&dataId=&revision=`: the review before a former
 /// version is restored, or before the version of a gray release is promoted.
-pub(super) async fn of_version(visit: &Visit) -> PageResult {
+pub(super) async fn review_version(visit: &Visit) -> PageResult {
     let config = visit.config();
     let (current, chosen, listeners) = tokio::try_join!(
         document(visit, &config, ""),
         document(visit, &config, visit.param("revision")),
-        visit.ask("/roster/v1/configs/listeners", config.query()),
+        read_listeners(visit, &config),
     )?;
-    let (title, change) = if chosen.version.gray.is_empty() {
-        (
-            visit.t_with("restore-version", "revision", chosen.version.revision),
-            ReviewedChange::Restore(chosen.version.revision),
-        )
+
+    let title;
+    let change;
+    if chosen.version.gray.is_empty() {
+        title = visit.t_with("restore-version", "revision", chosen.version.revision);
+        change = ReviewedChange::Restore(chosen.version.revision);
     } else {
-        (
-            visit.t("promote"),
-            ReviewedChange::Promote(Box::new(chosen.version)),
-        )
-    };
+        title = visit.t("promote");
+        change = ReviewedChange::Promote(Box::new(chosen.version));
+    }
+
     let dialog = ReviewDialog {
         frame: visit.frame(Section::Configs, title),
         config: &config,
         change,
-        md5: &current.version.md5,
+        md5: current.version.md5,
         diff: &compare(&current.content, &chosen.content),
         syntax_error: None,
         concurrent: None,

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use roster_model::{Action, ResourceKind};
-use roster_schema::ConfigVersion;
+use roster_schema::{ConfigListParams, ConfigVersion, QueryText, endpoints};
 
 use crate::{
     frame::{Frame, Pager, Section},
@@ -26,10 +26,29 @@ struct ConfigsPage<'a> {
     pager: Pager,
 }
 
+/// The pattern for all texts that contain `part`. An empty part needs no pattern.
+fn containing(part: &str) -> QueryText {
+    if part.is_empty() {
+        return QueryText::default();
+    }
+    format!("*{part}*").into()
+}
+
 /// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`: one page of the matching
 /// configs.
 pub(super) async fn list(visit: &Visit) -> PageResult {
     let frame = visit.frame(Section::Configs, visit.t("configs"));
+    let params = ConfigListParams {
+        namespace: frame.namespace.into(),
+        data_id: containing(visit.param("name")),
+        group: containing(visit.param("group")),
+        text: containing(visit.param("text")),
+        app: visit.param("app").into(),
+        tags: visit.param("tags").into(),
+        ..Default::default()
+    };
+    let configs = visit.ask(endpoints::LIST_CONFIGS, &params).await?;
+
     let filters = [
         (visit.t("name"), "name"),
         (visit.t("group"), "group"),
@@ -38,43 +57,25 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
         (visit.t("content"), "text"),
     ]
     .map(|(label, name)| (label, name, visit.param(name)));
-    let pattern = |name| {
-        if visit.param(name).is_empty() {
-            String::new()
-        } else {
-            format!("*{}*", visit.param(name))
-        }
-    };
-    let [names, groups, contents] = ["name", "group", "text"].map(pattern);
-    let query = [
-        ("namespace", frame.namespace),
-        ("dataId", &names),
-        ("group", &groups),
-        ("text", &contents),
-    ];
-    let query = query
-        .into_iter()
-        .chain(["app", "tags"].map(|name| (name, visit.param(name))));
-    let all: Vec<ConfigVersion> = visit.ask("/roster/v1/configs", query).await?;
-    let mut shared: Vec<_> = filters
-        .iter()
-        .map(|(_, name, value)| (*name, *value))
-        .collect();
-    shared.push(("namespace", frame.namespace));
-    let pager = Pager::new("/console/configs", &shared, visit.page_number(), all.len());
+
+    // The links to other pages keep the filters.
+    let mut query = Vec::new();
+    for (_, name, value) in &filters {
+        query.push((*name, *value));
+    }
+    query.push(("namespace", frame.namespace));
+    let total = configs.len();
+    let pager = Pager::new("/console/configs", &query, visit.page_number(), total);
+
     let page = ConfigsPage {
         is_filtered: filters.iter().any(|(.., value)| !value.is_empty()),
         filters,
-        may_write: visit.principal.may_some(
-            Action::Write,
-            ResourceKind::Configs,
-            Some(frame.namespace),
-        ),
+        may_write: visit.may_write_in(ResourceKind::Configs, frame.namespace),
         may_clone: visit
             .principal
             .may_some(Action::Write, ResourceKind::Configs, None),
-        total: all.len(),
-        rows: pager.part_of(&all),
+        total,
+        rows: pager.part_of(&configs),
         pager,
         frame,
     };

@@ -1,9 +1,7 @@
 //! The layout that all pages share: navigation, the namespace switch, and the formats of numbers
 //! and times.
 
-use std::fmt::Display;
-
-use std::borrow::Borrow;
+use std::{borrow::Borrow, fmt::Display};
 
 use roster_model::{Language, Millis, ResourceKind, moment};
 use roster_schema::NamespaceEntry;
@@ -35,6 +33,44 @@ pub(super) enum Section {
 }
 
 impl Section {
+    /// The sections in the navigation, from top to bottom.
+    const LINKED: [Self; 9] = [
+        Self::Overview,
+        Self::Services,
+        Self::Configs,
+        Self::Cluster,
+        Self::Origins,
+        Self::Problems,
+        Self::Namespaces,
+        Self::Users,
+        Self::Audit,
+    ];
+
+    /// The icon and the text of the section's link.
+    fn caption(self, visit: &Visit) -> (Icon, Label) {
+        match self {
+            Self::None | Self::Overview => (icon("layout-dashboard"), visit.t("overview")),
+            Self::Services => (icon("boxes"), visit.t("services")),
+            Self::Configs => (icon("file-code"), visit.t("configs")),
+            Self::Cluster => (icon("server"), visit.t("cluster")),
+            Self::Origins => (icon("arrow-left-right"), visit.t("origins")),
+            Self::Problems => (icon("stethoscope"), visit.t("problems")),
+            Self::Namespaces => (icon("layers"), visit.t("namespaces")),
+            Self::Users => (icon("users"), visit.t("users")),
+            Self::Audit => (icon("scroll-text"), visit.t("audit")),
+        }
+    }
+
+    /// Whether the section has anything that the visitor may read.
+    fn is_visible(self, visit: &Visit) -> bool {
+        match self {
+            Self::None | Self::Overview | Self::Cluster | Self::Namespaces => true,
+            Self::Services => visit.principal.reads_some(ResourceKind::Services, None),
+            Self::Configs => visit.principal.reads_some(ResourceKind::Configs, None),
+            Self::Origins | Self::Problems | Self::Users | Self::Audit => visit.is_admin,
+        }
+    }
+
     /// The path of the first page of the section.
     fn path(self) -> &'static str {
         match self {
@@ -84,95 +120,56 @@ impl Visit {
     /// sections that the visitor may see, with `section` as the current one.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
         // All links keep a namespace that the URL names.
-        let named = Some(self.param("namespace"))
-            .filter(|id| *id != "*")
-            .unwrap_or_default();
-        let reads = |kind| self.principal.reads_some(kind, None);
-        let all = [
-            (
-                Section::Overview,
-                icon("layout-dashboard"),
-                self.t("overview"),
-                true,
-            ),
-            (
-                Section::Services,
-                icon("boxes"),
-                self.t("services"),
-                reads(ResourceKind::Services),
-            ),
-            (
-                Section::Configs,
-                icon("file-code"),
-                self.t("configs"),
-                reads(ResourceKind::Configs),
-            ),
-            (Section::Cluster, icon("server"), self.t("cluster"), true),
-            (
-                Section::Origins,
-                icon("arrow-left-right"),
-                self.t("origins"),
-                self.is_admin,
-            ),
-            (
-                Section::Problems,
-                icon("stethoscope"),
-                self.t("problems"),
-                self.is_admin,
-            ),
-            (
-                Section::Namespaces,
-                icon("layers"),
-                self.t("namespaces"),
-                true,
-            ),
-            (
-                Section::Users,
-                icon("users"),
-                self.t("users"),
-                self.is_admin,
-            ),
-            (
-                Section::Audit,
-                icon("scroll-text"),
-                self.t("audit"),
-                self.is_admin,
-            ),
-        ];
-        let sections =
-            all.into_iter()
-                .filter(|(.., is_seen)| *is_seen)
-                .map(|(of, icon, name, _)| NavLink {
-                    href: links::in_namespace(of.path(), named),
-                    icon,
-                    name,
-                    is_here: of == section,
-                });
-        let other = if self.language == Language::English {
-            Language::Chinese
-        } else {
-            Language::English
-        }
-        .code();
-        let separator = if self.uri.query().is_some_and(|query| !query.is_empty()) {
-            '&'
-        } else {
-            '?'
+        let named = match self.param("namespace") {
+            "*" => "",
+            namespace => namespace,
         };
-        let here = self.uri.path_and_query().map_or("", |here| here.as_str());
+
         Frame {
             language: self.language,
             assets: Assets::get(),
             title: title.into(),
             user: self.user.as_deref().unwrap_or_default(),
             is_admin: self.is_admin,
-            sections: sections.collect(),
+            sections: self.navigation(section, named),
             section_path: section.path(),
-            other_language: (format!("{here}{separator}language={other}"), other),
+            other_language: self.other_language(),
             host: self.host(),
             namespace: if named.is_empty() { &self.home } else { named },
             namespaces: &self.namespaces,
         }
+    }
+
+    /// The links to the sections that the visitor may see, in `namespace` unless that is empty.
+    fn navigation(&self, current: Section, namespace: &str) -> Vec<NavLink> {
+        let mut navigation = Vec::new();
+        for section in Section::LINKED {
+            if section.is_visible(self) {
+                let (icon, name) = section.caption(self);
+                navigation.push(NavLink {
+                    href: links::in_namespace(section.path(), namespace),
+                    icon,
+                    name,
+                    is_here: section == current,
+                });
+            }
+        }
+        navigation
+    }
+
+    /// The URL of this page in the other language, and the code of that language.
+    fn other_language(&self) -> (String, &'static str) {
+        let code = match self.language {
+            Language::English => Language::Chinese.code(),
+            Language::Chinese => Language::English.code(),
+        };
+        let separator = match self.uri.query() {
+            None | Some("") => '?',
+            Some(_) => '&',
+        };
+
+        let here = self.uri.path_and_query().map_or("", |here| here.as_str());
+        (format!("{here}{separator}language={code}"), code)
     }
 }
 

@@ -1,19 +1,19 @@
 //! What happened to instances, and why. The texts are those of `roster explain`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use askama::Template;
 use roster_model::Millis;
 use roster_schema::{
-    ClientSearchResult, ErrorCode, ExplainResponse, RecordedEvent, RegisteredInstance,
-    ReplacedValues, ServiceName,
+    ClientSearchParams, ClientSearchResult, ErrorCode, ExplainParams, ExplainResponse, QueryNumber,
+    RecordedEvent, RegisteredInstance, ReplacedValues, ServiceName, endpoints,
 };
 
 use crate::{
     frame::{Frame, Section},
-    links::{self, service_query},
+    links,
     service::instance_state,
-    visit::{PageError, PageResult, Visit},
+    visit::{PageError, PageResult, Visit, none_if},
     widgets::Texts,
 };
 
@@ -21,7 +21,7 @@ use crate::{
 const LATEST: usize = 12;
 /// Events of each node for a page. Nodes also note what subscribers acknowledge, so fewer are
 /// shown.
-const ASKED: &str = "200";
+const ASKED: usize = 200;
 /// Subscribers may still acknowledge a change that is younger, in milliseconds.
 const YOUNG: Millis = 3_000;
 
@@ -42,77 +42,116 @@ pub(super) struct EventRow {
     pub(super) undo: Option<ReplacedValues>,
 }
 
+/// Follows the events of one instance from the newest to the oldest, to find the changes by
+/// operators that are still in effect. Only those can be undone.
+#[derive(Default)]
+struct UndoTracker {
+    /// Whether a newer event has replaced or ended the override of each value.
+    weight_superseded: bool,
+    enabled_superseded: bool,
+    drain_superseded: bool,
+    /// Whether a newer registration has inherited the overrides, so that they outlived an end.
+    is_inherited: bool,
+}
+
+impl UndoTracker {
+    /// Takes the next older event, and returns the values that its undo would restore.
+    fn step_back(&mut self, event: &RecordedEvent) -> Option<ReplacedValues> {
+        self.note_lifecycle(&event.event);
+
+        let before = event.before.as_ref()?;
+        let mut undo = before.clone();
+        if self.weight_superseded {
+            undo.weight = None;
+        }
+        if self.enabled_superseded {
+            undo.enabled = None;
+        }
+        if self.drain_superseded {
+            undo.drained = None;
+        }
+
+        // This event in turn supersedes older changes of the same values.
+        self.weight_superseded |= before.weight.is_some();
+        self.enabled_superseded |= before.enabled.is_some();
+        self.drain_superseded |= before.drained.is_some();
+
+        if undo == ReplacedValues::default() {
+            return None;
+        }
+        Some(undo)
+    }
+
+    /// Notes which overrides an event of this `kind` has ended.
+    fn note_lifecycle(&mut self, kind: &str) {
+        match kind {
+            "inherited" => self.is_inherited = true,
+            "registered" | "undrained" => self.drain_superseded = true,
+            "ended" => {
+                self.drain_superseded = true;
+                if !self.is_inherited {
+                    self.weight_superseded = true;
+                    self.enabled_superseded = true;
+                }
+                self.is_inherited = false;
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The service that an event is about, if any.
+fn event_service(event: &RecordedEvent) -> Option<ServiceName> {
+    Some(ServiceName {
+        namespace: event.namespace.clone()?,
+        group: event.group.clone()?,
+        name: event.service.clone()?,
+    })
+}
+
 impl EventTable {
-    /// Fetches the newest [`LATEST`] events that match `query`, the parameters of
-    /// `/roster/v1/explain`. `None` if this node's flight recorder is off.
-    pub(super) async fn latest<'a>(
+    /// Fetches the newest [`LATEST`] events of `service`, or of the whole cluster. `None` if this
+    /// node's flight recorder is off.
+    pub(super) async fn latest(
         visit: &Visit,
-        query: impl IntoIterator<Item = (&'a str, &'a str)>,
+        service: Option<&ServiceName>,
     ) -> Result<Option<Self>, PageError> {
-        let query = query.into_iter().chain([("limit", ASKED)]);
-        let history = visit
-            .ask_unless(ErrorCode::RecorderOff, "/roster/v1/explain", query)
-            .await?;
-        Ok(history.map(|ExplainResponse { events, now, .. }| {
-            Self::new(visit, events.into_iter().rev().take(LATEST), now)
-        }))
+        let params = ExplainParams {
+            service: service.map(ServiceName::reference).unwrap_or_default(),
+            limit: ASKED.into(),
+            ..Default::default()
+        };
+        let history = visit.ask(endpoints::EXPLAIN, &params).await;
+        let Some(history) = none_if(ErrorCode::RecorderOff, history)? else {
+            return Ok(None);
+        };
+
+        let events = history.events.into_iter().rev().take(LATEST).collect();
+        Ok(Some(Self::new(visit, events, history.now)))
     }
 
     /// Builds the table from events, the newest first. An event gets an undo button only for values
     /// that are still in effect, and that the visitor may change.
-    fn new(visit: &Visit, events: impl Iterator<Item = RecordedEvent>, now: Millis) -> Self {
-        let mut replaced = BTreeSet::new();
-        let mut inherited = BTreeSet::new();
+    fn new(visit: &Visit, events: Vec<RecordedEvent>, now: Millis) -> Self {
+        let mut trackers = BTreeMap::<_, UndoTracker>::new();
         let mut rows = Vec::new();
         for event in events {
-            let (Some(namespace), Some(group), Some(name)) = (
-                event.namespace.clone(),
-                event.group.clone(),
-                event.service.clone(),
-            ) else {
-                rows.push(EventRow {
-                    event,
-                    service: None,
-                    undo: None,
-                });
-                continue;
-            };
-            let instance = (
-                namespace.clone(),
-                group.clone(),
-                name.clone(),
-                event.ip.clone(),
-                event.port,
-            );
-            let service = ServiceName {
-                namespace,
-                group,
-                name,
-            };
-            if event.event == "inherited" {
-                inherited.insert(instance.clone());
+            let service = event_service(&event);
+            let mut undo = None;
+            if let Some(service) = &service {
+                let instance = (service.clone(), event.ip.clone(), event.port);
+                let values = trackers.entry(instance).or_default().step_back(&event);
+                if values.is_some() && visit.may_change(service) {
+                    undo = values;
+                }
             }
-            let ended: &[&str] = match event.event.as_str() {
-                "ended" if !inherited.remove(&instance) => &["weight", "enabled", "drained"],
-                "ended" | "registered" | "undrained" => &["drained"],
-                _ => &[],
-            };
-            replaced.extend(ended.iter().map(|name| (instance.clone(), *name)));
-            let mut is_latest = |name| replaced.insert((instance.clone(), name));
-            let undo = event.before.as_ref().map(|before| ReplacedValues {
-                weight: before.weight.filter(|_| is_latest("weight")),
-                enabled: before.enabled.filter(|_| is_latest("enabled")),
-                drained: before.drained.filter(|_| is_latest("drained")),
-            });
-            let undo = undo.filter(|values| {
-                *values != ReplacedValues::default() && visit.may_change(&service)
-            });
             rows.push(EventRow {
                 event,
-                service: Some(service),
+                service,
                 undo,
             });
         }
+
         Self {
             is_young: rows
                 .first()
@@ -174,41 +213,54 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
     let ip = visit.param("ip");
     let port = visit.param("port");
-    let query =
-        service_query(&service)
-            .into_iter()
-            .chain([("ip", ip), ("port", port), ("limit", ASKED)]);
-    let is_address = service.name.is_empty() && !ip.is_empty();
-    let clients = async {
-        if is_address {
-            visit
-                .ask("/roster/v1/clients", [("ip", ip)])
-                .await
-                .map(Some)
-        } else {
-            Ok(None)
-        }
+
+    let params = ExplainParams {
+        service: service.reference(),
+        ip: ip.into(),
+        port: QueryNumber::unparsed(port),
+        limit: ASKED.into(),
+        ..Default::default()
     };
     let (history, clients) = tokio::join!(
-        visit.ask::<ExplainResponse>("/roster/v1/explain", query),
-        clients
+        visit.ask(endpoints::EXPLAIN, &params),
+        find_clients(visit, &service, ip)
     );
+    let mut history = history?;
+    let newest_first = history.events.drain(..).rev().collect();
+    let events = EventTable::new(visit, newest_first, history.now);
+
+    // The title is the most specific thing that the URL names.
     let title = match port.parse() {
         Ok(port) => links::address(ip, port),
         Err(_) if !ip.is_empty() => ip.to_owned(),
         Err(_) if !service.name.is_empty() => service.name.to_string(),
         Err(_) => visit.t("history").into_owned(),
     };
-    let mut history = history?;
-    let events = EventTable::new(visit, history.events.drain(..).rev(), history.now);
-    let frame = visit.frame(Section::Services, title);
-    Ok(HistoryPage {
-        frame,
+
+    let page = HistoryPage {
+        frame: visit.frame(Section::Services, title),
         service,
         ip,
         history,
         events,
         clients: clients?,
+    };
+    Ok(page.render()?)
+}
+
+/// Finds the subscribers at `ip`. `None` unless the page is about that address in all services.
+async fn find_clients(
+    visit: &Visit,
+    service: &ServiceName,
+    ip: &str,
+) -> Result<Option<ClientSearchResult>, PageError> {
+    if !service.name.is_empty() || ip.is_empty() {
+        return Ok(None);
     }
-    .render()?)
+
+    let params = ClientSearchParams {
+        ip: ip.into(),
+        ..Default::default()
+    };
+    Ok(Some(visit.ask(endpoints::FIND_CLIENTS, &params).await?))
 }

@@ -9,7 +9,7 @@
 //!
 //! The console is a client of the public API. To render a page, it sends requests to the handlers
 //! of the API in the same process, with the login of the visitor (`visit.rs`). So it can show and
-//! change nothing that the API does not allow. It reads the responses with the types of
+//! change nothing that the API does not allow. It calls the typed endpoints of
 //! `roster_schema`. Changes are requests of the browser to the API (`assets/forms.js`). Pages have
 //! no state: each one is in its URL.
 //!
@@ -56,7 +56,7 @@ use axum::{
 use futures_util::future::BoxFuture;
 use roster_api::http::{
     BoxHandler, HttpSettings, in_time,
-    route::Method::{Get, Post},
+    route::Method::{self, Get, Post},
 };
 use roster_auth::{Authorizer, oidc::CALLBACK_PATH};
 use tower::ServiceExt;
@@ -78,6 +78,8 @@ pub(crate) struct Console {
     /// The handlers of the public API.
     api: Router,
     authorizer: Arc<Authorizer>,
+    /// How long a response may take.
+    timeout: Duration,
 }
 
 /// Renders a page.
@@ -102,7 +104,7 @@ const PAGES: [(&str, Renderer); 17] = [
     }),
     ("/console/config", |visit| Box::pin(config::show(visit))),
     ("/console/config/review", |visit| {
-        Box::pin(config_review::of_version(visit))
+        Box::pin(config_review::review_version(visit))
     }),
     ("/console/problems", |visit| Box::pin(problems::show(visit))),
     ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
@@ -119,14 +121,53 @@ const PAGES: [(&str, Renderer); 17] = [
 /// that request, but these change nothing.
 const PREVIEWS: [(&str, Renderer); 2] = [
     ("/console/config/review", |visit| {
-        Box::pin(config_review::of_draft(visit))
+        Box::pin(config_review::review_draft(visit))
     }),
     ("/console/configs/import", |visit| {
         Box::pin(config_changes::preview_import(visit))
     }),
 ];
 
+/// Answers a request that needs no session.
+type SessionHandler = fn(Arc<Console>, Request) -> BoxFuture<'static, Response>;
+
+/// The routes that begin and end a session.
+const SESSION_ROUTES: [(Method, &str, SessionHandler); 5] = [
+    (Get, "/console/login", |console, request| {
+        Box::pin(ready(login::show(&console, &request)))
+    }),
+    (Post, "/console/login", |console, request| {
+        Box::pin(login::log_in(console, request))
+    }),
+    (Get, login::SIGN_IN_PATH, |console, request| {
+        Box::pin(login::begin_sign_in(console, request))
+    }),
+    (Get, CALLBACK_PATH, |console, request| {
+        Box::pin(login::finish_sign_in(console, request))
+    }),
+    (Post, "/console/logout", |console, request| {
+        Box::pin(login::log_out(console, request))
+    }),
+];
+
 impl Console {
+    /// A handler that answers with `respond`, within the timeout and with the security headers.
+    fn handler(
+        self: &Arc<Self>,
+        respond: impl Fn(Arc<Self>, Request) -> BoxFuture<'static, Response> + Send + Sync + 'static,
+    ) -> BoxHandler {
+        let console = self.clone();
+        BoxHandler::new(move |request| {
+            let response = respond(console.clone(), request);
+            Box::pin(protected(console.timeout, response))
+        })
+    }
+
+    /// A handler that authenticates the visitor, and then renders a page.
+    fn page(self: &Arc<Self>, render: Renderer) -> BoxHandler {
+        self.handler(move |console, request| Box::pin(visit::serve(console, request, render)))
+    }
+
     /// Sends a request to the handlers of the public API in this process, without a socket. Returns
     /// the status and the whole body. The request must carry the visitor's token itself, because
     /// none is added here.
@@ -142,90 +183,42 @@ impl Console {
 /// Returns `router`, the public API, with the routes of the console added: pages, login, logout and
 /// assets. Pages get their data from that API. The root and the context path show the overview.
 pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
-    let context = &settings.context;
-    let timeout = settings.timeout;
     let console = Arc::new(Console {
         api: router.clone(),
         authorizer,
+        timeout: settings.timeout,
     });
-    let handler = |respond: Box<
-        dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync,
-    >| {
-        let console = console.clone();
-        BoxHandler::new(move |request| {
-            Box::pin(protected(timeout, respond(console.clone(), request)))
-        })
-    };
-    let page = |render| {
-        handler(Box::new(move |console, request| {
-            Box::pin(visit::serve(console, request, render))
-        }))
-    };
+
     for (path, render) in PAGES {
-        router = page(render).mount(router, Get, path);
+        router = console.page(render).mount(router, Get, path);
     }
     for (path, render) in PREVIEWS {
-        router = page(render).mount(router, Post, path);
+        router = console.page(render).mount(router, Post, path);
     }
-    for path in context
-        .and_root()
-        .flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}")))
-    {
-        router = page(OVERVIEW).mount(router, Get, &path);
+    for (method, path, respond) in SESSION_ROUTES {
+        router = console.handler(respond).mount(router, method, path);
     }
-    for path in [context.prefix(), "/console"]
-        .into_iter()
-        .filter(|path| !path.is_empty())
-    {
-        let redirect = (StatusCode::FOUND, [(header::LOCATION, format!("{path}/"))]);
-        router = BoxHandler::new(move |_| Box::pin(ready(redirect.clone().into_response())))
-            .mount(router, Get, path);
+
+    // People also open the root, and the address where Nacos has its console.
+    let overview = console.page(OVERVIEW);
+    for prefix in settings.context.and_root() {
+        router = overview.mount(router, Get, &format!("{prefix}/"));
+        router = overview.mount(router, Get, &format!("{prefix}/index.html"));
     }
-    for (method, path, handler) in [
-        (
-            Get,
-            "/console/login",
-            handler(Box::new(|console, request| {
-                Box::pin(ready(login::show(&console, &request)))
-            })),
-        ),
-        (
-            Post,
-            "/console/login",
-            handler(Box::new(|console, request| {
-                Box::pin(login::log_in(console, request))
-            })),
-        ),
-        (
-            Get,
-            login::SIGN_IN_PATH,
-            handler(Box::new(|console, request| {
-                Box::pin(login::begin_sign_in(console, request))
-            })),
-        ),
-        (
-            Get,
-            CALLBACK_PATH,
-            handler(Box::new(|console, request| {
-                Box::pin(login::finish_sign_in(console, request))
-            })),
-        ),
-        (
-            Post,
-            "/console/logout",
-            handler(Box::new(|console, request| {
-                Box::pin(login::log_out(console, request))
-            })),
-        ),
-        (
-            Get,
-            "/console/assets/{name}",
-            BoxHandler::new(|request| Box::pin(ready(assets::serve(&request)))),
-        ),
-    ] {
-        router = handler.mount(router, method, path);
+    for path in [settings.context.prefix(), "/console"] {
+        if !path.is_empty() {
+            router = redirect_to(format!("{path}/")).mount(router, Get, path);
+        }
     }
+
+    let assets = BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))));
+    router = assets.mount(router, Get, "/console/assets/{name}");
     router.with_state(())
+}
+
+fn redirect_to(location: String) -> BoxHandler {
+    let redirect = (StatusCode::FOUND, [(header::LOCATION, location)]);
+    BoxHandler::new(move |_| Box::pin(ready(redirect.clone().into_response())))
 }
 
 /// Awaits a response of the console, or answers with status 408 after `timeout`. Adds the security

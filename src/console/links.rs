@@ -5,8 +5,13 @@ use roster_schema::{ConfigReference, ServiceName};
 
 /// A path with a query. Empty values are left out.
 pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    encode_url(path, &mut query.into_iter())
+}
+
+/// The part of [`url`] that is not compiled again for each kind of query.
+fn encode_url(path: &str, query: &mut dyn Iterator<Item = (&str, &str)>) -> String {
     let mut encoded = form_urlencoded::Serializer::new(String::new());
-    encoded.extend_pairs(query.into_iter().filter(|(_, value)| !value.is_empty()));
+    encoded.extend_pairs(query.filter(|(_, value)| !value.is_empty()));
     let query = encoded.finish();
     if query.is_empty() {
         path.to_owned()

@@ -15,13 +15,14 @@ use roster_auth::{
     oidc::{OidcError, SecureUrl, SignInAttempt},
 };
 use roster_model::{DEFAULT_NAMESPACE, Language, ResourceKind};
+use roster_schema::{NoInput, endpoints};
 use serde::Deserialize;
 
 use crate::{
     Console, ROOT,
     assets::Assets,
     links::url,
-    visit::{cookie, language_of, params},
+    visit::{cookie, http_request, language_of, params},
     widgets::Texts,
 };
 
@@ -55,11 +56,22 @@ impl<'a> LoginPage<'a> {
             single_sign_on,
         }
     }
+
+    /// Renders the form with the reason why a login has failed.
+    fn fail(self, status: StatusCode, error: &str) -> Response {
+        render_login(status, &LoginPage { error, ..self })
+    }
 }
 
 /// Where browsers reach the console, if it has single sign-on.
 fn console_url(console: &Console) -> Option<&SecureUrl> {
     console.authorizer.single_sign_on()?.console_url.as_ref()
+}
+
+/// The first value of the field `name` in a form or a query.
+fn form_field(form: &[u8], name: &str) -> Option<String> {
+    let (_, value) = form_urlencoded::parse(form).find(|(field, _)| field == name)?;
+    Some(value.into_owned())
 }
 
 /// The response to a successful login of the Nacos API.
@@ -101,11 +113,14 @@ fn inside(to: &str) -> &str {
 /// The page after a login: the overview, unless the user may not read services in the default
 /// namespace. Then it is the list of services or of configs, whichever the user may read.
 fn first_page(user: &Principal) -> &'static str {
-    match [ResourceKind::Services, ResourceKind::Configs].map(|kind| user.reads_some(kind, None)) {
-        _ if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) => ROOT,
-        [true, _] => "/console/services",
-        [_, true] => "/console/configs",
-        _ => ROOT,
+    if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
+        ROOT
+    } else if user.reads_some(ResourceKind::Services, None) {
+        "/console/services"
+    } else if user.reads_some(ResourceKind::Configs, None) {
+        "/console/configs"
+    } else {
+        ROOT
     }
 }
 
@@ -130,79 +145,62 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
 /// this attempt in a cookie. So any node can take the callback.
 pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
     let (Parts { uri, headers, .. }, _) = request.into_parts();
-    let to = params(&uri)
-        .into_iter()
-        .find(|(name, _)| name == "to")
-        .map_or(ROOT.to_owned(), |(_, to)| to);
+    let query = uri.query().unwrap_or_default();
+    let to = form_field(query.as_bytes(), "to").unwrap_or_else(|| ROOT.to_owned());
     if inside(&to) != to {
         let page = LoginPage::new(&console, &headers, ROOT);
-        return render_login(
-            StatusCode::BAD_REQUEST,
-            &LoginPage {
-                error: &page.language.t("foreign-target"),
-                ..page
-            },
-        );
+        let error = page.language.t("foreign-target");
+        return page.fail(StatusCode::BAD_REQUEST, &error);
     }
-    match console.authorizer.begin_sign_in().await {
-        Ok((page, attempt)) => {
-            let kept =
-                serde_json::to_vec(&(attempt, if to.len() > TARGET_BYTES { ROOT } else { &to }))
-                    .expect("only texts");
-            let kept: String = form_urlencoded::byte_serialize(&kept).collect();
-            let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
-            (
-                [(
-                    header::SET_COOKIE,
-                    private_cookie(ATTEMPT_COOKIE, &kept, ATTEMPT_SECONDS, is_secure),
-                )],
-                Redirect::to(&page),
-            )
-                .into_response()
-        }
-        Err(error) => failed_sign_in(&console, &headers, &to, &error),
-    }
+
+    let (provider_page, attempt) = match console.authorizer.begin_sign_in().await {
+        Ok(begun) => begun,
+        Err(error) => return failed_sign_in(&console, &headers, &to, &error),
+    };
+
+    let value = encode_attempt(&attempt, &to);
+    let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
+    let cookie = private_cookie(ATTEMPT_COOKIE, &value, ATTEMPT_SECONDS, is_secure);
+    ([(header::SET_COOKIE, cookie)], Redirect::to(&provider_page)).into_response()
+}
+
+/// The value of [`ATTEMPT_COOKIE`]. `to` is the page to show after the sign-in.
+fn encode_attempt(attempt: &SignInAttempt, to: &str) -> String {
+    let to = if to.len() > TARGET_BYTES { ROOT } else { to };
+    let json = serde_json::to_vec(&(attempt, to)).expect("only texts");
+    form_urlencoded::byte_serialize(&json).collect()
+}
+
+/// Reads what [`encode_attempt`] has stored. `None` if the cookie is missing or malformed.
+fn decode_attempt(headers: &HeaderMap) -> Option<(SignInAttempt, String)> {
+    serde_json::from_str(&cookie(headers, ATTEMPT_COOKIE)?).ok()
 }
 
 /// `GET /console/login/callback?code=&state=`: completes a sign-in, stores the token in the session
 /// cookie, and redirects to the wanted page. Shows the login form with the error if that fails.
 pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
-    let (
-        Parts {
-            uri,
-            headers,
-            extensions,
-            ..
-        },
-        _,
-    ) = request.into_parts();
-    let kept = cookie(&headers, ATTEMPT_COOKIE)
-        .and_then(|kept| serde_json::from_str::<(SignInAttempt, String)>(&kept).ok());
-    let (attempt, to) = kept.map_or((None, ROOT.to_owned()), |(attempt, to)| (Some(attempt), to));
-    let address = ClientAddress::of(&extensions);
-    let sender = console
-        .authorizer
+    let (head, _) = request.into_parts();
+    let (attempt, to) = match decode_attempt(&head.headers) {
+        Some((attempt, to)) => (Some(attempt), to),
+        None => (None, ROOT.to_owned()),
+    };
+
+    let authorizer = &console.authorizer;
+    let address = ClientAddress::of(&head.extensions);
+    let sender = authorizer
         .authenticate_token(Credentials::None, address)
-        .with_agent(agent(&headers));
-    match console
-        .authorizer
-        .finish_sign_in(attempt, &params(&uri), &sender)
-        .await
-    {
-        Ok(login) => {
-            let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
-            let ended = AppendHeaders([(
-                header::SET_COOKIE,
-                private_cookie(ATTEMPT_COOKIE, "", 0, is_secure),
-            )]);
-            (
-                ended,
-                enter(&console, &login.token, address, &to, is_secure),
-            )
-                .into_response()
-        }
-        Err(error) => failed_sign_in(&console, &headers, &to, &error),
-    }
+        .with_agent(agent(&head.headers));
+    let query = params(&head.uri);
+    let login = match authorizer.finish_sign_in(attempt, &query, &sender).await {
+        Ok(login) => login,
+        Err(error) => return failed_sign_in(&console, &head.headers, &to, &error),
+    };
+
+    // The cookie of the session replaces that of the attempt.
+    let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
+    let expired = private_cookie(ATTEMPT_COOKIE, "", 0, is_secure);
+    let redirect = enter(&console, &login.token, address, &to, is_secure);
+    (AppendHeaders([(header::SET_COOKIE, expired)]), redirect).into_response()
 }
 
 /// The login form with the reason why single sign-on has failed.
@@ -216,13 +214,7 @@ fn failed_sign_in(console: &Console, headers: &HeaderMap, to: &str, error: &Auth
         AuthError::Oidc(error) => (StatusCode::FORBIDDEN, error.message(page.language)),
         other => (StatusCode::SERVICE_UNAVAILABLE, other.to_string()),
     };
-    render_login(
-        status,
-        &LoginPage {
-            error: &error,
-            ..page
-        },
-    )
+    page.fail(status, &error)
 }
 
 /// Stores a new token in the session cookie, and redirects to the page `to`.
@@ -235,83 +227,66 @@ fn enter(console: &Console, token: &str, address: IpAddr, to: &str, is_secure: b
     } else {
         inside(to)
     };
-    (
-        [(
-            header::SET_COOKIE,
-            private_cookie(SESSION_COOKIE, token, LIFETIME, is_secure),
-        )],
-        Redirect::to(to),
-    )
-        .into_response()
+
+    let cookie = private_cookie(SESSION_COOKIE, token, LIFETIME, is_secure);
+    ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
 }
 
 /// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and
 /// redirects to the wanted page. Shows the form again with an error if the login fails, or if a
 /// page of another site has sent it.
 pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Response {
-    let (
-        Parts {
-            uri,
-            headers,
-            extensions,
-            ..
-        },
-        body,
-    ) = request.into_parts();
+    let (head, body) = request.into_parts();
     let Ok(form) = to_bytes(body, FORM_BYTES).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();
     };
-    let [username, password, to] = ["username", "password", "to"].map(|field| {
-        form_urlencoded::parse(&form)
-            .find(|(name, _)| name == field)
-            .unwrap_or_default()
-            .1
-            .into_owned()
-    });
-    let language = language_of(&headers);
-    let again = |status, error: &str| {
-        render_login(
-            status,
-            &LoginPage {
-                user: &username,
-                error,
-                ..LoginPage::new(&console, &headers, &to)
-            },
-        )
-    };
-    if !is_from_own_page(&uri, &headers) {
-        return again(StatusCode::FORBIDDEN, &language.t("other-site"));
+    let username = form_field(&form, "username").unwrap_or_default();
+    let password = form_field(&form, "password").unwrap_or_default();
+    let to = form_field(&form, "to").unwrap_or_default();
+
+    let mut page = LoginPage::new(&console, &head.headers, &to);
+    page.user = &username;
+    let language = page.language;
+    if !is_from_own_page(&head.uri, &head.headers) {
+        return page.fail(StatusCode::FORBIDDEN, &language.t("other-site"));
     }
-    let form = url(
-        "",
-        [("username", username.as_str()), ("password", &password)],
-    );
-    let request = Request::post("/v3/auth/user/login")
-        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-    let mut request = request
-        .body(Body::from(form.trim_start_matches('?').to_owned()))
-        .expect("a request with plain headers");
-    request
-        .extensions_mut()
-        .insert(ClientAddress(ClientAddress::of(&extensions)));
-    request.headers_mut().extend(
-        headers
-            .get(header::USER_AGENT)
-            .map(|agent| (header::USER_AGENT, agent.clone())),
-    );
+
+    match request_token(&console, &head, &username, &password).await {
+        Ok(token) => {
+            let address = ClientAddress::of(&head.extensions);
+            enter(&console, &token, address, &to, came_over_tls(&head.headers))
+        }
+        Err(status) if status.is_server_error() => {
+            page.fail(status, &language.t("login-unavailable"))
+        }
+        Err(_) => page.fail(StatusCode::FORBIDDEN, &language.t("login-failed")),
+    }
+}
+
+/// Logs in at the Nacos API, with the address and the agent of the `browser`'s request. Returns the
+/// token, or the status of a response that has none.
+async fn request_token(
+    console: &Console,
+    browser: &Parts,
+    username: &str,
+    password: &str,
+) -> Result<String, StatusCode> {
+    let mut request = Request::post("/v3/auth/user/login")
+        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .extension(ClientAddress(ClientAddress::of(&browser.extensions)));
+    if let Some(agent) = browser.headers.get(header::USER_AGENT) {
+        request = request.header(header::USER_AGENT, agent);
+    }
+
+    // A form is encoded like a query.
+    let query = url("", [("username", username), ("password", password)]);
+    let form = Body::from(query.trim_start_matches('?').to_owned());
+    let request = request.body(form).expect("a request with plain headers");
+
     let (status, body) = console.call(request).await;
-    match &serde_json::from_slice(&body.unwrap_or_default()) {
-        Ok(NacosLogin {
-            access_token: token,
-        }) if status.is_success() => enter(
-            &console,
-            token,
-            ClientAddress::of(&extensions),
-            &to,
-            came_over_tls(&headers),
-        ),
-        _ if status.is_server_error() => again(status, &language.t("login-unavailable")),
-        _ => again(StatusCode::FORBIDDEN, &language.t("login-failed")),
+    match serde_json::from_slice(&body.unwrap_or_default()) {
+        Ok(NacosLogin { access_token }) if status.is_success() => Ok(access_token),
+        _ => Err(status),
     }
 }
 
@@ -319,38 +294,28 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
 /// to the login page. The cookie is removed even if revoking fails. A request from a page of
 /// another site only gets status 403.
 pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Response {
-    let (
-        Parts {
-            uri,
-            headers,
-            extensions,
-            ..
-        },
-        _,
-    ) = request.into_parts();
-    if !is_from_own_page(&uri, &headers) {
+    let (head, _) = request.into_parts();
+    let headers = &head.headers;
+    if !is_from_own_page(&head.uri, headers) {
         return StatusCode::FORBIDDEN.into_response();
     }
-    let request = Request::post("/roster/v1/access/logout")
-        .extension(ClientAddress(ClientAddress::of(&extensions)));
-    let request = request
-        .header("accesstoken", session_token(&headers).unwrap_or_default())
-        .body(Body::empty());
-    let (status, _) = console
-        .call(request.expect("the token comes from a header"))
-        .await;
-    let cookie = [(
-        header::SET_COOKIE,
-        private_cookie(SESSION_COOKIE, "", 0, came_over_tls(&headers)),
-    )];
-    let language = language_of(&headers);
+
+    let mut request =
+        http_request(endpoints::LOGOUT.request(&NoInput)).expect("a request without a query");
+    request
+        .extensions_mut()
+        .insert(ClientAddress(ClientAddress::of(&head.extensions)));
+    let token = session_token(headers).unwrap_or_default();
+    let token = token.parse().expect("the token comes from a header");
+    request.headers_mut().insert("accesstoken", token);
+    let (status, _) = console.call(request).await;
+
+    let expired = private_cookie(SESSION_COOKIE, "", 0, came_over_tls(headers));
+    let cookie = [(header::SET_COOKIE, expired)];
     if status.is_server_error() {
-        let error = language.t("logout-failed");
-        let page = LoginPage {
-            error: &error,
-            ..LoginPage::new(&console, &headers, ROOT)
-        };
-        return (cookie, render_login(status, &page)).into_response();
+        let page = LoginPage::new(&console, headers, ROOT);
+        let error = page.language.t("logout-failed");
+        return (cookie, page.fail(status, &error)).into_response();
     }
     (cookie, Redirect::to("/console/login")).into_response()
 }

@@ -1,6 +1,7 @@
 //! Namespaces.
 
 use askama::Template;
+use roster_schema::endpoints;
 
 use crate::{
     frame::{Frame, Section},

@@ -3,7 +3,11 @@
 use askama::Template;
 use roster_bridge::blocker::{Blocker, OriginStep};
 use roster_model::Origin;
-use roster_ops::origins::{OriginState, OriginStatus};
+use roster_ops::{
+    endpoints::LIST_ORIGINS,
+    origins::{OriginState, OriginStatus},
+};
+use roster_schema::{OriginListParams, endpoints};
 
 use crate::{
     frame::{Frame, Section},
@@ -43,6 +47,7 @@ impl OriginsPage<'_> {
         let is_copied = nacos.state != OriginState::Copying;
         let have_moved =
             is_copied && nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
+
         [
             MigrationStage {
                 name: self.frame.t("step-copy"),
@@ -78,13 +83,23 @@ impl OriginsPage<'_> {
 
 /// `GET /console/origins`: the status of the migration, of linked sites, and of Kubernetes.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let mut all: Vec<OriginStatus> = visit
-        .ask("/roster/v1/origins", [("clients", "true")])
-        .await?;
-    all.sort_by_key(|origin| origin.name != Origin::NACOS);
-    Ok(OriginsPage {
-        frame: visit.frame(Section::Origins, visit.t("origins")),
-        all,
+    let params = OriginListParams {
+        clients: true.into(),
+    };
+    let mut origins = visit.ask(LIST_ORIGINS, &params).await?;
+
+    // The migration comes first.
+    if let Some(position) = origins
+        .iter()
+        .position(|origin| origin.name == Origin::NACOS)
+    {
+        let migration = origins.remove(position);
+        origins.insert(0, migration);
     }
-    .render()?)
+
+    let page = OriginsPage {
+        frame: visit.frame(Section::Origins, visit.t("origins")),
+        all: origins,
+    };
+    Ok(page.render()?)
 }

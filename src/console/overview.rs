@@ -1,9 +1,10 @@
 //! The first page: what broke, whether the cluster works, how much it has, and what happened last.
 
 use askama::Template;
-use roster_model::{Action, ResourceKind};
+use roster_model::ResourceKind;
 use roster_schema::{
-    DoctorFinding, DoctorReport, ErrorCode, IncidentList, LossIncident, ServiceSearchResult,
+    DoctorFinding, DoctorParams, ErrorCode, IncidentList, LossIncident, NoInput,
+    ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
     history::EventTable,
     links,
     services::{found_state, has_no_service, key_figures, matched_text},
-    visit::{PageResult, Visit},
+    visit::{PageError, PageResult, Visit, none_if},
     widgets::{KeyFigure, Texts},
 };
 
@@ -66,52 +67,51 @@ impl OverviewPage<'_> {
 /// `GET /console/`: losses, failing services, nodes, graphs and recent events, and for admins the
 /// problems of this node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let problems = async {
-        if visit.is_admin {
-            visit
-                .ask(
-                    "/roster/v1/doctor",
-                    [("here", "true"), ("recorded", "false")],
-                )
-                .await
-        } else {
-            Ok(DoctorReport::default())
-        }
+    let failing_params = ServiceSearchParams {
+        namespace: "*".into(),
+        failing: true.into(),
+        size: 20.into(),
+        ..Default::default()
     };
-    let failing = [("namespace", "*"), ("failing", "true"), ("size", "20")];
-    let failing = visit.ask::<ServiceSearchResult>("/roster/v1/services/search", failing);
-    let losses = visit.ask_unless(ErrorCode::RecorderOff, "/roster/v1/losses", []);
-    let charts = Charts::of_cluster(visit);
-    let (losses, charts, cluster, failing, problems, events) = tokio::join!(
-        losses,
-        charts,
+    let (losses, charts, cluster, failing, findings, events) = tokio::join!(
+        visit.ask(endpoints::LIST_LOSSES, &NoInput),
+        Charts::read_for_cluster(visit),
         ClusterSummary::read(visit),
-        failing,
-        problems,
-        EventTable::latest(visit, [])
+        visit.ask(endpoints::SEARCH_SERVICES, &failing_params),
+        read_local_findings(visit),
+        EventTable::latest(visit, None)
     );
     let failing = failing?;
+
     let frame = visit.frame(Section::Overview, visit.t("overview"));
+    let may_register = visit.may_write_in(ResourceKind::Services, frame.namespace);
     let page = OverviewPage {
-        is_empty: has_no_service(&failing)
-            && visit.principal.may_some(
-                Action::Write,
-                ResourceKind::Services,
-                Some(frame.namespace),
-            ),
         frame,
+        is_empty: has_no_service(&failing) && may_register,
         cluster: cluster?,
-        losses: losses?,
+        losses: none_if(ErrorCode::RecorderOff, losses)?,
         charts: charts?,
         figures: key_figures(visit, "*", &failing),
         failing,
-        // Services that nobody can call have their own list.
-        findings: problems?
-            .findings
-            .into_iter()
-            .filter(|finding| finding.kind != "none_callable")
-            .collect(),
+        findings: findings?,
         events: events?,
     };
     Ok(page.render()?)
+}
+
+/// The problems that this node finds without asking others. Only admins see any.
+async fn read_local_findings(visit: &Visit) -> Result<Vec<DoctorFinding>, PageError> {
+    if !visit.is_admin {
+        return Ok(Vec::new());
+    }
+
+    let params = DoctorParams {
+        here: true.into(),
+        recorded: false.into(),
+    };
+    let mut findings = visit.ask(endpoints::DOCTOR, &params).await?.findings;
+
+    // Services that nobody can call have their own list.
+    findings.retain(|finding| finding.kind != "none_callable");
+    Ok(findings)
 }

@@ -2,7 +2,7 @@
 //! `roster doctor`.
 
 use askama::Template;
-use roster_schema::{DoctorFinding, DoctorReport};
+use roster_schema::{DoctorFinding, DoctorParams, endpoints};
 
 use crate::{
     frame::{Frame, Section},
@@ -20,7 +20,8 @@ struct ProblemsPage<'a> {
 /// `GET /console/problems`: the findings of `roster doctor`. The page does not refresh itself,
 /// because each request makes all nodes run their checks.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let DoctorReport { findings, .. } = visit.ask("/roster/v1/doctor", []).await?;
+    let params = DoctorParams::default();
+    let findings = visit.ask(endpoints::DOCTOR, &params).await?.findings;
     Ok(ProblemsPage {
         frame: visit.frame(Section::Problems, visit.t("problems")),
         findings,

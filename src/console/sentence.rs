@@ -21,38 +21,35 @@ pub(super) fn parts(sentence: &str) -> Vec<SentencePart<'_>> {
     let mut all = Vec::new();
     for (number, part) in sentence.split('`').enumerate() {
         if number % 2 == 1 {
-            all.push(SentencePart::Code(part))
+            all.push(SentencePart::Code(part));
         } else {
-            split_moments(part, &mut all)
+            split_moments(part, &mut all);
         }
     }
     all.retain(|part| *part != SentencePart::Text(""));
     all
 }
 
-/// Appends `text` to `all`, with each time such as `2026-12-23 12:03:10 UTC` as a part of its own.
-fn split_moments<'a>(mut text: &'a str, all: &mut Vec<SentencePart<'a>>) {
-    const LENGTH: usize = "2026-12-23 12:03:10".len();
-    while let Some(end) = text.find(" UTC") {
-        let time = end
-            .checked_sub(LENGTH)
-            .and_then(|begin| Some((begin, text.get(begin..end)?)));
-        let at =
-            time.and_then(|(begin, time)| Some((begin, humantime::parse_rfc3339_weak(time).ok()?)));
-        let (before, rest) = text.split_at(end + " UTC".len());
-        match at.and_then(|(begin, at)| Some((begin, at.duration_since(UNIX_EPOCH).ok()?))) {
-            Some((begin, at)) => {
-                all.push(SentencePart::Text(&before[..begin]));
-                all.push(SentencePart::Moment(
-                    &before[begin..],
-                    moment(at.as_millis() as Millis),
-                ));
+/// Appends `text` to `parts`, with each time such as `2026-12-23 12:03:10 UTC` as its own part.
+fn split_moments<'a>(text: &'a str, parts: &mut Vec<SentencePart<'a>>) {
+    for piece in text.split_inclusive(" UTC") {
+        match trailing_time(piece) {
+            Some((start, at)) => {
+                parts.push(SentencePart::Text(&piece[..start]));
+                parts.push(SentencePart::Moment(&piece[start..], moment(at)));
             }
-            None => all.push(SentencePart::Text(before)),
+            None => parts.push(SentencePart::Text(piece)),
         }
-        text = rest;
     }
-    all.push(SentencePart::Text(text));
+}
+
+/// If `text` ends with a time in UTC: where that starts, and its milliseconds since 1970.
+fn trailing_time(text: &str) -> Option<(usize, Millis)> {
+    let text = text.strip_suffix(" UTC")?;
+    let start = text.len().checked_sub("2026-12-23 12:03:10".len())?;
+    let time = humantime::parse_rfc3339_weak(text.get(start..)?).ok()?;
+    let since_1970 = time.duration_since(UNIX_EPOCH).ok()?;
+    Some((start, since_1970.as_millis() as Millis))
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use askama::Template;
 use roster_schema::{
-    DependencyList, ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, ServiceName,
-    SubscriberList,
+    ErrorCode, Host, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, ServiceName,
+    ServiceParams, SubscriberList, endpoints,
 };
 
 use crate::{
@@ -67,69 +67,63 @@ struct ServicePage<'a> {
 /// there is one.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let service = visit.service();
-    let names = service_query(&service);
     let address = visit.param("address");
-    let number = visit.page_number();
-    let size = PAGE_SIZE.to_string();
-    let wanted = number.to_string();
-    let query = names.into_iter().chain([
-        ("address", address),
-        ("pageNo", &wanted),
-        ("pageSize", &size),
-    ]);
-    let (all, readers, dependencies, charts, events) = tokio::join!(
-        visit.ask::<InstancePage>("/roster/v1/services/instances", query),
-        visit.ask::<SubscriberList>("/roster/v1/services/subscribers", names),
-        visit.ask::<DependencyList>("/roster/v1/services/dependencies", names),
-        Charts::of_service(visit, &service),
-        EventTable::latest(visit, names)
-    );
-    let all = match all {
-        // It is gone, but people want to know why.
-        Err(error) if error.is(ErrorCode::ServiceNotFound) => {
-            return match events {
-                Ok(Some(events)) if !events.rows.is_empty() => history::show(visit).await,
-                _ => Err(error),
-            };
-        }
-        all => all?,
+    let page_number = visit.page_number();
+
+    let page_params = InstancePageParams {
+        service: service.reference(),
+        address: address.into(),
+        page: page_number.into(),
+        page_size: PAGE_SIZE.into(),
     };
+    let service_params = ServiceParams {
+        service: service.reference(),
+    };
+    let (listing, readers, dependencies, charts, events) = tokio::join!(
+        visit.ask(endpoints::LIST_ALL_INSTANCES, &page_params),
+        visit.ask(endpoints::LIST_SUBSCRIBERS, &service_params),
+        visit.ask(endpoints::LIST_DEPENDENCIES, &service_params),
+        Charts::read_for_service(visit, &service),
+        EventTable::latest(visit, Some(&service))
+    );
+
+    // If the service is gone, people want to know why.
+    let is_gone = matches!(&listing, Err(error) if error.is(ErrorCode::ServiceNotFound));
+    let has_history = matches!(&events, Ok(Some(events)) if !events.rows.is_empty());
+    if is_gone && has_history {
+        return history::show(visit).await;
+    }
+
+    let listing = listing?;
     let readers = readers?;
-    let InstanceTotals {
-        instances,
-        healthy,
-        callable,
-        missing,
-        ..
-    } = all.totals;
+    let totals = &listing.totals;
+    let mut pager_query = service_query(&service).to_vec();
+    pager_query.push(("address", address));
+
     let page = ServicePage {
         frame: visit.frame(Section::Services, service.name.as_str()),
-        state: service_state(visit.language, [instances, healthy, callable], missing > 0),
-        figures: [
-            KeyFigure::new(visit.t("instances"), instances, "#instances"),
-            KeyFigure::new(visit.t("healthy"), healthy, "#instances"),
-            KeyFigure::new(visit.t("callable"), callable, "#instances"),
-            KeyFigure::of_failures(visit.t("missing"), missing, "#instances"),
-            KeyFigure::new(
-                visit.t("subscribers"),
-                readers.count as usize,
-                "#subscribers",
-            ),
-        ],
+        state: service_state(visit.language, totals),
+        figures: key_figures(visit, totals, readers.count as usize),
         may_change: visit.may_change(&service),
         graph: DependencyGraph::new(dependencies?),
         charts: charts?,
-        pager: Pager::new(
-            "/console/service",
-            &[&names[..], &[("address", address)]].concat(),
-            number,
-            all.count,
-        ),
+        pager: Pager::new("/console/service", &pager_query, page_number, listing.count),
         readers,
         events: events?,
         service: &service,
         address,
-        all,
+        all: listing,
     };
     Ok(page.render()?)
+}
+
+/// The numbers at the top of the page.
+fn key_figures(visit: &Visit, totals: &InstanceTotals, subscribers: usize) -> [KeyFigure; 5] {
+    [
+        KeyFigure::new(visit.t("instances"), totals.instances, "#instances"),
+        KeyFigure::new(visit.t("healthy"), totals.healthy, "#instances"),
+        KeyFigure::new(visit.t("callable"), totals.callable, "#instances"),
+        KeyFigure::of_failures(visit.t("missing"), totals.missing, "#instances"),
+        KeyFigure::new(visit.t("subscribers"), subscribers, "#subscribers"),
+    ]
 }

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use roster_model::{DEFAULT_CLUSTER, SitePolicy};
-use roster_schema::{ClusterHealthCheck, HealthCheckType, InstancePage, ServiceName};
+use roster_schema::{
+    ClusterHealthCheck, HealthCheckParams, HealthCheckType, InstancePage, InstancePageParams,
+    ServiceName, endpoints,
+};
 
 use crate::{
     frame::{Frame, Section},
@@ -16,7 +19,7 @@ use crate::{
 
 /// The most instances whose clusters are offered for health checks. It is the largest page of the
 /// API.
-const INSTANCES: &str = "1000";
+const INSTANCES: usize = 1_000;
 
 #[derive(Template)]
 #[template(path = "service_settings.html")]
@@ -39,45 +42,53 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
     if !visit.may_change(&service) {
         return Err(PageError::Forbidden);
     }
-    let names = service_query(&service);
-    let all: InstancePage = visit
-        .ask(
-            "/roster/v1/services/instances",
-            names.into_iter().chain([("pageSize", INSTANCES)]),
-        )
-        .await?;
-    let clusters: BTreeSet<&str> = all
-        .instances
-        .iter()
-        .map(|one| one.host.cluster_name.as_str())
-        .collect();
-    let chosen = Some(visit.param("cluster")).filter(|name| !name.is_empty());
-    let chosen = chosen
-        .or(clusters.first().copied())
-        .unwrap_or(DEFAULT_CLUSTER);
-    let of_cluster = |cluster| [names[0], names[1], names[2], ("cluster", cluster)];
-    let check = if all.ephemeral {
-        None
-    } else {
-        Some(
-            visit
-                .ask("/roster/v1/services/check", of_cluster(chosen))
-                .await?,
-        )
+
+    let params = InstancePageParams {
+        service: service.reference(),
+        page_size: INSTANCES.into(),
+        ..Default::default()
+    };
+    let listing = visit.ask(endpoints::LIST_ALL_INSTANCES, &params).await?;
+    let mut clusters = BTreeSet::new();
+    for instance in &listing.instances {
+        clusters.insert(instance.host.cluster_name.as_str());
+    }
+
+    // Only persistent instances have health checks.
+    let mut check = None;
+    if !listing.ephemeral {
+        let cluster = match visit.param("cluster") {
+            "" => clusters.first().copied().unwrap_or(DEFAULT_CLUSTER),
+            chosen => chosen,
+        };
+        let params = HealthCheckParams {
+            service: service.reference(),
+            cluster: cluster.into(),
+        };
+        check = Some(visit.ask(endpoints::GET_HEALTH_CHECK, &params).await?);
+    }
+
+    let policy = match listing.metadata.get(SitePolicy::LABEL) {
+        Some(policy) => policy.as_str(),
+        None => "reserve",
     };
     let page = SettingsPage {
         frame: visit.frame(Section::Services, visit.t("settings")),
         service: &service,
-        all: &all,
+        all: &listing,
         clusters: clusters
-            .iter()
-            .map(|name| (*name, url("/console/service/settings", of_cluster(name))))
+            .into_iter()
+            .map(|cluster| (cluster, settings_url(&service, cluster)))
             .collect(),
         check,
-        policy: all
-            .metadata
-            .get(SitePolicy::LABEL)
-            .map_or("reserve", |policy| policy),
+        policy,
     };
     Ok(page.render()?)
+}
+
+/// The URL of this page with the health check of `cluster`.
+fn settings_url(service: &ServiceName, cluster: &str) -> String {
+    let mut query = service_query(service).to_vec();
+    query.push(("cluster", cluster));
+    url("/console/service/settings", query)
 }

@@ -3,20 +3,21 @@
 use std::net::{IpAddr, SocketAddr};
 
 use askama::Template;
-use roster_model::{Action, Language, ResourceKind};
+use roster_model::{Language, ResourceKind};
 use roster_schema::{
-    ClientSearchResult, ConfigVersion, FoundService, ServiceSearchResult, ServiceTotals,
+    ClientSearchParams, ClientSearchResult, ConfigListParams, ConfigVersion, FoundService,
+    InstanceTotals, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 
 use crate::{
     frame::{Frame, Section},
     links::{self, url},
-    visit::{PageResult, Visit},
+    visit::{PageError, PageResult, Visit},
     widgets::{Badge, KeyFigure, Texts},
 };
 
 /// The most configs that a search shows.
-const CONFIGS: &str = "50";
+const CONFIGS: usize = 50;
 
 /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then
 /// explain how to register the first instance. False if the visitor may not see the totals.
@@ -31,59 +32,53 @@ pub(super) fn key_figures(
     namespace: &str,
     found: &ServiceSearchResult,
 ) -> Vec<KeyFigure> {
-    let Some(ServiceTotals {
-        services,
-        failing,
-        instances,
-        healthy,
-    }) = found.totals
-    else {
+    let Some(totals) = found.totals else {
         return Vec::new();
     };
-    let all = links::in_namespace("/console/services", namespace);
+    let unhealthy = totals.instances - totals.healthy;
+
+    let list_url = links::in_namespace("/console/services", namespace);
+    let failing_url = format!("{list_url}&failing=true");
+    let unhealthy_url = format!("{list_url}&unhealthy=true");
     vec![
-        KeyFigure::new(visit.t("services"), services, &all),
-        KeyFigure::of_failures(
-            visit.t("only-failing"),
-            failing,
-            format!("{all}&failing=true"),
-        ),
-        KeyFigure::new(visit.t("instances"), instances, &all),
-        KeyFigure::of_failures(
-            visit.t("unhealthy"),
-            instances - healthy,
-            format!("{all}&unhealthy=true"),
-        ),
+        KeyFigure::new(visit.t("services"), totals.services, &list_url),
+        KeyFigure::of_failures(visit.t("only-failing"), totals.failing, failing_url),
+        KeyFigure::new(visit.t("instances"), totals.instances, &list_url),
+        KeyFigure::of_failures(visit.t("unhealthy"), unhealthy, unhealthy_url),
     ]
 }
 
 /// The state of a service.
-pub(super) fn service_state(
-    language: Language,
-    [instances, healthy, callable]: [usize; 3],
-    has_loss: bool,
-) -> Badge {
-    match callable {
-        _ if instances == 0 && has_loss => Badge::bad(language.t("all-lost")),
-        _ if instances == 0 => Badge::idle(language.t("no-instances")),
-        0 => Badge::bad(language.t("only-failing")),
-        _ if has_loss => Badge::weak(language.t("some-lost")),
-        _ if healthy < instances => Badge::weak(language.t("some-healthy")),
-        _ => Badge::good(language.t("healthy")),
+pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badge {
+    if totals.instances == 0 && totals.missing > 0 {
+        Badge::bad(language.t("all-lost"))
+    } else if totals.instances == 0 {
+        Badge::idle(language.t("no-instances"))
+    } else if totals.callable == 0 {
+        Badge::bad(language.t("only-failing"))
+    } else if totals.missing > 0 {
+        Badge::weak(language.t("some-lost"))
+    } else if totals.healthy < totals.instances {
+        Badge::weak(language.t("some-healthy"))
+    } else {
+        Badge::good(language.t("healthy"))
     }
 }
 
 /// The state of a service in a list. One that has vanished without losing instances is no failure.
 pub(super) fn found_state(frame: &Frame<'_>, found: &FoundService) -> Badge {
     if found.vanished && found.lost == 0 {
-        Badge::idle(frame.t("vanished"))
-    } else {
-        service_state(
-            frame.language,
-            [found.instances, found.healthy, found.callable],
-            found.lost > 0,
-        )
+        return Badge::idle(frame.t("vanished"));
     }
+
+    let totals = InstanceTotals {
+        instances: found.instances,
+        healthy: found.healthy,
+        callable: found.callable,
+        missing: found.lost,
+        ..Default::default()
+    };
+    service_state(frame.language, &totals)
 }
 
 /// The text that matched the search, such as an address. None if the name of the service shows the
@@ -128,89 +123,126 @@ struct ServicesPage<'a> {
     next: Option<String>,
 }
 
+/// What the visitor searches for, as the URL of the page says.
+struct SearchForm<'a> {
+    namespace: &'a str,
+    words: &'a str,
+    failing: bool,
+    unhealthy: bool,
+    /// The cursor of this page. Empty on the first one.
+    after: &'a str,
+}
+
+impl<'a> SearchForm<'a> {
+    fn read(visit: &'a Visit) -> Self {
+        Self {
+            namespace: visit.namespace(),
+            words: visit.param("text"),
+            failing: !visit.param("failing").is_empty(),
+            unhealthy: !visit.param("unhealthy").is_empty(),
+            // Not `param`, which trims: the cursor may begin or end with a space.
+            after: visit.all("after").next().unwrap_or_default(),
+        }
+    }
+
+    /// The URL of the page of this search that has the cursor `after`.
+    fn page_url(&self, after: &str) -> String {
+        let query = [
+            ("namespace", self.namespace),
+            ("text", self.words),
+            ("failing", if self.failing { "true" } else { "" }),
+            ("unhealthy", if self.unhealthy { "true" } else { "" }),
+            ("after", after),
+        ];
+        url("/console/services", query)
+    }
+
+    /// Clients and configs are only on the first page of a search for words.
+    fn is_only_for_services(&self) -> bool {
+        self.words.is_empty() || !self.after.is_empty()
+    }
+
+    async fn find_services(&self, visit: &Visit) -> Result<ServiceSearchResult, PageError> {
+        let params = ServiceSearchParams {
+            namespace: self.namespace.into(),
+            text: self.words.into(),
+            failing: self.failing.into(),
+            unhealthy: self.unhealthy.into(),
+            after: self.after.into(),
+            ..Default::default()
+        };
+        visit.ask(endpoints::SEARCH_SERVICES, &params).await
+    }
+
+    async fn find_clients(&self, visit: &Visit) -> Result<Option<ClientSearchResult>, PageError> {
+        if self.is_only_for_services() {
+            return Ok(None);
+        }
+
+        let params = ClientSearchParams {
+            text: self.words.into(),
+            ..Default::default()
+        };
+        let result = visit.ask(endpoints::FIND_CLIENTS, &params).await?;
+        if result.clients.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(result))
+    }
+
+    async fn find_configs(&self, visit: &Visit) -> Result<Vec<ConfigVersion>, PageError> {
+        if self.is_only_for_services() {
+            return Ok(Vec::new());
+        }
+
+        let params = ConfigListParams {
+            namespace: self.namespace.into(),
+            words: self.words.into(),
+            limit: CONFIGS.into(),
+            ..Default::default()
+        };
+        visit.ask(endpoints::LIST_CONFIGS, &params).await
+    }
+}
+
 /// `GET /console/services?namespace=&text=&failing=&unhealthy=&after=`: one page of the matching
 /// services. The first page of a search also has matching clients and configs.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let namespace = visit.namespace();
-    let words = visit.param("text");
-    // Not `param`, which trims: the cursor may begin or end with a space.
-    let after = visit.all("after").next().unwrap_or_default();
-    let [failing, unhealthy] = ["failing", "unhealthy"].map(|name| {
-        if visit.param(name).is_empty() {
-            ""
-        } else {
-            "true"
-        }
-    });
-    let query = [
-        ("namespace", namespace),
-        ("text", words),
-        ("failing", failing),
-        ("unhealthy", unhealthy),
-    ];
-    let asked = query.into_iter().chain([("after", after)]);
-    let clients = async {
-        if words.is_empty() || !after.is_empty() {
-            Ok(None)
-        } else {
-            visit
-                .ask::<ClientSearchResult>("/roster/v1/clients", [("text", words)])
-                .await
-                .map(Some)
-        }
-    };
-    let configs = async {
-        if words.is_empty() || !after.is_empty() {
-            Ok(Vec::new())
-        } else {
-            visit
-                .ask(
-                    "/roster/v1/configs",
-                    [
-                        ("namespace", namespace),
-                        ("words", words),
-                        ("limit", CONFIGS),
-                    ],
-                )
-                .await
-        }
-    };
-    let found = visit.ask::<ServiceSearchResult>("/roster/v1/services/search", asked);
-    let (found, clients, configs) = tokio::join!(found, clients, configs);
-    let found = found?;
-    let page = |after: &str| {
-        url(
-            "/console/services",
-            query.into_iter().chain([("after", after)]),
-        )
-    };
-    let frame = visit.frame(
-        Section::Services,
-        if words.is_empty() {
-            visit.t("services")
-        } else {
-            visit.t("search")
-        },
+    let search = SearchForm::read(visit);
+    let (services, clients, configs) = tokio::join!(
+        search.find_services(visit),
+        search.find_clients(visit),
+        search.find_configs(visit)
     );
+    let services = services?;
+
+    let title = if search.words.is_empty() {
+        visit.t("services")
+    } else {
+        visit.t("search")
+    };
+    let frame = visit.frame(Section::Services, title);
+    let first = if search.after.is_empty() {
+        None
+    } else {
+        Some(search.page_url(""))
+    };
+
     let page = ServicesPage {
-        may_register: visit.principal.may_some(
-            Action::Write,
-            ResourceKind::Services,
-            Some(frame.namespace),
-        ),
+        may_register: visit.may_write_in(ResourceKind::Services, frame.namespace),
         frame,
-        namespace,
-        words,
-        failing: !failing.is_empty(),
-        unhealthy: !unhealthy.is_empty(),
-        is_empty: has_no_service(&found) && words.is_empty(),
-        figures: key_figures(visit, namespace, &found),
+        namespace: search.namespace,
+        words: search.words,
+        failing: search.failing,
+        unhealthy: search.unhealthy,
+        is_empty: has_no_service(&services) && search.words.is_empty(),
+        figures: key_figures(visit, search.namespace, &services),
         configs: configs?,
-        first: (!after.is_empty()).then(|| page("")),
-        next: found.next.as_deref().map(page),
-        clients: clients?.filter(|found| !found.clients.is_empty()),
-        address: ip_in(words).map(|ip| links::host(&ip)),
-        found,
+        first,
+        next: services.next.as_ref().map(|next| search.page_url(next)),
+        clients: clients?,
+        address: ip_in(search.words).map(|ip| links::host(&ip)),
+        found: services,
     };
     Ok(page.render()?)
 }

@@ -47,56 +47,77 @@ fn hears(receiver: &NodeRow, sender: &NodeRow) -> bool {
     })
 }
 
-impl<'a> Topology<'a> {
-    pub(super) fn new(all: &'a [NodeRow]) -> Self {
-        let count = all.len() as f64;
-        // The ellipse grows with the cluster, so that neighbours do not overlap.
-        let radius_y = if all.len() > 2 {
-            (22.0 * count).max(110.0)
-        } else {
-            0.0
-        };
-        let radius_x = if all.len() > 1 {
-            (50.0 * count).clamp(220.0, 380.0)
-        } else {
-            0.0
-        };
-        let first_angle = if all.len() == 2 { -PI / 2.0 } else { 0.0 };
-        let mut nodes = Vec::new();
-        for (place, node) in all.iter().enumerate() {
-            let (sin, cos) = (first_angle + TAU * place as f64 / count).sin_cos();
-            let x = WIDTH / 2 + (radius_x * sin) as i32;
-            let y = MARGIN + (radius_y * (1.0 - cos)) as i32;
-            nodes.push(PlacedNode {
-                node,
-                x,
-                y,
-                is_label_above: radius_y > 0.0 && cos > 0.0,
-            });
+/// Spreads the nodes evenly over an ellipse, clockwise from its top. Two nodes stand side by side.
+fn place_nodes(rows: &[NodeRow]) -> Vec<PlacedNode<'_>> {
+    // The ellipse grows with the cluster, so that neighbours do not overlap.
+    let count = rows.len() as f64;
+    let radius_y = if rows.len() > 2 {
+        (22.0 * count).max(110.0)
+    } else {
+        0.0
+    };
+    let radius_x = if rows.len() > 1 {
+        (50.0 * count).clamp(220.0, 380.0)
+    } else {
+        0.0
+    };
+    let first_angle = if rows.len() == 2 { -PI / 2.0 } else { 0.0 };
+
+    let mut nodes = Vec::new();
+    for (index, node) in rows.iter().enumerate() {
+        let angle = first_angle + TAU * index as f64 / count;
+        let (sin, cos) = angle.sin_cos();
+        nodes.push(PlacedNode {
+            node,
+            x: WIDTH / 2 + (radius_x * sin) as i32,
+            y: MARGIN + (radius_y * (1.0 - cos)) as i32,
+            is_label_above: radius_y > 0.0 && cos > 0.0,
+        });
+    }
+    nodes
+}
+
+impl TopologyEdge {
+    /// The line that shows which of two nodes hears the other.
+    fn between(a: &PlacedNode<'_>, b: &PlacedNode<'_>) -> Self {
+        // A node that has not answered is gone, as far as anybody knows.
+        if a.node.report.is_none() || b.node.report.is_none() {
+            return Self::new(a, b, "bad");
         }
+
+        let a_reaches_b = hears(b.node, a.node);
+        let b_reaches_a = hears(a.node, b.node);
+        match (a_reaches_b, b_reaches_a) {
+            (true, true) => Self::new(a, b, "good"),
+            (true, false) => Self::new(a, b, "weak"),
+            (false, true) => Self::new(b, a, "weak"),
+            (false, false) => Self::new(a, b, "bad"),
+        }
+    }
+
+    fn new(from: &PlacedNode<'_>, to: &PlacedNode<'_>, color: &'static str) -> Self {
+        // The point in the middle carries the arrow.
+        let middle_x = (from.x + to.x) / 2;
+        let middle_y = (from.y + to.y) / 2;
+        let path = format!(
+            "M{} {}L{middle_x} {middle_y}L{} {}",
+            from.x, from.y, to.x, to.y
+        );
+        Self { path, color }
+    }
+}
+
+impl<'a> Topology<'a> {
+    pub(super) fn new(rows: &'a [NodeRow]) -> Self {
+        let nodes = place_nodes(rows);
+
         let mut edges = Vec::new();
-        for (place, one) in nodes.iter().enumerate() {
-            for other in &nodes[place + 1..] {
-                let (from, to, color) =
-                    match (hears(other.node, one.node), hears(one.node, other.node)) {
-                        (true, true) => (one, other, "good"),
-                        // The other end has not answered, so it is gone as far as anybody knows.
-                        _ if one.node.report.is_none() || other.node.report.is_none() => {
-                            (one, other, "bad")
-                        }
-                        (true, false) => (one, other, "weak"),
-                        (false, true) => (other, one, "weak"),
-                        (false, false) => (one, other, "bad"),
-                    };
-                // The point in the middle carries the arrow.
-                let middle = ((from.x + to.x) / 2, (from.y + to.y) / 2);
-                let path = format!(
-                    "M{} {}L{} {}L{} {}",
-                    from.x, from.y, middle.0, middle.1, to.x, to.y
-                );
-                edges.push(TopologyEdge { path, color });
+        for (index, node) in nodes.iter().enumerate() {
+            for other in &nodes[index + 1..] {
+                edges.push(TopologyEdge::between(node, other));
             }
         }
+
         let height = nodes.iter().map(|node| node.y).max().unwrap_or_default() + MARGIN;
         Self {
             width: WIDTH,

@@ -7,19 +7,22 @@ use askama::Template;
 use axum::{
     body::{Body, Bytes},
     http::{
-        Extensions, HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header,
+        Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header,
         request::Parts,
     },
     response::{Html, IntoResponse, Redirect, Response},
 };
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_api::http::{ClientAddress, agent, session_token};
 use roster_auth::{AuthError, AuthMode, Credentials, Principal};
 use roster_engine::acl::OperationId;
-use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
-use roster_schema::{ConfigReference, ErrorCode, ErrorResponse, NamespaceEntry, ServiceName};
-use serde::de::DeserializeOwned;
+use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
+use roster_schema::{
+    ConfigReference, Endpoint, EndpointInput, EndpointMethod, EndpointRequest, ErrorCode,
+    ErrorResponse, NamespaceEntry, NoInput, ServiceName, endpoints,
+};
 use thiserror::Error;
 
 use crate::{
@@ -62,6 +65,17 @@ impl PageError {
 impl From<askama::Error> for PageError {
     fn from(error: askama::Error) -> Self {
         Self::Page(error.to_string())
+    }
+}
+
+/// Turns a refusal with the code `absent` into `None`, for a page that only leaves out a part then.
+pub(super) fn none_if<T>(
+    absent: ErrorCode,
+    answer: Result<T, PageError>,
+) -> Result<Option<T>, PageError> {
+    match answer {
+        Err(error) if error.is(absent) => Ok(None),
+        answer => answer.map(Some),
     }
 }
 
@@ -132,24 +146,82 @@ fn remember_choice(uri: &Uri, params: &[(String, String)]) -> Option<Response> {
     let (name, chosen) = params
         .iter()
         .rfind(|(name, _)| name == "language" || name == "switch")?;
-    let others = params
-        .iter()
-        .filter(|(other, _)| other != name)
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    let cookie = if name == "language" {
+
+    let cookie_name = if name == "language" {
         LANGUAGE_COOKIE
     } else {
         NAMESPACE_COOKIE
     };
-    let chosen: String = form_urlencoded::byte_serialize(chosen.as_bytes()).collect();
-    let cookie = format!("{cookie}={chosen}; Path=/; Max-Age=31536000; SameSite=Lax");
-    Some(
-        (
-            [(header::SET_COOKIE, cookie)],
-            Redirect::to(&url(uri.path(), others)),
-        )
-            .into_response(),
-    )
+    let value: String = form_urlencoded::byte_serialize(chosen.as_bytes()).collect();
+    let cookie = format!("{cookie_name}={value}; Path=/; Max-Age=31536000; SameSite=Lax");
+
+    let other_params = params
+        .iter()
+        .filter(|(other, _)| other != name)
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let redirect = Redirect::to(&url(uri.path(), other_params));
+    Some(([(header::SET_COOKIE, cookie)], redirect).into_response())
+}
+
+/// Finds out from the session cookie who the visitor is. Fails if the visitor must log in first.
+fn authenticate(console: &Console, parts: &Parts) -> Result<Principal, AuthError> {
+    let token = session_token(&parts.headers);
+    let credentials = token.map_or(Credentials::None, Credentials::Token);
+    let principal = console
+        .authorizer
+        .authenticate_token(credentials, ClientAddress::of(&parts.extensions))
+        .with_agent(agent(&parts.headers));
+
+    // A visitor without a token is about to log in. Skip the check, so that no refusal is recorded.
+    if token.is_none() && console.authorizer.mode() == AuthMode::On {
+        return Err(AuthError::NoLogin);
+    }
+    principal.require_login(OperationId::GetCluster)?;
+    Ok(principal)
+}
+
+/// The response for a visitor who is not let in: the way to the login, if that can help.
+fn turn_away(uri: &Uri, why: &AuthError) -> Response {
+    match why {
+        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
+            let wanted = uri.path_and_query().map_or("", |wanted| wanted.as_str());
+            Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
+        }
+        _ => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
+    }
+}
+
+/// The headers for calls of the API in the name of the visitor, from those of the `browser`.
+fn api_headers(browser: &HeaderMap, language: Language) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for name in PASSED_ON {
+        if let Some(value) = browser.get(&name) {
+            headers.insert(name, value.clone());
+        }
+    }
+    if let Some(token) = session_token(browser)
+        && let Ok(token) = token.parse()
+    {
+        headers.insert("accesstoken", token);
+    }
+
+    let language = HeaderValue::from_static(language.code());
+    headers.insert(header::ACCEPT_LANGUAGE, language);
+    headers
+}
+
+/// Converts a request to an endpoint for the router of the API. Fails if its URL is too long.
+pub(super) fn http_request(request: EndpointRequest) -> Result<Request<Body>, PageError> {
+    let method = match request.method {
+        EndpointMethod::Get => Method::GET,
+        EndpointMethod::Post => Method::POST,
+        EndpointMethod::Delete => Method::DELETE,
+    };
+    Request::builder()
+        .method(method)
+        .uri(request.target())
+        .body(Body::from(request.body))
+        .map_err(|error| broken(request.path, &error))
 }
 
 impl Texts for Visit {
@@ -167,43 +239,10 @@ impl Visit {
         if let Some(redirect) = remember_choice(&parts.uri, &params) {
             return Err(redirect.into());
         }
-        let token = session_token(&parts.headers);
-        let login = token.map_or(Credentials::None, Credentials::Token);
-        let principal = console
-            .authorizer
-            .authenticate_token(login, ClientAddress::of(&parts.extensions));
-        let principal = principal.with_agent(agent(&parts.headers));
-        let authorized = match token {
-            // A visitor without a token is about to log in. Skip the check, so that no refusal is
-            // recorded.
-            None if console.authorizer.mode() == AuthMode::On => Err(AuthError::NoLogin),
-            _ => principal.require_login(OperationId::GetCluster),
-        };
-        authorized.map_err(|why| match why {
-            AuthError::NoLogin
-            | AuthError::Token(_)
-            | AuthError::Denied(_)
-            | AuthError::Oidc(_) => {
-                let wanted = parts
-                    .uri
-                    .path_and_query()
-                    .map_or("", |wanted| wanted.as_str());
-                Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
-            }
-            why => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
-        })?;
-        let mut headers = HeaderMap::new();
-        for name in PASSED_ON {
-            headers.extend(parts.headers.get(&name).map(|value| (name, value.clone())));
-        }
-        if let Some(token) = token.and_then(|token| token.parse().ok()) {
-            headers.insert("accesstoken", token);
-        }
+
+        let principal = authenticate(console, &parts).map_err(|why| turn_away(&parts.uri, &why))?;
         let language = language_of(&parts.headers);
-        headers.insert(
-            header::ACCEPT_LANGUAGE,
-            HeaderValue::from_static(language.code()),
-        );
+
         Ok(Self {
             language,
             console: console.clone(),
@@ -214,7 +253,7 @@ impl Visit {
             namespaces: Vec::new(),
             body: Mutex::new(Some((body, parts.extensions))),
             params,
-            headers,
+            headers: api_headers(&parts.headers, language),
             principal,
         })
     }
@@ -289,13 +328,19 @@ impl Visit {
         })
     }
 
+    /// Whether the visitor may change at least some services, or some configs, in `namespace`.
+    pub(super) fn may_write_in(&self, kind: ResourceKind, namespace: &str) -> bool {
+        self.principal
+            .may_some(Action::Write, kind, Some(namespace))
+    }
+
     /// Reads the visitor's namespaces, and checks `home`. It stays the one that the visitor chose,
     /// if that is among them. Otherwise it is the first one in which the visitor may read services,
     /// or else configs.
     async fn load_namespaces(&mut self) {
         // A node that is loading has no list, but can still show its cluster.
         self.namespaces = self
-            .ask("/roster/v1/namespaces", [])
+            .ask(endpoints::LIST_NAMESPACES, &NoInput)
             .await
             .unwrap_or_default();
         let mut ids = self.namespaces.iter().map(|one| one.id.as_str());
@@ -316,47 +361,44 @@ impl Visit {
         self.param("page").parse().unwrap_or(1).max(1)
     }
 
-    /// Sends a GET request to the API with the visitor's permissions, and parses the response.
-    pub(super) async fn ask<'a, T: DeserializeOwned>(
+    /// Calls an endpoint of the API with the visitor's permissions.
+    pub(super) async fn ask<I: EndpointInput, O>(
         &self,
-        path: &str,
-        query: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<T, PageError> {
-        let request =
-            Request::get(url(path, query)).extension(ClientAddress(self.principal.address()));
-        let body = self
-            .send(
-                request
-                    .body(Body::empty())
-                    .map_err(|error| broken(path, &error))?,
-            )
-            .await?;
-        serde_json::from_slice(&body).map_err(|error| broken(path, &error))
+        endpoint: Endpoint<I, O>,
+        input: &I,
+    ) -> Result<O, PageError> {
+        let body = self.fetch(endpoint.request(input)).await?;
+        endpoint
+            .decode(&body)
+            .map_err(|error| broken(endpoint.path, &error))
     }
 
-    /// Calls the API like [`Visit::ask`], but returns `None` if it refuses with the code `absent`.
-    /// That is no error for the page, which only leaves out a part.
-    pub(super) async fn ask_unless<'a, T: DeserializeOwned>(
-        &self,
-        absent: ErrorCode,
-        path: &str,
-        query: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Option<T>, PageError> {
-        match self.ask(path, query).await {
-            Err(error) if error.is(absent) => Ok(None),
-            answer => answer.map(Some),
-        }
+    /// The part of [`Visit::ask`] that is not generic. It is boxed, so that all calls share its
+    /// machine code.
+    fn fetch(&self, request: EndpointRequest) -> BoxFuture<'_, Result<Bytes, PageError>> {
+        Box::pin(async move {
+            let mut request = http_request(request)?;
+            let address = ClientAddress(self.principal.address());
+            request.extensions_mut().insert(address);
+            self.send(request).await
+        })
     }
 
     /// Posts the body of the visitor's request to the API, and parses the response. The API reads
     /// the body from the connection, so its limits for size and memory apply.
-    pub(super) async fn forward<T: DeserializeOwned>(&self, path: &str) -> Result<T, PageError> {
+    pub(super) async fn forward<I: EndpointInput, O>(
+        &self,
+        endpoint: Endpoint<I, O>,
+    ) -> Result<O, PageError> {
+        let path = endpoint.path;
         let (body, extensions) = self.body.lock().take().unwrap_or_default();
         let mut request = Request::post(path)
             .body(body)
             .map_err(|error| broken(path, &error))?;
         *request.extensions_mut() = extensions;
-        serde_json::from_slice(&self.send(request).await?).map_err(|error| broken(path, &error))
+
+        let body = self.send(request).await?;
+        endpoint.decode(&body).map_err(|error| broken(path, &error))
     }
 
     /// Sends a request to the API in this process, as the visitor, and returns the body of the
@@ -368,14 +410,13 @@ impl Visit {
         if status.is_success() {
             return Ok(body);
         }
-        let plain = |_| ErrorResponse {
+
+        let mut error = serde_json::from_slice(&body).unwrap_or_else(|_| ErrorResponse {
             message: String::from_utf8_lossy(&body).into_owned(),
             ..ErrorResponse::default()
-        };
-        Err(PageError::Api(ErrorResponse {
-            code: status.as_u16(),
-            ..serde_json::from_slice(&body).unwrap_or_else(plain)
-        }))
+        });
+        error.code = status.as_u16();
+        Err(PageError::Api(error))
     }
 }
 
@@ -405,33 +446,36 @@ pub(super) async fn serve(
         Err(response) => return *response,
     };
     visit.load_namespaces().await;
-    let (status, message) = match render(&visit).await {
-        Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
-        Err(PageError::Api(error)) => (
-            StatusCode::from_u16(error.code).unwrap_or_default(),
-            error.message,
-        ),
-        Err(PageError::Forbidden) => (
-            StatusCode::FORBIDDEN,
-            visit.t("read-only-user").into_owned(),
-        ),
-        Err(error @ PageError::Page(_)) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+
+    match render(&visit).await {
+        Ok(page) => (axum::Extension(visit.principal.party()), Html(page)).into_response(),
+        Err(error) => render_error(&visit, &error),
+    }
+}
+
+/// The page that says why the wanted one cannot be shown.
+fn render_error(visit: &Visit, error: &PageError) -> Response {
+    let status = match error {
+        PageError::Api(refusal) => StatusCode::from_u16(refusal.code).unwrap_or_default(),
+        PageError::Forbidden => StatusCode::FORBIDDEN,
+        PageError::Page(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let message = match error {
+        PageError::Forbidden => visit.t("read-only-user").into_owned(),
+        PageError::Api(_) | PageError::Page(_) => error.to_string(),
     };
     let title = match status {
         StatusCode::FORBIDDEN => visit.t("no-permission"),
         StatusCode::NOT_FOUND => visit.t("not-found"),
         _ => visit.t("failed"),
     };
-    let shown = ErrorPage {
+
+    let page = ErrorPage {
         frame: visit.frame(Section::None, title),
         message,
-    }
-    .render();
-    (
-        status,
-        Html(shown.unwrap_or_else(|error| error.to_string())),
-    )
-        .into_response()
+    };
+    let html = page.render().unwrap_or_else(|error| error.to_string());
+    (status, Html(html)).into_response()
 }
 
 #[cfg(test)]
