@@ -82,6 +82,8 @@ pub(crate) struct Console {
     timeout: Duration,
 }
 
+type PendingResponse = BoxFuture<'static, Response>;
+
 /// Renders a page.
 type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
 
@@ -129,7 +131,7 @@ const PREVIEWS: [(&str, Renderer); 2] = [
 ];
 
 /// Answers a request that needs no session.
-type SessionHandler = fn(Arc<Console>, Request) -> BoxFuture<'static, Response>;
+type SessionHandler = fn(Arc<Console>, Request) -> PendingResponse;
 
 /// The routes that begin and end a session.
 const SESSION_ROUTES: [(Method, &str, SessionHandler); 5] = [
@@ -154,7 +156,7 @@ impl Console {
     /// A handler that answers with `respond`, within the timeout and with the security headers.
     fn handler(
         self: &Arc<Self>,
-        respond: impl Fn(Arc<Self>, Request) -> BoxFuture<'static, Response> + Send + Sync + 'static,
+        respond: impl Fn(Arc<Self>, Request) -> PendingResponse + Send + Sync + 'static,
     ) -> BoxHandler {
         let console = self.clone();
         BoxHandler::new(move |request| {
@@ -223,7 +225,7 @@ fn redirect_to(location: String) -> BoxHandler {
 
 /// Awaits a response of the console, or answers with status 408 after `timeout`. Adds the security
 /// headers, and forbids caching.
-async fn protected(timeout: Duration, response: BoxFuture<'static, Response>) -> Response {
+async fn protected(timeout: Duration, response: PendingResponse) -> Response {
     let mut response = in_time(timeout, response).await;
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, POLICY),

@@ -226,7 +226,7 @@ pub(crate) fn append(
 ) {
     for (name, value) in names.iter().zip(values) {
         if let Some(value) = *value {
-            request.query.push((name, value.into()));
+            request.query.push((*name, value.into()));
         }
     }
 }
@@ -362,6 +362,7 @@ mod tests {
         let query = |name: &str| (name == "pageNo").then_some("x");
         let params = InstancePageParams::decode(&query, &Default::default()).unwrap();
 
+        assert!(params.address.required().is_err());
         assert_eq!(params.page_size.parse_positive_or(7), Ok(7));
         assert_eq!(
             params.page.parse_positive_or(1).unwrap_err().0,

@@ -150,35 +150,6 @@ impl Params {
         self.json.as_ref().map(Result::as_ref).transpose()
     }
 
-    /// The value of the parameter `name`, or an error if it is missing.
-    pub(crate) fn required(&self, name: &str) -> Result<&str, ApiError> {
-        self.get(name)
-            .ok_or_else(|| bad_request(format!("Required parameter '{name}' is not present.")))
-    }
-
-    /// Parses a boolean parameter of Roster's own API, with `default` if it is missing or empty.
-    /// Anything but `true` and `false` is an error.
-    pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, ApiError> {
-        match self.text(name) {
-            "" => Ok(default),
-            text => text
-                .parse()
-                .map_err(|_| bad_request(format!("{name} must be true or false, not '{text}'"))),
-        }
-    }
-
-    /// Parses a numeric parameter of Roster's own API. `None` if it is missing or empty, and an
-    /// error with status 400 if it is no valid `T`.
-    pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
-        match self.text(name) {
-            "" => Ok(None),
-            text => text
-                .parse()
-                .map(Some)
-                .map_err(|_| bad_request(format!("{name} must be a number"))),
-        }
-    }
-
     /// Appends a parameter, without the limit on their number. If the name exists already, `get`
     /// still returns the earlier value.
     pub(crate) fn add(&mut self, name: CompactString, value: CompactString) {
@@ -311,7 +282,6 @@ mod tests {
             (Some("1"), Some("@@"), Some("x y"))
         );
         assert_eq!((params.get("d"), params.text("d")), (None, ""));
-        assert!(params.required("d").is_err());
     }
 
     #[test]

@@ -102,7 +102,8 @@ routes! {
     WRITE_SNAPSHOT => cluster_admin::snapshot, WriteSnapshot,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     DOWNLOAD_BACKUP => cluster_admin::backup, DownloadBackup,
-        while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT, content_type: "application/octet-stream";
+        while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT,
+        content_type: "application/octet-stream";
     CONFIRM_BACKUP => cluster_admin::confirm_backup, ConfirmBackup;
     RESTORE_NAMESPACE => cluster_admin::restore, RestoreNamespace,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
