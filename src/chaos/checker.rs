@@ -144,17 +144,12 @@ async fn compare_raft_states(nodes: &ChaosCluster) -> Option<String> {
     let mut seen = BTreeSet::new();
     for number in 0..nodes.all.len() {
         let cluster = nodes.cluster(number).await;
-        let raft = cluster
-            .map(|cluster| cluster["raft"].clone())
-            .unwrap_or(Value::Null);
-        if raft["hash"].is_null() {
-            return Some(format!(
-                "node {} is not a member: {}",
-                number + 1,
-                raft["why"]
-            ));
-        }
-        seen.insert((raft["applied"].as_u64(), raft["hash"].to_string()));
+        let group = cluster.map(|cluster| cluster.raft).unwrap_or_default();
+        let Some(member) = group.member else {
+            let why = Value::from(group.why);
+            return Some(format!("node {} is not a member: {why}", number + 1));
+        };
+        seen.insert((member.applied, member.hash));
     }
     (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
 }

@@ -4,6 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use roster_schema::{ExplainParams, ServiceReference, endpoints};
 use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,7 @@ const ASKED: usize = 200;
 const BEFORE: usize = 6;
 const AFTER: usize = 2;
 
-/// The response of `/roster/v1/explain`.
+/// What the report keeps of the response of [`endpoints::EXPLAIN`].
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all(deserialize = "camelCase"))]
 pub(crate) struct IncidentExplanation {
@@ -117,13 +118,22 @@ async fn explain(
     sighting: Sighting,
 ) {
     let (service, ip, port) = sighting.instance;
-    let target = format!("/roster/v1/explain?service={service}&ip={ip}&port={port}&limit={ASKED}");
+    let params = ExplainParams {
+        service: ServiceReference {
+            service,
+            ..Default::default()
+        },
+        ip: ip.as_str().into(),
+        port: port.into(),
+        limit: ASKED.into(),
+        ..Default::default()
+    };
 
     // Begin at the node that has sent the wrong list.
     let mut fewest_silent = nodes.all.len();
     for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;
-        if let Some(explanation) = ask(&nodes, &journal, &node.main, &target).await
+        if let Some(explanation) = ask(&nodes, &journal, &node.main, &params).await
             && explanation.silent_nodes.len() < fewest_silent
         {
             fewest_silent = explanation.silent_nodes.len();
@@ -141,18 +151,44 @@ async fn ask(
     nodes: &ChaosCluster,
     journal: &RunJournal,
     main: &str,
-    target: &str,
+    params: &ExplainParams,
 ) -> Option<IncidentExplanation> {
-    let text = nodes.http.get(main, target).await?.to_string();
-    let text = nodes.all.iter().fold(text, |text, node| {
-        text.replace(&node.advertised, &format!("node {}", node.number + 1))
-    });
-    let mut explanation: IncidentExplanation = serde_json::from_str(&text).ok()?;
-    for event in &mut explanation.events {
-        event.at = journal.seconds_at(event.at);
-        event.nodes.sort_unstable();
+    let response = nodes.http.ask(main, endpoints::EXPLAIN, params).await?;
+
+    let mut events = Vec::new();
+    for event in response.events {
+        let mut noted_by = name_nodes_in_each(nodes, &event.nodes);
+        noted_by.sort_unstable();
+        events.push(ExplainedEvent {
+            at: journal.seconds_at(event.at as f64),
+            ip: event.ip.map(String::from),
+            event: event.event.into(),
+            text: name_nodes(nodes, &event.text),
+            nodes: noted_by,
+        });
     }
-    Some(explanation)
+
+    Some(IncidentExplanation {
+        answer: name_nodes_in_each(nodes, &response.answer),
+        events,
+        silent_nodes: name_nodes_in_each(nodes, &response.silent_nodes),
+    })
+}
+
+/// Replaces the address of each node in `text` by `node N`.
+fn name_nodes(nodes: &ChaosCluster, text: &str) -> String {
+    let mut text = text.to_owned();
+    for node in &nodes.all {
+        text = text.replace(&node.advertised, &format!("node {}", node.number + 1));
+    }
+    text
+}
+
+fn name_nodes_in_each(nodes: &ChaosCluster, texts: &[impl AsRef<str>]) -> Vec<String> {
+    texts
+        .iter()
+        .map(|text| name_nodes(nodes, text.as_ref()))
+        .collect()
 }
 
 #[cfg(test)]

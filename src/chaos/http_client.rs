@@ -6,6 +6,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use reqwest::{Client, Method, header::CONTENT_TYPE};
 use roster_net::http::plaintext_client_builder;
+use roster_schema::{Endpoint, EndpointInput, EndpointMethod};
 use serde_json::Value;
 
 /// Longer than a node waits for a majority. With a shorter timeout, the outcome of most writes
@@ -45,6 +46,27 @@ impl HttpClient {
         }
         let response = request.send().await?;
         Ok((response.status().as_u16(), response.bytes().await?))
+    }
+
+    /// Calls an endpoint of the native API. `None` if that fails in any way.
+    pub(crate) async fn ask<I: EndpointInput, O>(
+        &self,
+        node: &str,
+        endpoint: Endpoint<I, O>,
+        input: &I,
+    ) -> Option<O> {
+        let request = endpoint.request(input);
+        let method = match request.method {
+            EndpointMethod::Get => Method::GET,
+            EndpointMethod::Post => Method::POST,
+            EndpointMethod::Delete => Method::DELETE,
+        };
+
+        let target = request.target();
+        match self.call(method, node, &target, request.body.into()).await {
+            Ok((200, body)) => endpoint.decode(&body).ok(),
+            _ => None,
+        }
     }
 
     /// Sends a GET request. Returns the JSON body if the status is 200.

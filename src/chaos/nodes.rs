@@ -12,12 +12,11 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use reqwest::Method;
 use roster_harness::proxy::ProxyLinks;
-use roster_model::PEER_OFFSET;
+use roster_model::{PEER_OFFSET, RaftRole};
 use roster_process::{ChildProcess, ClusterSize, NodeLauncher, free_ports, this_program};
+use roster_schema::{ClusterStatus, NoInput, RaftMemberStatus, TransferRequest, endpoints};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
-use serde_json::{Value, json};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -72,7 +71,7 @@ pub(crate) struct ChaosCluster {
     peers: String,
     pub previous: Option<PathBuf>,
     /// The newest cluster version of the release that the nodes started with.
-    first_version: u64,
+    first_version: u32,
 }
 
 impl ChaosCluster {
@@ -116,7 +115,7 @@ impl ChaosCluster {
 
         // Upgraded nodes are held back at this version, so that they can be rolled back.
         let status = nodes.cluster(nodes.leader().await?).await;
-        let newest = status.and_then(|status| status["node"]["newestVersion"].as_u64());
+        let newest = status.and_then(|status| status.node.newest_version);
         nodes.first_version = newest.context("the nodes name no cluster version")?;
         Ok(nodes)
     }
@@ -184,11 +183,15 @@ impl ChaosCluster {
             .is_some()
     }
 
-    /// The JSON of `/roster/v1/cluster` at one node. `None` if the request fails.
-    pub(crate) async fn cluster(&self, number: usize) -> Option<Value> {
-        self.http
-            .get(&self.all[number].main, "/roster/v1/cluster")
-            .await
+    /// The cluster as one node sees it. `None` if the request fails.
+    pub(crate) async fn cluster(&self, number: usize) -> Option<ClusterStatus> {
+        let main = &self.all[number].main;
+        self.http.ask(main, endpoints::GET_CLUSTER, &NoInput).await
+    }
+
+    /// What a node knows as a member of the Raft group. `None` if it is none, or does not answer.
+    pub(crate) async fn raft(&self, number: usize) -> Option<RaftMemberStatus> {
+        self.cluster(number).await?.raft.member
     }
 
     /// Transfers the leadership to a node. Returns whether that worked within `wait`.
@@ -198,11 +201,12 @@ impl ChaosCluster {
         } = &self.all[number];
         let transfer = async {
             while !self.is_leader(number).await {
-                let body = json!({"address": advertised}).to_string();
+                let request = TransferRequest {
+                    address: Some(advertised.into()),
+                };
                 // The role shows whether it worked.
-                let _ = self
-                    .http
-                    .call(Method::POST, main, "/roster/v1/cluster/leader", body.into())
+                self.http
+                    .ask(main, endpoints::TRANSFER_LEADERSHIP, &request)
                     .await;
                 sleep(POLL_INTERVAL).await;
             }
@@ -211,9 +215,9 @@ impl ChaosCluster {
     }
 
     async fn is_leader(&self, number: usize) -> bool {
-        self.cluster(number)
+        self.raft(number)
             .await
-            .is_some_and(|cluster| cluster["raft"]["role"] == "leader")
+            .is_some_and(|raft| raft.role == RaftRole::Leader)
     }
 
     /// Waits until a node calls itself the Raft leader, and returns its index. Fails after

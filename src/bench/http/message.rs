@@ -8,6 +8,7 @@ use roster_harness::client::{
     message::{GROUP, InstanceMetadata, NAMESPACE},
 };
 use roster_model::ContextPath;
+use roster_schema::endpoints;
 use serde::{Deserialize, Serialize};
 
 /// The interval that each beat announces, in milliseconds.
@@ -175,7 +176,7 @@ pub(crate) fn list(service: &str, healthy_only: bool) -> HttpRequest {
 pub fn cluster() -> HttpRequest {
     HttpRequest {
         method: Method::GET,
-        target: "/roster/v1/cluster".into(),
+        target: endpoints::GET_CLUSTER.path.into(),
         form: Bytes::new(),
     }
 }

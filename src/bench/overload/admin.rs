@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use reqwest::Method;
 use roster_harness::client::ServerEndpoint;
 use roster_model::{FIRST_ADMIN, GRPC_OFFSET, HostPort};
+use roster_schema::{ClusterStatus, endpoints};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -63,6 +64,13 @@ impl AdminClient {
             serde_json::from_slice(&request.send().await?.error_for_status()?.bytes().await?)
                 .unwrap_or_default(),
         )
+    }
+
+    /// The cluster as one node sees it.
+    pub(super) async fn cluster(&self, node: usize) -> Result<ClusterStatus> {
+        let endpoint = endpoints::GET_CLUSTER;
+        let json = self.call(node, Method::GET, endpoint.path).await?;
+        Ok(endpoint.decode(json.to_string().as_bytes())?)
     }
 
     /// Logs in as `user` with the password that all users share, and returns the token.

@@ -10,8 +10,8 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
-use reqwest::Method;
 use roster_harness::client::PushCallback;
+use roster_schema::PeerState;
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
@@ -83,16 +83,14 @@ impl OverloadObserver {
     /// that. Never completes.
     pub(super) async fn poll(self, admin: AdminClient, node: usize) {
         loop {
-            if let Ok(cluster) = admin.call(node, Method::GET, "/roster/v1/cluster").await {
-                let down = cluster["members"]
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .filter(|member| member["state"] == "down");
+            if let Ok(cluster) = admin.cluster(node).await {
                 let mut seen = self.0.lock();
-                seen.down
-                    .extend(down.map(|member| member["address"].to_string()));
-                seen.terms.extend(cluster["raft"]["term"].as_u64());
+                for member in cluster.members {
+                    if member.state == PeerState::Down {
+                        seen.down.insert(member.address.into());
+                    }
+                }
+                seen.terms.extend(cluster.raft.member.map(|raft| raft.term));
             }
             sleep(Duration::from_secs(1)).await;
         }

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use roster_harness::client::CallError;
-use serde_json::Value;
+use roster_model::RaftRole;
+use roster_schema::{PeerState, endpoints};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -36,27 +37,26 @@ impl RaftStatus {
     /// Reads the status of the caller's node from `/roster/v1/cluster`.
     pub(crate) async fn read(caller: &mut HttpCaller) -> Result<Self, CallError> {
         let body = caller.call(message::cluster()).await?;
-        let cluster: Value = serde_json::from_slice(&body).map_err(|error| {
+        let cluster = endpoints::GET_CLUSTER.decode(&body).map_err(|error| {
             CallError::Wrong(format!("cannot parse the state of the cluster: {error}"))
         })?;
 
         let mut not_up = Vec::new();
-        for member in cluster["members"].as_array().into_iter().flatten() {
-            if member["state"] != "up"
-                && let Some(address) = member["address"].as_str()
-            {
-                not_up.push(address.to_owned());
+        for member in cluster.members {
+            if member.state != PeerState::Up {
+                not_up.push(member.address.into());
             }
         }
 
-        let raft = &cluster["raft"];
+        let term = cluster.raft.member.as_ref().map(|raft| raft.term);
+        let raft = cluster.raft.member.unwrap_or_default();
         Ok(Self {
-            leads: raft["role"] == "leader",
-            knows_leader: raft["leader"].is_string(),
-            term: raft["term"].as_u64(),
+            leads: raft.role == RaftRole::Leader,
+            knows_leader: raft.leader.is_some(),
+            term,
             not_up,
-            snapshot: raft["snapshot"].as_u64(),
-            purged: raft["purged"].as_u64(),
+            snapshot: raft.snapshot,
+            purged: raft.purged,
         })
     }
 }

@@ -4,7 +4,6 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Result};
-use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -41,7 +40,8 @@ impl Injector {
         // With a damaged store the node becomes a read replica, and the callers check its answers.
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
-        if self.raft(node).await["part"] == "member" {
+        let cluster = self.nodes.cluster(node).await;
+        if cluster.is_some_and(|cluster| cluster.raft.part == "member") {
             let evidence = format!("{damage} was not in use");
             return Ok(Injection::proven(name(node), evidence));
         }
@@ -90,7 +90,7 @@ impl Injector {
         self.nodes.ready(node).await?;
         sleep(LOST_WORK).await;
         self.healthy_follower(node).await?;
-        let term = self.raft(node).await["term"].take();
+        let term = self.term(node).await;
 
         // Restart the node from the copy.
         process.terminate().await?;
@@ -98,7 +98,7 @@ impl Injector {
         fs::rename(&copy, &process.data)?;
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
-        if !quarantine.exists() && self.raft(node).await["term"] != term {
+        if !quarantine.exists() && self.term(node).await != term {
             return Ok(None);
         }
 
@@ -114,12 +114,12 @@ impl Injector {
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
         let leader = self.nodes.leader().await?;
-        let committed = self.raft(leader).await["committed"].as_u64();
+        let committed = self.nodes.raft(leader).await.unwrap_or_default().committed;
 
         let all_current = async {
             for node in 0..count {
                 while self.member_id(node).await.is_none()
-                    || self.raft(node).await["applied"].as_u64() < committed
+                    || self.nodes.raft(node).await.unwrap_or_default().applied < committed
                 {
                     sleep(POLL_INTERVAL).await;
                 }
@@ -135,8 +135,8 @@ impl Injector {
         Ok(wanted)
     }
 
-    /// The Raft status of a node. Null if it does not answer.
-    async fn raft(&self, node: usize) -> Value {
-        self.nodes.cluster(node).await.unwrap_or_default()["raft"].take()
+    /// The Raft term of a node. `None` if it is no member, or does not answer.
+    async fn term(&self, node: usize) -> Option<u64> {
+        Some(self.nodes.raft(node).await?.term)
     }
 }

@@ -221,9 +221,10 @@ impl Injector {
         while evidence.is_none() && Instant::now() < until {
             sleep(POLL_INTERVAL).await;
             if let Some(cluster) = self.nodes.cluster(node).await
-                && cluster["raft"]["part"] == "broken"
+                && cluster.raft.part == "broken"
             {
-                evidence = Some(format!("it reported: {}", cluster["raft"]["why"]));
+                let why = cluster.raft.why.unwrap_or_default();
+                evidence = Some(format!("it reported: {why:?}"));
             }
         }
         sleep(BROKEN).await;
@@ -249,21 +250,14 @@ impl Injector {
     /// Asks a node for its Raft id. `None` if the node does not answer, or is not the voter or
     /// non-voter that it should be.
     pub(super) async fn member_id(&self, node: usize) -> Option<u64> {
-        let cluster = self.nodes.cluster(node).await?;
-        let raft = &cluster["raft"];
-        let own = raft["voters"]
-            .as_array()?
-            .iter()
-            .find(|member| member["id"] == raft["id"])?;
-        let expected = if node < self.nodes.size.voters {
-            "votes"
+        let raft = self.nodes.raft(node).await?;
+        let own = raft.voters.iter().find(|member| member.id == raft.id)?;
+        let is_as_expected = if node < self.nodes.size.voters {
+            own.votes
         } else {
-            "nonVoter"
+            own.non_voter
         };
-        if own[expected] != true {
-            return None;
-        }
-        raft["id"].as_u64()
+        is_as_expected.then_some(raft.id)
     }
 }
 

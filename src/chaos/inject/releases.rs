@@ -78,7 +78,7 @@ impl Injector {
 
     /// Whether a node reports the newest cluster version. False if it does not answer.
     async fn has_newest_version(&self, node: usize) -> bool {
-        let cluster = self.nodes.cluster(node).await;
-        cluster.is_some_and(|cluster| cluster["raft"]["version"] == ClusterVersion::NEWEST.0)
+        let raft = self.nodes.raft(node).await;
+        raft.is_some_and(|raft| raft.version == Some(ClusterVersion::NEWEST.0))
     }
 }
