@@ -189,7 +189,7 @@ impl Group {
             self.cross_check_if_minority(&running).await;
         }
         self.set_recovering(false);
-        std::future::pending().await;
+        std::future::pending::<()>().await;
     }
 
     /// Decides what a node serves that has not caught up yet, by how long it has been without a
@@ -248,5 +248,5 @@ async fn reach_target(target: &mut Option<ReadIndex>) {
         // `cross_check.rs` decides who is wrong. It may be the leader, so the next one is asked.
         *target = None;
     }
-    std::future::pending().await;
+    std::future::pending::<()>().await;
 }
