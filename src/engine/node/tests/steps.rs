@@ -1,4 +1,4 @@
-//! How much work one hold of the node's lock is: with 200,000 instances, whatever happens to them.
+//! How much work one hold of the node's lock is: with 100,000 instances, whatever happens to them.
 //!
 //! Steps are counted, not time, so the result is the same on every machine (`task::steps`).
 
