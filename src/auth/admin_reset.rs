@@ -48,7 +48,11 @@ impl Authorizer {
             if file.exists()
                 && let Err(error) = self.apply_admin_reset(&file).await
             {
-                tracing::warn!(%error, file = %file.display(), "the admin password is not reset yet");
+                tracing::warn!(
+                    %error,
+                    file = %file.display(),
+                    "the admin password is not reset yet"
+                );
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -59,34 +63,34 @@ impl Authorizer {
     async fn apply_admin_reset(self: &Arc<Self>, file: &Path) -> anyhow::Result<()> {
         let request = fs::read(file)?;
         let user: User = serde_json::from_slice(&request)?;
-        self.group.catch_up().await?;
         let name = user.name.clone();
+
+        self.group.catch_up().await?;
         let rules = self.rules();
-        let mut operations = vec![if rules.password(&name).is_some() {
+        let set_password = if rules.password(&name).is_some() {
             AccessOperation::SetPassword(user)
         } else {
             AccessOperation::CreateUser(user)
-        }];
+        };
+        self.group.propose(Proposal::Access(set_password)).await?;
+
         if !rules.is_admin(&Account::Local(name.clone())) {
-            operations.push(AccessOperation::AddRole(RoleMember {
+            let add_role = AccessOperation::AddRole(RoleMember {
                 role: ADMIN_ROLE.into(),
                 user: name.clone(),
-            }));
+            });
+            self.group.propose(Proposal::Access(add_role)).await?;
         }
-        for operation in operations {
-            self.group.propose(Proposal::Access(operation)).await?;
-        }
+
         tracing::warn!(user = %name, "reset an admin password, as requested in the data directory");
-        let entry = self
-            .node()
-            .audit_entry(OperationId::SetPassword, &AccessTarget::Account(name));
-        self.audit
-            .write(vec![AuditEntry {
-                agent: "roster user reset-admin".into(),
-                status: 200,
-                ..entry
-            }])
-            .await;
+        let target = AccessTarget::Account(name);
+        let entry = AuditEntry {
+            agent: "roster user reset-admin".into(),
+            status: 200,
+            ..self.node().audit_entry(OperationId::SetPassword, &target)
+        };
+        self.audit.write(vec![entry]).await;
+
         // A newer request may have replaced this one.
         if fs::read(file)? == request {
             durable::remove(file)?;

@@ -14,6 +14,7 @@ use std::{
 };
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_model::{Language, Millis, phrase};
 use roster_platform::files::FileCursor;
@@ -60,46 +61,75 @@ impl AuditEntry {
     /// Describes the entry in one line: the old and new values if they are known, and otherwise
     /// what was requested and how that ended.
     pub fn summary(&self, language: Language) -> String {
-        let Self {
-            request,
-            before,
-            after,
-            status,
-            count,
-            ..
-        } = self;
-        let asked = request
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(|(name, value)| format!("{name}={value}"));
-        let asked = asked.collect::<Vec<_>>().join(" ");
-        let members = |value: &Value| value.as_object().cloned().unwrap_or_default();
-        let old = members(before);
-        let new = members(after);
-        if before == after || (400..500).contains(status) {
-            return match status {
-                _ if *count > 1 => phrase!(language, "refused-times", count, asked),
-                400..500 => phrase!(language, "refused", asked),
-                500.. => phrase!(language, "failed-or-unknown", asked),
-                _ if before.is_null() => asked,
-                _ => phrase!(language, "no-visible-change", asked),
-            };
-        } else if old.is_empty() && new.is_empty() {
+        let is_refused = (400..500).contains(&self.status);
+        if is_refused || self.before == self.after {
+            self.describe_request(language)
+        } else {
+            self.describe_change(language)
+        }
+    }
+
+    /// Says what was requested, and how that ended.
+    fn describe_request(&self, language: Language) -> String {
+        let mut params = Vec::new();
+        for (name, value) in members(&self.request) {
+            params.push(format!("{name}={value}"));
+        }
+        let asked = params.join(" ");
+
+        // Only refusals are counted together.
+        let count = self.count;
+        if count > 1 {
+            return phrase!(language, "refused-times", count, asked);
+        }
+        match self.status {
+            400..500 => phrase!(language, "refused", asked),
+            500.. => phrase!(language, "failed-or-unknown", asked),
+            _ if self.before.is_null() => asked,
+            _ => phrase!(language, "no-visible-change", asked),
+        }
+    }
+
+    /// Shows the old and the new value, member by member if they are objects.
+    fn describe_change(&self, language: Language) -> String {
+        let Self { before, after, .. } = self;
+        let mut names = BTreeSet::new();
+        for (name, _) in members(before).chain(members(after)) {
+            names.insert(name);
+        }
+        if names.is_empty() {
             return format!("{before} -> {after}");
         }
-        let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-        let shown = |value: Option<&Value>| {
-            value.map_or_else(|| phrase!(language, "nothing"), Value::to_string)
-        };
-        let changes = names.into_iter().map(|name| {
-            format!(
-                "{name}: {} -> {}",
-                shown(old.get(name)),
-                shown(new.get(name))
-            )
-        });
-        changes.collect::<Vec<_>>().join(", ")
+
+        let mut changes = Vec::new();
+        for name in names {
+            let old = describe_value(language, before.get(name));
+            let new = describe_value(language, after.get(name));
+            changes.push(format!("{name}: {old} -> {new}"));
+        }
+        changes.join(", ")
+    }
+
+    /// Whose quota in the trail the entry uses: that of its user and operation. All refusals of a
+    /// user share one quota.
+    fn into_quota_key(self) -> (Option<CompactString>, Option<CompactString>) {
+        if self.status == 403 {
+            (self.user, None)
+        } else {
+            (self.user, Some(self.operation))
+        }
+    }
+}
+
+/// The members of a JSON object. Other values have none.
+fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+fn describe_value(language: Language, value: Option<&Value>) -> String {
+    match value {
+        Some(value) => value.to_string(),
+        None => phrase!(language, "nothing"),
     }
 }
 
@@ -175,28 +205,19 @@ impl AuditTrail {
     /// Appends entries, and returns when the operating system has them, without waiting for a sync.
     /// They are written even if the caller stops waiting. A failure is only logged, because the
     /// changes are already made.
-    pub async fn write(self: &Arc<Self>, entries: Vec<AuditEntry>) {
-        let entries = UnwrittenEntries(self.clone(), entries);
-        // An error means that the node stops. The entries are written then, too.
-        let _ = tokio::task::spawn_blocking(move || drop(entries)).await;
+    pub fn write(self: &Arc<Self>, entries: Vec<AuditEntry>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let entries = UnwrittenEntries(self.clone(), entries);
+            // An error means that the node stops. The entries are written then, too.
+            let _ = tokio::task::spawn_blocking(move || drop(entries)).await;
+        })
     }
 
     /// Appends entries to the newer file as lines of JSON, and shortens oversized entries. If the
     /// file is full, merges it into the older file first. Blocks on the disk.
     fn append(&self, entries: Vec<AuditEntry>) -> io::Result<()> {
-        let mut lines = Vec::new();
-        for mut entry in entries {
-            let begin = lines.len();
-            serde_json::to_writer(&mut lines, &entry)?;
-            if lines.len() - begin > ENTRY_BYTES {
-                lines.truncate(begin);
-                shorten(&mut entry.request);
-                shorten(&mut entry.before);
-                shorten(&mut entry.after);
-                serde_json::to_writer(&mut lines, &entry)?;
-            }
-            lines.push(b'\n');
-        }
+        let lines = encode_lines(entries)?;
+
         let _turn = self.writing.lock();
         let newer = self.dir.join(NEWER);
         let mut file = File::options()
@@ -204,13 +225,8 @@ impl AuditTrail {
             .read(true)
             .append(true)
             .open(&newer)?;
-        // A crash or a full disk may have cut the last line. It must not swallow the next entry.
-        let mut last_byte = [0];
-        let read = FileCursor::new(&file, file.metadata()?.len().saturating_sub(1))
-            .read(&mut last_byte)?;
-        if read > 0 && last_byte != *b"\n" {
-            file.write_all(b"\n")?;
-        }
+        end_last_line(&mut file)?;
+
         if file.metadata()?.len() >= self.file_bytes {
             self.merge()?;
             file = File::options().create(true).append(true).open(&newer)?;
@@ -221,30 +237,24 @@ impl AuditTrail {
     /// Merges both files into the older file. To make room, the pairs of user and operation with
     /// the most bytes lose their oldest entries.
     fn merge(&self) -> io::Result<()> {
-        let owner = |entry: AuditEntry| {
-            (
-                entry.user,
-                if entry.status == 403 {
-                    None
-                } else {
-                    Some(entry.operation)
-                },
-            )
-        };
+        // The first pass measures, to find how much each user and operation may keep.
         let mut sizes = HashMap::new();
         for line in self.lines()? {
             let (entry, line) = line?;
-            *sizes.entry(owner(entry)).or_default() += line.len() as u64;
+            *sizes.entry(entry.into_quota_key()).or_default() += line.len() as u64;
         }
-        let share = fair_share(sizes.values().copied().collect(), self.file_bytes);
+        let quota = fair_share(sizes.values().copied().collect(), self.file_bytes);
+
+        // The second pass copies. It skips the oldest entries of whoever is above the quota.
         let mut merged = BufWriter::new(File::create(self.dir.join(MERGED))?);
         for line in self.lines()? {
             let (entry, line) = line?;
-            match sizes.get_mut(&owner(entry)) {
-                Some(size) if *size > share => *size -= line.len() as u64,
+            match sizes.get_mut(&entry.into_quota_key()) {
+                Some(size) if *size > quota => *size -= line.len() as u64,
                 _ => merged.write_all(&line)?,
             }
         }
+
         merged.into_inner()?.sync_all()?;
         fs::rename(self.dir.join(MERGED), self.dir.join(OLDER))?;
         fs::remove_file(self.dir.join(NEWER))
@@ -253,54 +263,87 @@ impl AuditTrail {
     /// The entries of both files, the oldest first, each with its raw line including the newline.
     /// Skips missing files and lines that cannot be parsed.
     fn lines(&self) -> io::Result<impl Iterator<Item = io::Result<(AuditEntry, Vec<u8>)>>> {
-        let files = [OLDER, NEWER]
-            .map(|name| File::open(self.dir.join(name)))
-            .into_iter();
-        let files = files.filter(|file| {
-            !file
-                .as_ref()
-                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-        });
-        let files = files.collect::<io::Result<Vec<File>>>()?;
-        // The last line is incomplete if the machine failed while it was written.
-        let parse = |line: Vec<u8>| {
-            Some((
-                serde_json::from_slice(&line).ok()?,
-                [line, vec![b'\n']].concat(),
-            ))
-        };
+        let mut files = Vec::new();
+        for name in [OLDER, NEWER] {
+            match File::open(self.dir.join(name)) {
+                Ok(file) => files.push(file),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+
         let lines = files
             .into_iter()
             .flat_map(|file| BufReader::new(file).split(b'\n'));
-        Ok(lines.filter_map(move |line| line.map(parse).transpose()))
+        Ok(lines.filter_map(|line| line.map(parse_line).transpose()))
     }
 
     /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall
     /// clock time.
-    pub async fn read(
+    pub fn read(
         self: &Arc<Self>,
         now: Millis,
         filter: AuditFilter,
-    ) -> io::Result<Vec<AuditEntry>> {
-        let trail = self.clone();
-        tokio::task::spawn_blocking(move || trail.find(now, &filter)).await?
+    ) -> BoxFuture<'_, io::Result<Vec<AuditEntry>>> {
+        Box::pin(async move {
+            let trail = self.clone();
+            tokio::task::spawn_blocking(move || trail.find(now, &filter)).await?
+        })
     }
 
     /// Scans both files for the newest entries that match the filter. Blocks on the disk.
     fn find(&self, now: Millis, filter: &AuditFilter) -> io::Result<Vec<AuditEntry>> {
-        let mut found = std::collections::VecDeque::new();
+        let mut matches = std::collections::VecDeque::new();
         let turn = self.writing.lock();
         let lines = self.lines()?;
         drop(turn);
         for line in lines {
             let (entry, _) = line?;
             if filter.matches(now, &entry) {
-                found.push_front(entry);
-                found.truncate(filter.limit());
+                matches.push_front(entry);
+                matches.truncate(filter.limit());
             }
         }
-        Ok(found.into())
+        Ok(matches.into())
     }
+}
+
+/// Encodes entries as lines of JSON, and shortens those above [`ENTRY_BYTES`].
+fn encode_lines(entries: Vec<AuditEntry>) -> io::Result<Vec<u8>> {
+    let mut lines = Vec::new();
+    for mut entry in entries {
+        let begin = lines.len();
+        serde_json::to_writer(&mut lines, &entry)?;
+        if lines.len() - begin > ENTRY_BYTES {
+            lines.truncate(begin);
+            shorten(&mut entry.request);
+            shorten(&mut entry.before);
+            shorten(&mut entry.after);
+            serde_json::to_writer(&mut lines, &entry)?;
+        }
+        lines.push(b'\n');
+    }
+    Ok(lines)
+}
+
+/// Parses a line, and hands it back with its newline. `None` if it is no entry, as when the machine
+/// failed while it was written.
+fn parse_line(mut line: Vec<u8>) -> Option<(AuditEntry, Vec<u8>)> {
+    let entry = serde_json::from_slice(&line).ok()?;
+    line.push(b'\n');
+    Some((entry, line))
+}
+
+/// Appends a newline if a crash or a full disk has cut the last line, which would otherwise swallow
+/// the next entry.
+fn end_last_line(file: &mut File) -> io::Result<()> {
+    let last_offset = file.metadata()?.len().saturating_sub(1);
+    let mut last_byte = [0];
+    let read = FileCursor::new(&*file, last_offset).read(&mut last_byte)?;
+    if read > 0 && last_byte != *b"\n" {
+        file.write_all(b"\n")?;
+    }
+    Ok(())
 }
 
 /// Shrinks a JSON value to a quarter of the size limit of an entry. An object loses its longest
@@ -308,29 +351,30 @@ impl AuditTrail {
 /// `"too long"`.
 fn shorten(value: &mut Value) {
     let mut room = ENTRY_BYTES / 4;
-    match value.take() {
-        Value::Object(members) => {
-            let mut members: Vec<_> = members
-                .into_iter()
-                .map(|member| (member.0.len() + member.1.to_string().len() + 4, member))
-                .collect();
-            members.sort_by_key(|(bytes, _)| *bytes);
-            for (bytes, (name, member)) in members {
-                let Some(left) = room.checked_sub(bytes) else {
-                    value["..."] = "too long".into();
-                    break;
-                };
-                room = left;
-                value[name] = member;
-            }
+    let Value::Object(object) = value else {
+        if value.to_string().len() > room {
+            *value = "too long".into();
         }
-        other => {
-            *value = if other.to_string().len() > room {
-                "too long".into()
-            } else {
-                other
-            }
+        return;
+    };
+
+    let mut members = Vec::new();
+    for (name, member) in std::mem::take(object) {
+        // Two quotes, a colon and a comma come on top.
+        let bytes = name.len() + member.to_string().len() + 4;
+        members.push((bytes, name, member));
+    }
+    members.sort_by_key(|(bytes, ..)| *bytes);
+
+    // Build the object anew from the shortest members. The first one turns null into an object.
+    *value = Value::Null;
+    for (bytes, name, member) in members {
+        if bytes > room {
+            value["..."] = "too long".into();
+            break;
         }
+        room -= bytes;
+        value[name] = member;
     }
 }
 
@@ -354,9 +398,9 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
 pub fn differences(before: Value, after: Value) -> (Value, Value) {
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {
-            let all = before.clone();
+            let original = before.clone();
             before.retain(|key, value| after.get(key) != Some(value));
-            after.retain(|key, value| all.get(key) != Some(value));
+            after.retain(|key, value| original.get(key) != Some(value));
             (before.into(), after.into())
         }
         whole => whole,
@@ -393,10 +437,12 @@ mod tests {
             trail.read(4, AuditFilter::default()).await.expect("reads"),
             []
         );
+
         let all = [entry(1, "orders"), entry(2, "bills"), entry(3, "orders")];
         trail.write(all.to_vec()).await;
         // An incomplete line is ignored.
         fs::write(dir.path().join(OLDER), "{\"at\":").expect("writes");
+
         let read = async |filter| {
             trail
                 .read(4, filter)
@@ -459,6 +505,7 @@ mod tests {
             file_bytes,
             writing: Mutex::default(),
         });
+
         let long = AuditEntry {
             request: "x".repeat(ENTRY_BYTES - 1_000).into(),
             ..entry(0, "orders")
@@ -486,11 +533,13 @@ mod tests {
                 )
                 .await;
         }
+
         let size: u64 = fs::read_dir(dir.path())
             .expect("reads")
             .map(|file| file.expect("a file").metadata().expect("known").len())
             .sum();
         assert!(size < 3 * file_bytes, "{size}");
+
         let kept = trail
             .read(
                 4,
@@ -509,6 +558,7 @@ mod tests {
             trail.read(4, AuditFilter::default()).await.expect("reads")[0].at,
             3
         );
+
         trail
             .write(vec![AuditEntry {
                 request: json!({"ip": "a", "pad": "x".repeat(ENTRY_BYTES)}),

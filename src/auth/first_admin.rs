@@ -41,52 +41,56 @@ impl FirstAdmin {
             return;
         }
         if let Err(error) = self.create_one().await {
-            tracing::error!(%error, "cannot create the first admin; restart this node to try again");
+            tracing::error!(
+                %error,
+                "cannot create the first admin; restart this node to try again"
+            );
         }
     }
 
-    /// Proposes the first admin until one exists. All nodes of a new cluster do this at once and
-    /// the first proposal wins, so only the winner keeps the file with its random password.
+    /// Creates the first admin with the operator's password, or with a random one. All nodes of a
+    /// new cluster do this at once, so only the winner keeps the file with its random password.
     async fn create_one(&self) -> anyhow::Result<()> {
-        let chosen = self.password.clone();
-        let password = match &chosen {
-            Some(password) => password.clone(),
-            None => Authorizer::random_password()?,
-        };
+        if let Some(password) = &self.password {
+            self.propose_admin(password).await?;
+            return Ok(());
+        }
+
+        // The file comes first, or nobody would know the password if this process ended in between.
+        let password = Authorizer::random_password()?;
         let file = self.dir.join(PASSWORD_FILE);
-        // Written first. Otherwise nobody would know the password if this process ended in between.
-        if chosen.is_none() {
-            write_private(&file, &password)?;
-        }
-        let user = self
-            .authorizer
-            .user_with(FIRST_ADMIN, &password, &self.authorizer.node())
-            .await?;
-        while !self.authorizer.rules().has_admin() {
-            let operation = AccessOperation::CreateFirstAdmin(user.clone());
-            if let Err(error) = self
-                .authorizer
-                .group
-                .propose(Proposal::Access(operation))
-                .await
-            {
-                tracing::debug!(%error, "the first admin is not created yet; trying again");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
-        let is_own = self.authorizer.rules().password(FIRST_ADMIN) == Some(&user.password);
-        match (is_own, chosen) {
-            (_, Some(_)) => {}
-            (true, None) => tracing::warn!(
+        write_private(&file, &password)?;
+
+        let has_won = self.propose_admin(&password).await?;
+        if has_won {
+            tracing::warn!(
                 user = FIRST_ADMIN,
                 // A log that is not a terminal is kept, and many people read it.
                 password = io::stderr().is_terminal().then_some(password),
                 file = %file.display(),
                 "created the first admin; the file has its password"
-            ),
-            (false, None) => fs::remove_file(&file)?,
+            );
+        } else {
+            fs::remove_file(&file)?;
         }
         Ok(())
+    }
+
+    /// Proposes the first admin until one exists. Returns whether this node's proposal has won.
+    async fn propose_admin(&self, password: &str) -> anyhow::Result<bool> {
+        let authorizer = &self.authorizer;
+        let user = authorizer
+            .user_with(FIRST_ADMIN, password, &authorizer.node())
+            .await?;
+
+        while !authorizer.rules().has_admin() {
+            let proposal = Proposal::Access(AccessOperation::CreateFirstAdmin(user.clone()));
+            if let Err(error) = authorizer.group.propose(proposal).await {
+                tracing::debug!(%error, "the first admin is not created yet; trying again");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+        Ok(authorizer.rules().password(FIRST_ADMIN) == Some(&user.password))
     }
 }
 

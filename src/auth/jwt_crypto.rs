@@ -11,7 +11,7 @@ use jsonwebtoken::{
 };
 use ring::{
     hmac,
-    signature::{self as algorithms, RsaPublicKeyComponents, VerificationAlgorithm},
+    signature::{self as algorithms, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm},
 };
 
 /// Makes the crate `jsonwebtoken` sign and verify tokens with `ring`, which TLS uses as well. The
@@ -88,34 +88,47 @@ struct PublicKey {
     key: DecodingKey,
 }
 
+/// The padding and the hash of an RSA algorithm. Fails for any other algorithm.
+fn rsa_parameters(algorithm: Algorithm) -> Result<&'static RsaParameters, signature::Error> {
+    match algorithm {
+        Algorithm::RS256 => Ok(&algorithms::RSA_PKCS1_2048_8192_SHA256),
+        Algorithm::RS384 => Ok(&algorithms::RSA_PKCS1_2048_8192_SHA384),
+        Algorithm::RS512 => Ok(&algorithms::RSA_PKCS1_2048_8192_SHA512),
+        Algorithm::PS256 => Ok(&algorithms::RSA_PSS_2048_8192_SHA256),
+        Algorithm::PS384 => Ok(&algorithms::RSA_PSS_2048_8192_SHA384),
+        Algorithm::PS512 => Ok(&algorithms::RSA_PSS_2048_8192_SHA512),
+        _ => Err(signature::Error::new()),
+    }
+}
+
+/// The elliptic curve of an algorithm. Fails unless the algorithm is one for keys of this family.
+fn elliptic_curve(
+    family: AlgorithmFamily,
+    algorithm: Algorithm,
+) -> Result<&'static dyn VerificationAlgorithm, signature::Error> {
+    match (family, algorithm) {
+        (AlgorithmFamily::Ec, Algorithm::ES256) => Ok(&algorithms::ECDSA_P256_SHA256_FIXED),
+        (AlgorithmFamily::Ec, Algorithm::ES384) => Ok(&algorithms::ECDSA_P384_SHA384_FIXED),
+        (AlgorithmFamily::Ed, Algorithm::EdDSA) => Ok(&algorithms::ED25519),
+        _ => Err(signature::Error::new()),
+    }
+}
+
 impl Verifier<Vec<u8>> for PublicKey {
     /// Fails unless the signature is right, and the algorithm is one for this kind of key.
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
-        let verified = match (self.key.family(), self.key.kind()) {
-            (AlgorithmFamily::Rsa, DecodingKeyKind::RsaModulusExponent { n, e }) => {
-                let padding = match self.algorithm {
-                    Algorithm::RS256 => &algorithms::RSA_PKCS1_2048_8192_SHA256,
-                    Algorithm::RS384 => &algorithms::RSA_PKCS1_2048_8192_SHA384,
-                    Algorithm::RS512 => &algorithms::RSA_PKCS1_2048_8192_SHA512,
-                    Algorithm::PS256 => &algorithms::RSA_PSS_2048_8192_SHA256,
-                    Algorithm::PS384 => &algorithms::RSA_PSS_2048_8192_SHA384,
-                    Algorithm::PS512 => &algorithms::RSA_PSS_2048_8192_SHA512,
-                    _ => return Err(signature::Error::new()),
-                };
-                // Some providers put a zero byte before the modulus, which ring refuses.
-                RsaPublicKeyComponents {
+        let family = self.key.family();
+        let verified = match self.key.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, e } if family == AlgorithmFamily::Rsa => {
+                let key = RsaPublicKeyComponents {
+                    // Some providers put a zero byte before the modulus, which ring refuses.
                     n: n.strip_prefix(&[0]).unwrap_or(n),
                     e: e.as_slice(),
-                }
-                .verify(padding, message, signature)
-            }
-            (family, DecodingKeyKind::SecretOrDer(point)) => {
-                let curve: &'static dyn VerificationAlgorithm = match (family, self.algorithm) {
-                    (AlgorithmFamily::Ec, Algorithm::ES256) => &algorithms::ECDSA_P256_SHA256_FIXED,
-                    (AlgorithmFamily::Ec, Algorithm::ES384) => &algorithms::ECDSA_P384_SHA384_FIXED,
-                    (AlgorithmFamily::Ed, Algorithm::EdDSA) => &algorithms::ED25519,
-                    _ => return Err(signature::Error::new()),
                 };
+                key.verify(rsa_parameters(self.algorithm)?, message, signature)
+            }
+            DecodingKeyKind::SecretOrDer(point) => {
+                let curve = elliptic_curve(family, self.algorithm)?;
                 algorithms::UnparsedPublicKey::new(curve, point).verify(message, signature)
             }
             _ => return Err(signature::Error::new()),

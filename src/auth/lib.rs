@@ -312,20 +312,23 @@ impl Authorizer {
         credentials: Credentials<'_>,
         address: IpAddr,
     ) -> Principal {
-        match credentials {
-            Credentials::Password { user, password } if self.mode != AuthMode::Off => {
-                let session = Box::pin(self.check_login(user, password, address)).await;
-                self.principal(address, || session.map(|(session, _)| session))
-            }
-            other => {
-                let principal = self.authenticate_token(other, address);
-                let (Credentials::Token(token), true) = (other, principal.needs_keys()) else {
-                    return principal;
-                };
-                let session = Box::pin(self.check_provider_token(token)).await;
-                self.principal(address, || session.map(|(session, _)| session))
-            }
+        // The slow paths are boxed, so that the future of each request stays small.
+        if let Credentials::Password { user, password } = credentials
+            && self.mode != AuthMode::Off
+        {
+            let login = Box::pin(self.check_login(user, password, address)).await;
+            return self.principal(address, || login.map(|(session, _)| session));
         }
+
+        let principal = self.authenticate_token(credentials, address);
+        if let Credentials::Token(token) = credentials
+            && principal.needs_keys()
+        {
+            // The provider may have rotated its keys.
+            let login = Box::pin(self.check_provider_token(token)).await;
+            return self.principal(address, || login.map(|(session, _)| session));
+        }
+        principal
     }
 
     /// Checks the token of a request from `address` without waiting, and returns its sender. A
@@ -336,27 +339,37 @@ impl Authorizer {
         credentials: Credentials<'_>,
         address: IpAddr,
     ) -> Principal {
-        self.principal(address, || {
-            let Credentials::Token(token) = credentials else {
-                return Err(AuthError::NoLogin);
-            };
-            let rules = self.rules();
-            let now = self.now();
-            let keys = rules.keys().ok_or(TokenError::Invalid);
-            let own = keys.and_then(|keys| {
-                self.tokens
-                    .verify(keys, token, now, || verify(keys, token, now))
-            });
-            match (own, &self.oidc) {
-                (Ok((session, _)), _) if rules.is_valid(&session) && self.trusts(&session.user) => {
-                    Ok(session)
-                }
-                (Err(TokenError::Invalid), Some(provider)) => {
-                    Ok(self.verify_provider_token(provider, token)?.0)
-                }
-                (own, _) => Err(own.err().unwrap_or(TokenError::Invalid).into()),
-            }
+        self.principal(address, || match credentials {
+            Credentials::Token(token) => self.verify_token(token),
+            Credentials::None | Credentials::Password { .. } => Err(AuthError::NoLogin),
         })
+    }
+
+    /// Returns the session of a token that Roster or the provider has issued, unless it is revoked.
+    fn verify_token(&self, token: &str) -> Result<Session, AuthError> {
+        let rules = self.rules();
+        let now = self.now();
+        let verified = match rules.keys() {
+            Some(keys) => self
+                .tokens
+                .verify(keys, token, now, || verify(keys, token, now)),
+            None => Err(TokenError::Invalid),
+        };
+
+        // A token that Roster has not signed may be one of the provider.
+        if let Err(TokenError::Invalid) = verified
+            && let Some(provider) = &self.oidc
+        {
+            let (session, _) = self.verify_provider_token(provider, token)?;
+            return Ok(session);
+        }
+
+        let (session, _) = verified?;
+        if rules.is_valid(&session) && self.trusts(&session.user) {
+            Ok(session)
+        } else {
+            Err(TokenError::Invalid.into())
+        }
     }
 
     /// Whether this is a local user, or an identity of the provider that is configured now.
@@ -385,16 +398,21 @@ impl Authorizer {
             }
             verified => verified?,
         };
-        // Without the signature, because several signatures can be valid for the same claims.
-        let nonce = Session::fingerprint(token.rsplit_once('.').unwrap_or_default().0);
+
+        // The id of the token leaves out the signature, because several signatures can be valid for
+        // the same claims.
+        let (signed_part, _signature) = token.rsplit_once('.').unwrap_or_default();
+        let nonce = Session::fingerprint(signed_part);
         let rules = self.rules();
-        let key = rules
-            .keys()
-            .map_or(0, |keys| Session::fingerprint(&keys.current));
+        let key = match rules.keys() {
+            Some(keys) => Session::fingerprint(&keys.current),
+            None => 0,
+        };
         let session = Session {
             token: Some((TokenId { expires, nonce }, key)),
             ..session
         };
+
         if rules.is_valid(&session) {
             Ok((session, expires))
         } else {
@@ -480,15 +498,9 @@ impl Authorizer {
         sender: &Principal,
     ) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
-            if self.rules().users().next().is_none()
-                && let why = self.group.status().why
-                && !why.is_empty()
-            {
-                // No password can be right, and not even `roster doctor` could tell why.
-                return Err(NodeError::Unavailable(why.into()).into());
-            }
-            self.runtime.reader().committed_access()?;
+            self.require_current_users()?;
         }
+
         self.refusals.note(
             self.runtime.clock().now(),
             &error,
@@ -497,11 +509,27 @@ impl Authorizer {
             sender.address,
             sender.is_interactive,
         );
+
         if self.mode == AuthMode::On {
             Err(error)
         } else {
             Ok(())
         }
+    }
+
+    /// Fails if this node may not know the current users and permissions.
+    fn require_current_users(&self) -> Result<(), AuthError> {
+        // Without users no password can be right, and not even `roster doctor` could tell why. So
+        // pass on what keeps this node out of the Raft group.
+        if self.rules().users().next().is_none() {
+            let why = self.group.status().why;
+            if !why.is_empty() {
+                return Err(NodeError::Unavailable(why.into()).into());
+            }
+        }
+
+        self.runtime.reader().committed_access()?;
+        Ok(())
     }
 
     /// Checks the password of a user, even while authentication is off. A wrong password and an
@@ -605,25 +633,27 @@ impl Authorizer {
         let rules = self.rules();
         let keys = match rules.keys() {
             Some(keys) => keys.clone(),
-            None => {
-                let key = Self::random_key().map_err(PasswordError::from)?;
-                self.group
-                    .propose(Proposal::Access(AccessOperation::FirstKey(key.into())))
-                    .await?;
-                self.rules().keys().cloned().ok_or(TokenError::Invalid)?
-            }
+            None => self.create_first_key().await?,
         };
+
         let nonce = getrandom::u64().map_err(PasswordError::from)?;
         let now = self.now();
         let expires = until.min(now + LIFETIME * 1_000);
-        let token = token::issue(&keys, session, nonce, expires)?;
-        let lifetime = expires.saturating_sub(now) / 1_000;
         Ok(IssuedToken {
-            token,
+            token: token::issue(&keys, session, nonce, expires)?,
             is_admin: rules.is_admin(&session.user),
             user: session.user.name().clone(),
-            lifetime,
+            lifetime: expires.saturating_sub(now) / 1_000,
         })
+    }
+
+    /// Proposes a random signing key, and returns the keys of the cluster. Another node's proposal
+    /// may have come first.
+    async fn create_first_key(&self) -> Result<Arc<TokenKeys>, AuthError> {
+        let key = Self::random_key().map_err(PasswordError::from)?;
+        let proposal = Proposal::Access(AccessOperation::FirstKey(key.into()));
+        self.group.propose(proposal).await?;
+        Ok(self.rules().keys().cloned().ok_or(TokenError::Invalid)?)
     }
 
     /// Hashes a new password, and returns the record of the user without storing it. Hashing waits

@@ -7,6 +7,7 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::limits;
@@ -114,6 +115,8 @@ impl Passwords {
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
+
+        // Wait for the turn of this name at this address, and then for that of the address.
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let _name = timeout_at(deadline, self.names.lock((from, user.into())))
             .await
@@ -127,49 +130,63 @@ impl Passwords {
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
-        let is_known = hash.is_some();
+
+        self.hash_and_compare(turn?, fingerprint, password, hash)
+            .await
+    }
+
+    /// The slow part of [`Self::check`]: compares on a blocking thread, and caches the result.
+    fn hash_and_compare(
+        &self,
+        turn: Turn,
+        fingerprint: LoginDigest,
+        password: &str,
+        hash: Option<&str>,
+    ) -> BoxFuture<'static, Result<bool, PasswordError>> {
+        let user_exists = hash.is_some();
         let hash = hash.unwrap_or(DUMMY_HASH).to_owned();
         let password = password.to_owned();
-        let turn = turn?;
         let admission = self.admission.clone();
         let checked = self.checked.clone();
-        off_thread(move || {
+
+        Box::pin(off_thread(move || {
+            // The hash comes first, so that an unknown user takes just as long.
             let began = Instant::now();
-            let is_right = matches_hash(&password, &hash) && is_known;
-            // Before the turn ends, and even if the caller has gone, so that nobody repeats this
-            // check.
-            let mut checked = checked.lock();
-            if checked.len() >= MAX_CACHED_CHECKS {
-                checked.retain(|_, is_right| *is_right);
-            }
-            if checked.len() >= MAX_CACHED_CHECKS {
-                checked.clear();
-            }
-            checked.insert(fingerprint, is_right);
+            let is_right = matches_hash(&password, &hash) && user_exists;
+
+            // Cache the result before the turn ends, and even if the caller has gone, so that
+            // nobody repeats this check.
+            remember(&mut checked.lock(), fingerprint, is_right);
+
             // Right passwords need no throttle: there is only one for each user, and it is
             // remembered.
             if !is_right {
                 throttle(&admission, turn, began.elapsed());
             }
             is_right
-        })
-        .await
+        }))
     }
 
     /// Hashes a new password on a blocking thread, when the party `by` has its turn. Fails with
     /// `Busy` if the turn does not come in time, and with `Length` if the password is empty or too
     /// long.
-    pub(crate) async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
-        let password = password.to_owned();
-        let turn = self.turn(by, Instant::now() + QUEUE_TIMEOUT).await?;
-        let admission = self.admission.clone();
-        off_thread(move || {
-            let began = Instant::now();
-            let hash = hash_password(&password);
-            throttle(&admission, turn, began.elapsed());
-            hash
+    pub(crate) fn hash<'a>(
+        &'a self,
+        by: Party,
+        password: &'a str,
+    ) -> BoxFuture<'a, Result<String, PasswordError>> {
+        Box::pin(async move {
+            let password = password.to_owned();
+            let turn = self.turn(by, Instant::now() + QUEUE_TIMEOUT).await?;
+            let admission = self.admission.clone();
+            off_thread(move || {
+                let began = Instant::now();
+                let hash = hash_password(&password);
+                throttle(&admission, turn, began.elapsed());
+                hash
+            })
+            .await?
         })
-        .await?
     }
 
     /// The cache key for a stored hash, a user and a password. It is an HMAC, so that the cache
@@ -195,6 +212,17 @@ impl Passwords {
             .await
             .map_err(|_| PasswordError::Busy)
     }
+}
+
+/// Caches the result of a check. A full cache first forgets the wrong passwords, and then all.
+fn remember(cache: &mut HashMap<LoginDigest, bool>, fingerprint: LoginDigest, is_right: bool) {
+    if cache.len() >= MAX_CACHED_CHECKS {
+        cache.retain(|_, is_right| *is_right);
+    }
+    if cache.len() >= MAX_CACHED_CHECKS {
+        cache.clear();
+    }
+    cache.insert(fingerprint, is_right);
 }
 
 /// Releases the turn to hash, after work that `took` this long. If the node is saturated, a
@@ -265,7 +293,9 @@ mod tests {
             };
             tokio::select! {
                 biased;
-                _ = futures_util::future::join_all((0..10).map(guess)) => panic!("{name} waited for all guesses"),
+                _ = futures_util::future::join_all((0..10).map(guess)) => {
+                    panic!("{name} waited for all guesses")
+                }
                 _ = passwords.check(from, name, "pass", None) => {}
             }
         }

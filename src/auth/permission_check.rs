@@ -14,6 +14,7 @@ use roster_model::{
 };
 use roster_runtime::{Party, Share};
 use serde_json::json;
+use tokio::task::JoinHandle;
 
 use crate::{AuthError, AuthMode, Authorizer, TokenError, audit::AuditEntry};
 
@@ -97,8 +98,9 @@ impl Principal {
     /// (`kind`) in `namespace`, or in any namespace for `None`. This decides what to show or offer;
     /// it does not authorize an operation.
     pub fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
-        let permits =
-            |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
+        let permits = |permission: &Permission| {
+            permission.action.includes(action) && permission.resource.touches(kind, namespace)
+        };
         self.is_admin()
             || self.session().is_some_and(|session| {
                 self.authorizer
@@ -185,7 +187,10 @@ impl Principal {
     /// Whether the sender's token may be valid with keys of the provider that this node does not
     /// have yet.
     pub(super) fn needs_keys(&self) -> bool {
-        matches!(&self.identity, PrincipalKind::Anonymous(why) if matches!(&**why, AuthError::Oidc(error) if error.needs_keys()))
+        let PrincipalKind::Anonymous(why) = &self.identity else {
+            return false;
+        };
+        matches!(&**why, AuthError::Oidc(error) if error.needs_keys())
     }
 
     /// Whether permissions are enforced for this sender: authentication is on, and the sender is
@@ -260,11 +265,11 @@ impl Principal {
     /// with `Busy` if the sender's party has too many. A large config takes several slots, so that
     /// one party cannot use up the bytes that the leader accepts.
     pub fn begin_proposal(&self, proposal: &Proposal) -> Result<Share, GroupError> {
-        let places = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
+        let slots = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS))
             .clamp(1, PROPOSALS / 4);
         self.authorizer
             .proposals
-            .take(self.party(), places)
+            .take(self.party(), slots)
             .ok_or(GroupError::Busy)
     }
 
@@ -280,14 +285,49 @@ impl Principal {
         agent: &str,
     ) -> Result<Reply, GroupError> {
         // Large configs of one party wait for each other. Otherwise an import could run out of
-        // places.
+        // slots.
         let _turn = if config_bytes(&proposal) > LARGE_CONFIG_BYTES {
             Some(self.authorizer.large_configs.lock(self.party()).await)
         } else {
             None
         };
-        let place = self.begin_proposal(&proposal)?;
-        let (operation, request) = match &proposal {
+        let slots = self.begin_proposal(&proposal)?;
+
+        let Some(entry) = self.proposal_audit_entry(&proposal, agent) else {
+            return group.propose(proposal).await;
+        };
+        let audited = self.spawn_audited(group.clone(), proposal, entry, slots);
+        audited
+            .await
+            .unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
+    }
+
+    /// Proposes a change and writes its audit entry in a task, which outlives a caller that stops
+    /// waiting. The task holds the `slots` in the quota.
+    fn spawn_audited(
+        &self,
+        group: Arc<dyn Consensus>,
+        proposal: Proposal,
+        entry: AuditEntry,
+        slots: Share,
+    ) -> JoinHandle<Result<Reply, GroupError>> {
+        let trail = self.authorizer.audit.clone();
+        tokio::spawn(async move {
+            let _slots = slots;
+            let result = group.propose(proposal).await;
+            let status = match &result {
+                Ok(_) => 200,
+                Err(error) => error.status().as_u16(),
+            };
+            trail.write(vec![AuditEntry { status, ..entry }]).await;
+            result
+        })
+    }
+
+    /// The audit entry for a proposal, still without its status. `None` if [`Self::propose`] does
+    /// not audit this kind of proposal.
+    fn proposal_audit_entry(&self, proposal: &Proposal, agent: &str) -> Option<AuditEntry> {
+        let (operation, request) = match proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => (
                 OperationId::PublishConfig,
                 json!({"bytes": config.content.len(), "gray": config.audience.gray_name()}),
@@ -299,39 +339,24 @@ impl Principal {
                 OperationId::DeregisterInstance,
                 json!({"ip": ip, "port": port}),
             ),
-            _ => return group.propose(proposal).await,
+            _ => return None,
         };
-        let agent = agent.chars().take(limits::CLIENT_WORDS).collect();
+
         let mut entry = AuditEntry {
             request,
-            agent,
+            agent: agent.chars().take(limits::CLIENT_WORDS).collect(),
             ..self.audit_entry(operation, &proposal.target())
         };
-        if let Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) = &proposal {
-            entry.target = format!(
-                "{} {}",
-                entry.target,
-                HostPort {
-                    host: ip.clone(),
-                    port: *port
-                }
-            )
-            .into();
+
+        // The target is only the service. Add the address, so that a search finds the instance.
+        if let Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) = proposal {
+            let address = HostPort {
+                host: ip.clone(),
+                port: *port,
+            };
+            entry.target = format!("{} {address}", entry.target).into();
         }
-        let group = group.clone();
-        let trail = self.authorizer.audit.clone();
-        let audited = tokio::spawn(async move {
-            let _place = place;
-            let result = group.propose(proposal).await;
-            let status = result
-                .as_ref()
-                .map_or_else(|error| error.status().as_u16(), |_| 200);
-            trail.write(vec![AuditEntry { status, ..entry }]).await;
-            result
-        });
-        audited
-            .await
-            .unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
+        Some(entry)
     }
 
     /// Builds an audit entry with the sender and the current time, without writing it. The caller

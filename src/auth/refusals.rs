@@ -38,6 +38,20 @@ pub struct Refusal {
     audited: u64,
 }
 
+impl Refusal {
+    fn log(&self) {
+        tracing::warn!(
+            from = %self.from,
+            operation = self.operation.name(),
+            target = self.target,
+            count = self.count,
+            // As a text, so that the log escapes what came from the caller.
+            why = self.why.to_string(),
+            "a client has no permission"
+        );
+    }
+}
+
 /// From where, which operation, for what, and why.
 type RefusalKey = (IpAddr, &'static str, String, String);
 
@@ -57,9 +71,9 @@ fn user(why: &AuthError) -> Option<CompactString> {
 /// Frees one place in the full table: forgets the oldest refusal of the caller that has the most,
 /// so that one caller cannot push out the refusals of others. Returns the address and the user of
 /// that caller.
-fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
+fn make_room(table: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
     let mut callers = BTreeMap::new();
-    for (kind, refusal) in &*all {
+    for (kind, refusal) in &*table {
         let age = Reverse((refusal.last_tick, kind));
         let (count, oldest) = callers
             .entry((refusal.from, user(&refusal.why)))
@@ -68,7 +82,7 @@ fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<
         *oldest = age.max(*oldest);
     }
     let (caller, (_, Reverse((_, oldest)))) = callers.into_iter().max_by_key(|(_, rank)| *rank)?;
-    all.remove(&oldest.clone());
+    table.remove(&oldest.clone());
     Some(caller)
 }
 
@@ -88,69 +102,62 @@ impl Refusals {
     ) {
         let target = target.to_string();
         let key = (from, operation.name(), target.clone(), why.to_string());
-        let mut all = self.0.lock();
-        let is_flooding = all.len() >= MAX_REFUSALS
-            && !all.contains_key(&key)
-            && make_room(&mut all) == Some((from, user(why)));
-        let mut is_logged = true;
-        let refusal = all.entry(key).or_insert_with(|| {
-            is_logged = is_flooding;
-            Refusal {
-                why: why.clone(),
-                operation,
-                target,
-                from,
-                is_interactive,
-                count: 0,
-                last: now.wall,
-                last_tick: now.tick,
-                logged: now.tick,
-                audited: 0,
-            }
+        let mut table = self.0.lock();
+        let is_new = !table.contains_key(&key);
+
+        let mut is_flooding = false;
+        if is_new && table.len() >= MAX_REFUSALS {
+            let heaviest_caller = make_room(&mut table);
+            is_flooding = heaviest_caller == Some((from, user(why)));
+        }
+
+        let refusal = table.entry(key).or_insert_with(|| Refusal {
+            why: why.clone(),
+            operation,
+            target,
+            from,
+            is_interactive,
+            count: 0,
+            last: now.wall,
+            last_tick: now.tick,
+            logged: now.tick,
+            audited: 0,
         });
         refusal.count += 1;
         refusal.last = now.wall;
         refusal.last_tick = now.tick;
         refusal.is_interactive &= is_interactive;
-        if !is_logged || now.tick.since(refusal.logged) >= LOG_PAUSE {
+
+        if (is_new && !is_flooding) || now.tick.since(refusal.logged) >= LOG_PAUSE {
             refusal.logged = now.tick;
-            let Refusal {
-                why,
-                operation,
-                target,
-                from,
-                count,
-                ..
-            } = refusal.clone();
-            drop(all);
-            // As a text, so that the log escapes what came from the caller.
-            let why = why.to_string();
-            tracing::warn!(%from, operation = operation.name(), target, count, why, "a client has no permission");
+            let refusal = refusal.clone();
+            drop(table);
+            refusal.log();
         }
     }
 
     /// Returns the refusals that are not in the audit trail yet, each with its count since the last
     /// call, and marks them as audited.
     pub(super) fn take_unaudited(&self) -> Vec<Refusal> {
-        let mut all = self.0.lock();
-        let news = all
-            .values_mut()
-            .filter(|refusal| refusal.count > refusal.audited);
-        let news = news.map(|refusal| {
-            let count = refusal.count - std::mem::replace(&mut refusal.audited, refusal.count);
-            Refusal {
-                count,
-                ..refusal.clone()
+        let mut unaudited = Vec::new();
+        for refusal in self.0.lock().values_mut() {
+            if refusal.count > refusal.audited {
+                let count = refusal.count - refusal.audited;
+                refusal.audited = refusal.count;
+                unaudited.push(Refusal {
+                    count,
+                    ..refusal.clone()
+                });
             }
-        });
-        news.collect()
+        }
+        unaudited
     }
 
     /// All remembered refusals, the newest first.
     pub(super) fn all(&self) -> Vec<Refusal> {
-        let mut all: Vec<Refusal> = self.0.lock().values().cloned().collect();
-        all.sort_by_key(|refusal| Reverse(refusal.last_tick));
-        all
+        let mut refusals: Vec<Refusal> = self.0.lock().values().cloned().collect();
+        refusals.sort_by_key(|refusal| Reverse(refusal.last_tick));
+        refusals
     }
 }
 
@@ -178,13 +185,11 @@ mod tests {
 
     #[test]
     fn repeated_refusals_are_counted_and_their_number_is_bounded() {
-        let (refusals, now) = (
-            Refusals::default(),
-            Now {
-                tick: Tick(5),
-                wall: 7,
-            },
-        );
+        let refusals = Refusals::default();
+        let now = Now {
+            tick: Tick(5),
+            wall: 7,
+        };
         let note = |from: [u8; 4]| {
             refusals.note(
                 now,
@@ -195,6 +200,7 @@ mod tests {
                 false,
             );
         };
+
         note([10, 0, 0, 1]);
         note([10, 0, 0, 1]);
         let counts =
@@ -203,6 +209,7 @@ mod tests {
             (counts(refusals.all()), counts(refusals.take_unaudited())),
             (vec![2], vec![2])
         );
+
         note([10, 0, 0, 1]);
         assert_eq!(
             (
@@ -211,6 +218,7 @@ mod tests {
             ),
             (vec![1], vec![])
         );
+
         (0..=u8::MAX).for_each(|host| (0..8).for_each(|net| note([10, 1, net, host])));
         assert_eq!(refusals.all().len(), MAX_REFUSALS);
     }

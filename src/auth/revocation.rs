@@ -35,7 +35,9 @@ impl Principal {
     /// the user loses the permission. Does nothing unless the sender is logged in and
     /// authentication is enforced.
     pub fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
-        if let Some(session) = self.session().filter(|_| self.is_restricted()) {
+        if self.is_restricted()
+            && let Some(session) = self.session()
+        {
             self.authorizer
                 .udp
                 .lock()
@@ -52,70 +54,83 @@ impl Authorizer {
         if self.mode != AuthMode::On {
             return;
         }
-        let mut known = Arc::default();
-        let mut reviewed = Tick::default();
+
+        let mut last_rules = Arc::default();
+        let mut last_udp_review = Tick::default();
         loop {
             let rules = self.rules();
             let now = self.runtime.clock().tick();
-            let is_changed = !Arc::ptr_eq(&known, &rules);
+            let is_changed = !Arc::ptr_eq(&last_rules, &rules);
             if is_changed {
-                for connection in connections.all() {
-                    let before = connection
-                        .login()
-                        .rules
-                        .as_mut()
-                        .map(|before| std::mem::replace(before, rules.clone()));
-                    if let Some(before) = before {
-                        self.review(&connections, &connection, &before);
-                    }
-                }
+                self.review_connections(&connections, &rules);
                 // Wake the xDS streams, so that they check again what their users may read.
                 connections.service_watches().all_changed();
                 self.changes.send_replace(());
             }
-            if is_changed || now.since(reviewed) > limits::POLLED_MILLIS {
+
+            // UDP subscriptions also end without a change, when their clients stop polling.
+            if is_changed || now.since(last_udp_review) > limits::POLLED_MILLIS {
                 self.review_udp(&rules, now);
-                known = rules;
-                reviewed = now;
+                last_udp_review = now;
             }
+
+            last_rules = rules;
             tokio::time::sleep(PAUSE).await;
         }
     }
 
+    /// Reviews each connection that was authorized with earlier rules, and notes the new `rules`.
+    fn review_connections(&self, connections: &Connections, rules: &Arc<AccessRules>) {
+        for connection in connections.all() {
+            let old_rules = match &mut connection.login().rules {
+                Some(noted) => std::mem::replace(noted, rules.clone()),
+                None => continue,
+            };
+            self.review(connections, &connection, &old_rules);
+        }
+    }
+
     /// Closes a connection if one of its sessions has become invalid, or if its permissions differ
-    /// from the earlier rules `known` in a way that needs a reconnect. Does nothing unless
-    /// authentication is enforced.
+    /// from `old_rules` in a way that needs a reconnect. Does nothing unless authentication is
+    /// enforced.
     pub fn review(
         &self,
         connections: &Connections,
         connection: &Connection,
-        known: &Arc<AccessRules>,
+        old_rules: &Arc<AccessRules>,
     ) {
         let rules = self.rules();
-        if self.mode != AuthMode::On || Arc::ptr_eq(known, &rules) {
+        if self.mode != AuthMode::On || Arc::ptr_eq(old_rules, &rules) {
             return;
         }
+
         let login = connection.login().clone();
-        let is_affected = |session: &&Session| {
-            !rules.is_valid(session)
-                || (!rules.has_same(known, &session.user)
-                    && self.is_outdated(&rules, connection, &login, &session.user))
+        let affected = login.sessions.iter().find(|session| {
+            if !rules.is_valid(session) {
+                return true;
+            }
+            let has_other_permissions = !rules.has_same(old_rules, &session.user);
+            has_other_permissions && self.is_outdated(&rules, connection, &login, &session.user)
+        });
+        let Some(Session { user, .. }) = affected else {
+            return;
         };
-        if let Some(Session { user, .. }) = login.sessions.iter().find(is_affected) {
-            tracing::info!(connection = %connection.id(), %user, "disconnected a client whose login or permissions changed");
-            let keeps_instances = login
-                .sessions
-                .iter()
-                .all(|session| self.may_still_publish(&rules, connection, session));
-            connections.close(
-                connection,
-                if keeps_instances {
-                    CloseReason::Reauthorization
-                } else {
-                    CloseReason::PermissionsChanged
-                },
-            );
-        }
+        tracing::info!(
+            connection = %connection.id(),
+            %user,
+            "disconnected a client whose login or permissions changed"
+        );
+
+        let keeps_instances = login
+            .sessions
+            .iter()
+            .all(|session| self.may_still_publish(&rules, connection, session));
+        let reason = if keeps_instances {
+            CloseReason::Reauthorization
+        } else {
+            CloseReason::PermissionsChanged
+        };
+        connections.close(connection, reason);
     }
 
     /// Whether a session is valid and may register all that the connection publishes. If so, the
@@ -142,14 +157,15 @@ impl Authorizer {
     /// Ends the UDP subscriptions whose session or permission is gone, and forgets subscriptions
     /// that are no longer polled.
     fn review_udp(&self, rules: &AccessRules, now: Tick) {
-        let mut all = self.udp.lock();
-        all.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
-        let ended = all.extract_if(|(_, service), (session, _)| {
+        let mut subscriptions = self.udp.lock();
+        subscriptions.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
+        let ended = subscriptions.extract_if(|(_, service), (session, _)| {
             !rules.is_valid(session)
                 || !rules.allows(&session.user, OperationId::Subscribe, &service.target())
         });
         let ended: Vec<_> = ended.collect();
-        drop(all);
+        drop(subscriptions);
+
         for ((address, service), _) in ended {
             let client = ClientId::reached_at(address);
             let clusters = CompactString::default();
@@ -177,8 +193,10 @@ impl Authorizer {
         if login.listens {
             return true;
         }
-        let repeats = !matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
-        if !repeats
+
+        // A permission was granted, but the SDK would not ask again.
+        let never_retries = matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
+        if never_retries
             && login
                 .refused
                 .iter()
@@ -186,19 +204,19 @@ impl Authorizer {
         {
             return true;
         }
+
+        // A permission was withdrawn that the client uses.
         let now = self.runtime.clock().now();
         let Ok(Some((client, _))) = self.runtime.reader().client(now, connection.id()) else {
             return false;
         };
-        let publishes = client
-            .publishes
-            .iter()
-            .map(|(service, _)| (OperationId::RegisterInstance, service));
-        let subscribes = client
+        let may_publish = client.publishes.iter().all(|(service, _)| {
+            rules.allows(user, OperationId::RegisterInstance, &service.target())
+        });
+        let may_subscribe = client
             .subscribes
             .iter()
-            .map(|(service, _)| (OperationId::Subscribe, service));
-        let mut used = publishes.chain(subscribes);
-        used.any(|(operation, service)| !rules.allows(user, operation, &service.target()))
+            .all(|(service, _)| rules.allows(user, OperationId::Subscribe, &service.target()));
+        !may_publish || !may_subscribe
     }
 }

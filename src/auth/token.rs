@@ -69,18 +69,15 @@ pub(crate) fn issue(
         sid: nonce,
         roles: session.user.external_roles(),
     };
+
     // Nacos derives the algorithm from the length of the key, too.
     let algorithm = match keys.current.len() {
         64.. => Algorithm::HS512,
         48.. => Algorithm::HS384,
         _ => Algorithm::HS256,
     };
-    jsonwebtoken::encode(
-        &Header::new(algorithm),
-        &claims,
-        &EncodingKey::from_secret(&keys.current),
-    )
-    .map_err(|_| TokenError::Invalid)
+    let key = EncodingKey::from_secret(&keys.current);
+    jsonwebtoken::encode(&Header::new(algorithm), &claims, &key).map_err(|_| TokenError::Invalid)
 }
 
 /// Remembers valid tokens, because clients send theirs with each request. A check costs as much as
@@ -92,6 +89,34 @@ struct TokenCache<K> {
     /// The keys with which they were checked.
     keys: Option<Arc<K>>,
     sessions: HashMap<String, (Session, Millis)>,
+}
+
+impl<K> TokenCache<K> {
+    fn is_for(&self, keys: &Arc<K>) -> bool {
+        self.keys.as_ref().is_some_and(|own| Arc::ptr_eq(own, keys))
+    }
+
+    /// Looks up a token that has not expired. Starts afresh if the keys have changed.
+    fn get(&mut self, keys: &Arc<K>, token: &str, now: Millis) -> Option<(Session, Millis)> {
+        if !self.is_for(keys) {
+            self.keys = Some(keys.clone());
+            self.sessions = HashMap::new();
+        }
+        self.sessions
+            .get(token)
+            .filter(|(_, until)| *until > now)
+            .cloned()
+    }
+
+    /// Remembers a token that was verified with `keys`, unless the keys have changed meanwhile.
+    fn insert(&mut self, keys: &Arc<K>, token: &str, verified: &(Session, Millis)) {
+        if self.sessions.len() >= MAX_CACHED_TOKENS {
+            self.sessions.clear();
+        }
+        if token.len() <= REMEMBERED_BYTES && self.is_for(keys) {
+            self.sessions.insert(token.to_owned(), verified.clone());
+        }
+    }
 }
 
 impl<K> Default for VerifiedTokens<K> {
@@ -114,32 +139,14 @@ impl<K> VerifiedTokens<K> {
         now: Millis,
         check: impl FnOnce() -> Result<(Session, Millis), E>,
     ) -> Result<(Session, Millis), E> {
-        let has_keys = |cache: &TokenCache<K>| {
-            cache
-                .keys
-                .as_ref()
-                .is_some_and(|own| Arc::ptr_eq(own, keys))
-        };
-        {
-            let mut cache = self.0.lock();
-            if !has_keys(&cache) {
-                *cache = TokenCache {
-                    keys: Some(keys.clone()),
-                    sessions: HashMap::new(),
-                };
-            }
-            if let Some(verified) = cache.sessions.get(token).filter(|(_, until)| *until > now) {
-                return Ok(verified.clone());
-            }
+        let cached = self.0.lock().get(keys, token, now);
+        if let Some(verified) = cached {
+            return Ok(verified);
         }
+
+        // The check runs without the lock, so that it delays no other request.
         let verified = check()?;
-        let mut cache = self.0.lock();
-        if cache.sessions.len() >= MAX_CACHED_TOKENS {
-            cache.sessions.clear();
-        }
-        if token.len() <= REMEMBERED_BYTES && has_keys(&cache) {
-            cache.sessions.insert(token.to_owned(), verified.clone());
-        }
+        self.0.lock().insert(keys, token, &verified);
         Ok(verified)
     }
 }
@@ -148,41 +155,40 @@ impl<K> VerifiedTokens<K> {
 /// are still valid. Returns its session, and the wall clock time until which this result holds.
 pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Millis), TokenError> {
     jwt_crypto::install();
-    let earlier = keys
-        .previous
-        .iter()
-        .filter(|(_, until)| *until > now)
-        .map(|(key, until)| (key, *until));
     let mut validation = Validation::new(Algorithm::HS256);
     validation.algorithms = vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
     // The time is an argument here, and `jsonwebtoken` would read the clock.
     validation.validate_exp = false;
-    for (key, until) in [(&keys.current, Millis::MAX)].into_iter().chain(earlier) {
-        match jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_secret(key), &validation) {
-            Ok(token) => {
-                let Claims {
-                    sub,
-                    exp,
-                    pwd: password,
-                    sid: nonce,
-                    roles,
-                } = token.claims;
-                let user = Account::new(sub, roles);
-                let expires = exp.saturating_mul(1_000);
-                let session = Session {
-                    user,
-                    password,
-                    token: Some((TokenId { expires, nonce }, Session::fingerprint(key))),
-                };
-                return if expires > now {
-                    Ok((session, expires.min(until)))
-                } else {
-                    Err(TokenError::Expired)
-                };
-            }
-            Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
+
+    let current_key = (&keys.current, Millis::MAX);
+    let earlier_keys = keys
+        .previous
+        .iter()
+        .filter(|(_, until)| *until > now)
+        .map(|(key, until)| (key, *until));
+    for (key, key_valid_until) in std::iter::once(current_key).chain(earlier_keys) {
+        let secret = DecodingKey::from_secret(key);
+        let claims = match jsonwebtoken::decode::<Claims>(token, &secret, &validation) {
+            Ok(verified) => verified.claims,
+            Err(error) if *error.kind() == ErrorKind::InvalidSignature => continue,
             Err(_) => return Err(TokenError::Invalid),
+        };
+
+        let expires = claims.exp.saturating_mul(1_000);
+        if expires <= now {
+            return Err(TokenError::Expired);
         }
+
+        let id = TokenId {
+            expires,
+            nonce: claims.sid,
+        };
+        let session = Session {
+            user: Account::new(claims.sub, claims.roles),
+            password: claims.pwd,
+            token: Some((id, Session::fingerprint(key))),
+        };
+        return Ok((session, expires.min(key_valid_until)));
     }
     Err(TokenError::Invalid)
 }

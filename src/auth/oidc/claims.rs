@@ -1,7 +1,9 @@
 //! Verifies the provider's tokens (RFC 7519), and maps their claims to an external identity.
 
-use compact_str::{CompactString, format_compact};
-use jsonwebtoken::{AlgorithmFamily, Validation, dangerous::insecure_decode, errors::ErrorKind};
+use compact_str::format_compact;
+use jsonwebtoken::{
+    AlgorithmFamily, Header, Validation, dangerous::insecure_decode, errors::ErrorKind,
+};
 use roster_engine::acl::{Account, Session};
 use roster_model::Millis;
 use serde_json::{Map, Value};
@@ -22,6 +24,24 @@ const SUBJECT_BYTES: usize = 255;
 /// A claim with a time in seconds since 1970, as milliseconds.
 fn time(claims: &ClaimSet, name: &str) -> Option<Millis> {
     Some((claims.get(name)?.as_f64()? * 1_000.0) as Millis)
+}
+
+/// Fails unless a token has an end, and is valid at the wall time `now`.
+fn check_times(claims: &ClaimSet, now: Millis) -> Result<(), OidcError> {
+    let Some(expires) = time(claims, "exp") else {
+        return Err(OidcError::InvalidClaim("exp".into()));
+    };
+    if expires <= now {
+        return Err(OidcError::Expired);
+    }
+    if time(claims, "nbf").is_some_and(|begins| begins > now + CLOCK_SKEW) {
+        return Err(OidcError::NotYetValid);
+    }
+    Ok(())
+}
+
+fn is_legal_subject(subject: &str) -> bool {
+    (1..=SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(char::is_control)
 }
 
 impl OidcProvider {
@@ -50,46 +70,55 @@ impl OidcProvider {
         now: Millis,
     ) -> Result<ClaimSet, OidcError> {
         jwt_crypto::install();
-        // Only to choose the key and the error. Nothing of it is trusted.
-        let unverified = insecure_decode::<ClaimSet>(token).map_err(|_| OidcError::Unsigned)?;
-        let header = unverified.header;
-        if header.alg.family() == AlgorithmFamily::Hmac || token.ends_with('.') {
-            return Err(OidcError::Unsigned);
-        } else if unverified.claims.get("iss").and_then(Value::as_str)
-            != Some(&self.settings.issuer.text)
-        {
-            return Err(OidcError::WrongIssuer);
-        } else if header.typ.is_some_and(|kind| kind.ends_with("logout+jwt")) {
-            return Err(OidcError::InvalidClaim("typ".into()));
-        }
+        let header = self.check_kind_and_issuer(token)?;
+
         let mut validation = Validation::new(header.alg);
         validation.set_audience(audiences);
         validation.set_required_spec_claims(&["aud"]);
         // The time is an argument here, and `jsonwebtoken` would read the clock.
         validation.validate_exp = false;
+
+        // A token that names no key is tried with each of them.
         let metadata = self.metadata()?;
-        for (_, key) in metadata
-            .keys
-            .iter()
-            .filter(|(id, _)| header.kid.is_none() || *id == header.kid)
-        {
-            let claims: ClaimSet = match jsonwebtoken::decode(token, key, &validation)
-                .map_err(|error| error.into_kind())
-            {
-                Ok(token) => token.claims,
+        for (key_id, key) in &metadata.keys {
+            if header.kid.is_some() && *key_id != header.kid {
+                continue;
+            }
+
+            let decoded = jsonwebtoken::decode::<ClaimSet>(token, key, &validation);
+            match decoded.map_err(|error| error.into_kind()) {
+                Ok(verified) => {
+                    check_times(&verified.claims, now)?;
+                    return Ok(verified.claims);
+                }
                 Err(ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_)) => {
                     return Err(OidcError::WrongAudience);
                 }
-                Err(_) => continue,
-            };
-            return match (time(&claims, "exp"), time(&claims, "nbf")) {
-                (None, _) => Err(OidcError::InvalidClaim("exp".into())),
-                (Some(expires), _) if expires <= now => Err(OidcError::Expired),
-                (_, Some(begins)) if begins > now + CLOCK_SKEW => Err(OidcError::NotYetValid),
-                _ => Ok(claims),
-            };
+                Err(_) => {}
+            }
         }
         Err(OidcError::WrongSignature)
+    }
+
+    /// Refuses a token that no public key has signed, that names another issuer, or that announces
+    /// a logout. Returns its header, to choose the key. The caller must still verify the signature.
+    fn check_kind_and_issuer(&self, token: &str) -> Result<Header, OidcError> {
+        let unverified = insecure_decode::<ClaimSet>(token).map_err(|_| OidcError::Unsigned)?;
+        let header = unverified.header;
+        if header.alg.family() == AlgorithmFamily::Hmac || token.ends_with('.') {
+            return Err(OidcError::Unsigned);
+        }
+
+        let issuer = unverified.claims.get("iss").and_then(Value::as_str);
+        if issuer != Some(&self.settings.issuer.text) {
+            return Err(OidcError::WrongIssuer);
+        }
+
+        let kind = header.typ.as_deref().unwrap_or_default();
+        if kind.ends_with("logout+jwt") {
+            return Err(OidcError::InvalidClaim("typ".into()));
+        }
+        Ok(header)
     }
 
     /// The roles claim. Its name is first taken as a whole, because some providers name claims by
@@ -111,25 +140,30 @@ impl OidcProvider {
 
     /// The session of the identity that verified claims describe. Fails if they give it no role.
     pub(super) fn session(&self, claims: &ClaimSet) -> Result<Session, OidcError> {
-        let is_legal = |subject: &&str| {
-            (1..=SUBJECT_BYTES).contains(&subject.len()) && !subject.contains(char::is_control)
+        let subject = match claims.get("sub") {
+            Some(Value::String(subject)) if is_legal_subject(subject) => subject,
+            _ => return Err(OidcError::InvalidClaim("sub".into())),
         };
-        let subject = claims.get("sub").and_then(Value::as_str).filter(is_legal);
-        let subject = subject.ok_or_else(|| OidcError::InvalidClaim("sub".into()))?;
         let name = format_compact!("{}#{subject}", self.settings.issuer.text);
+
         let values = match self.roles_claim(claims) {
             Some(Value::Array(values)) => values.as_slice(),
-            single => single.map(std::slice::from_ref).unwrap_or_default(),
+            Some(value) => std::slice::from_ref(value),
+            None => &[],
         };
-        let given = self.settings.roles.iter().filter(|mapping| {
-            values
+        let mut roles = Vec::new();
+        for mapping in &self.settings.roles {
+            if values
                 .iter()
                 .any(|value| value.as_str() == Some(&mapping.value))
-        });
-        let roles: Vec<CompactString> = given.map(|mapping| mapping.role.clone()).collect();
+            {
+                roles.push(mapping.role.clone());
+            }
+        }
         if roles.is_empty() {
             return Err(OidcError::NoRole(name));
         }
+
         Ok(Session {
             user: Account::new(name, roles),
             password: None,

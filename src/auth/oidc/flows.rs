@@ -2,6 +2,9 @@
 //! device flow (RFC 8628) for `roster login`. Both end with a token of Roster.
 //!
 //! A node keeps nothing between the steps, so each step may arrive at another node.
+//!
+//! The steps return boxed futures, so that the crates which await them do not compile the OAuth and
+//! HTTP clients again.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -86,6 +89,17 @@ struct PollingClient {
     outage: SetOnce<OidcError>,
 }
 
+impl PollingClient {
+    /// Says why the library wants to pause for this long before its next poll.
+    fn explain_pause(&self, length: Duration) -> Result<DevicePoll, AuthError> {
+        match self.outage.get() {
+            Some(error) => Err(error.clone().into()),
+            None if length > DEFAULT_INTERVAL => Ok(DevicePoll::SlowDown),
+            None => Ok(DevicePoll::Pending),
+        }
+    }
+}
+
 impl<'c> AsyncHttpClient<'c> for PollingClient {
     type Error = OidcError;
     type Future = BoxFuture<'c, Result<HttpResponse, OidcError>>;
@@ -117,6 +131,12 @@ fn failure<T: ErrorResponse>(error: RequestTokenError<OidcError, T>) -> OidcErro
     }
 }
 
+/// The first value of a parameter of the callback.
+fn param<'a>(callback: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    let (_, value) = callback.iter().find(|(key, _)| key == name)?;
+    Some(value)
+}
+
 impl OidcProvider {
     /// The provider's endpoints, and Roster as its client. Waits briefly if the provider has never
     /// answered.
@@ -125,27 +145,25 @@ impl OidcProvider {
             self.refresh().await?;
         }
         let metadata = self.metadata()?;
+
         let methods = &metadata.endpoints.token_endpoint_auth_methods_supported;
         let has_basic =
             methods.is_empty() || methods.iter().any(|method| method == "client_secret_basic");
-        let client =
-            OAuthClient::<EndpointNotSet>::new(ClientId::new(self.settings.client_id.clone()))
-                .set_auth_type(if has_basic {
-                    AuthType::BasicAuth
-                } else {
-                    AuthType::RequestBody
-                })
-                .set_token_uri(TokenUrl::from_url(endpoint(
-                    metadata.endpoints.token_endpoint.as_ref(),
-                )?));
-        Ok((
-            metadata,
-            self.settings
-                .client_secret
-                .iter()
-                .cloned()
-                .fold(client, Client::set_client_secret),
-        ))
+        let auth_type = if has_basic {
+            AuthType::BasicAuth
+        } else {
+            AuthType::RequestBody
+        };
+
+        let client_id = ClientId::new(self.settings.client_id.clone());
+        let token_url = endpoint(metadata.endpoints.token_endpoint.as_ref())?;
+        let mut client = OAuthClient::<EndpointNotSet>::new(client_id)
+            .set_auth_type(auth_type)
+            .set_token_uri(TokenUrl::from_url(token_url));
+        if let Some(secret) = &self.settings.client_secret {
+            client = client.set_client_secret(secret.clone());
+        }
+        Ok((metadata, client))
     }
 
     fn scopes(&self) -> impl Iterator<Item = Scope> {
@@ -177,39 +195,52 @@ impl OidcProvider {
         Ok(())
     }
 
-    /// Verifies the ID token of a sign-in (OpenID Connect Core, 3.1.3.7), and returns the session
-    /// of its identity.
+    /// Verifies the ID token of a sign-in (OpenID Connect Core, 3.1.3.7), and returns its claims.
+    async fn verify_id_token(
+        &self,
+        token: &str,
+        nonce: Option<&CsrfToken>,
+        now: Millis,
+    ) -> Result<ClaimSet, OidcError> {
+        let client_id = &self.settings.client_id;
+        let audiences = std::slice::from_ref(client_id);
+        let claims = match self.verified_claims(token, audiences, now) {
+            Err(error) if error.needs_keys() => {
+                self.refresh().await?;
+                self.verified_claims(token, audiences, now)?
+            }
+            verified => verified?,
+        };
+
+        let authorized_party = claims.get("azp").and_then(Value::as_str);
+        if authorized_party.is_some_and(|party| party != client_id) {
+            return Err(OidcError::WrongAudience);
+        }
+        if let Some(nonce) = nonce
+            && claims.get("nonce").and_then(Value::as_str) != Some(nonce.secret())
+        {
+            return Err(OidcError::WrongNonce);
+        }
+        Ok(claims)
+    }
+
+    /// Returns the session of the person to whom the provider has issued these tokens.
     async fn identify(
         &self,
         tokens: &ProviderTokens,
         nonce: Option<&CsrfToken>,
         now: Millis,
     ) -> Result<Session, OidcError> {
-        let token = tokens
-            .extra_fields()
-            .id_token
-            .as_deref()
-            .ok_or(OidcError::Unsigned)?;
-        let client = &self.settings.client_id;
-        let verify = || self.verified_claims(token, std::slice::from_ref(client), now);
-        if verify().is_err_and(|error| error.needs_keys()) {
-            self.refresh().await?;
-        }
-        let mut claims = verify()?;
-        let text = |name| claims.get(name).and_then(Value::as_str);
-        if text("azp").is_some_and(|party| party != client) {
-            return Err(OidcError::WrongAudience);
-        } else if nonce.is_some_and(|nonce| text("nonce") != Some(nonce.secret())) {
-            return Err(OidcError::WrongNonce);
-        }
-        // By the standard, the claims of a scope come from this endpoint. Many providers also put
-        // them into the token.
+        let Some(id_token) = &tokens.extra_fields().id_token else {
+            return Err(OidcError::Unsigned);
+        };
+        let mut claims = self.verify_id_token(id_token, nonce, now).await?;
+
+        // By the standard, the roles come from the UserInfo endpoint. Many providers also put them
+        // into the token.
         let metadata = self.metadata()?;
-        if let Some(url) = metadata
-            .endpoints
-            .userinfo_endpoint
-            .as_ref()
-            .filter(|_| self.roles_claim(&claims).is_none())
+        if self.roles_claim(&claims).is_none()
+            && let Some(url) = &metadata.endpoints.userinfo_endpoint
         {
             let info: ClaimSet = self
                 .http
@@ -221,7 +252,21 @@ impl OidcProvider {
             }
             claims = info;
         }
+
         self.session(&claims)
+    }
+
+    /// Rebuilds the beginning of a device flow, which the library wants for a poll. Only the device
+    /// code is sent to the provider.
+    fn device_authorization(&self, device_code: &str) -> DeviceAuthorization {
+        let response = json!({
+            "device_code": device_code,
+            "user_code": "",
+            "verification_uri": self.settings.issuer.text,
+            "expires_in": 60,
+            "interval": DEFAULT_INTERVAL.as_secs(),
+        });
+        serde_json::from_value(response).expect("all members that it needs")
     }
 }
 
@@ -232,137 +277,142 @@ impl Authorizer {
 
     /// Begins a sign-in to the console. Returns the provider's page for the browser, and what the
     /// callback needs.
-    pub async fn begin_sign_in(&self) -> Result<(String, SignInAttempt), AuthError> {
-        let provider = self.provider()?;
-        let redirect = provider.redirect_url()?;
-        let (metadata, client) = provider.client().await?;
-        let page = AuthUrl::from_url(endpoint(
-            metadata.endpoints.authorization_endpoint.as_ref(),
-        )?);
-        let client = client.set_auth_uri(page).set_redirect_uri(redirect);
-        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let nonce = CsrfToken::new_random();
-        let request = client
-            .authorize_url(CsrfToken::new_random)
-            .add_scopes(provider.scopes())
-            .set_pkce_challenge(challenge);
-        let (url, state) = request.add_extra_param("nonce", nonce.secret()).url();
-        Ok((
-            url.into(),
-            SignInAttempt {
+    pub fn begin_sign_in(&self) -> BoxFuture<'_, Result<(String, SignInAttempt), AuthError>> {
+        Box::pin(async move {
+            let provider = self.provider()?;
+            let redirect = provider.redirect_url()?;
+            let (metadata, client) = provider.client().await?;
+            let page = endpoint(metadata.endpoints.authorization_endpoint.as_ref())?;
+            let client = client
+                .set_auth_uri(AuthUrl::from_url(page))
+                .set_redirect_uri(redirect);
+
+            let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+            let nonce = CsrfToken::new_random();
+            let (url, state) = client
+                .authorize_url(CsrfToken::new_random)
+                .add_scopes(provider.scopes())
+                .set_pkce_challenge(challenge)
+                .add_extra_param("nonce", nonce.secret())
+                .url();
+
+            let attempt = SignInAttempt {
                 state,
                 nonce,
                 verifier,
-            },
-        ))
+            };
+            Ok((url.into(), attempt))
+        })
     }
 
     /// Completes a sign-in with the parameters of the callback, and issues a token. `attempt` is
     /// what the browser has kept.
-    pub async fn finish_sign_in(
+    pub fn finish_sign_in<'a>(
+        &'a self,
+        attempt: Option<SignInAttempt>,
+        callback: &'a [(String, String)],
+        sender: &'a Principal,
+    ) -> BoxFuture<'a, Result<IssuedToken, AuthError>> {
+        Box::pin(async move {
+            let provider = self.provider()?;
+            let session = self.redeem_code(provider, attempt, callback, sender).await;
+            self.signed_in(session, sender).await
+        })
+    }
+
+    /// Checks the callback, exchanges its code for tokens, and returns the session that they prove.
+    async fn redeem_code(
         &self,
+        provider: &OidcProvider,
         attempt: Option<SignInAttempt>,
         callback: &[(String, String)],
         sender: &Principal,
-    ) -> Result<IssuedToken, AuthError> {
-        let provider = self.provider()?;
-        let param = |name| {
-            callback
-                .iter()
-                .find(|(key, _)| key == name)
-                .map(|(_, value)| value)
+    ) -> Result<Session, OidcError> {
+        // The callback must answer a sign-in that this browser has begun, at this provider.
+        let attempt = attempt.ok_or(OidcError::WrongState)?;
+        if param(callback, "state") != Some(attempt.state.secret().as_str()) {
+            return Err(OidcError::WrongState);
+        }
+        if param(callback, "iss").is_some_and(|issuer| issuer != provider.settings.issuer.text) {
+            return Err(OidcError::WrongIssuer);
+        }
+        let Some(code) = param(callback, "code") else {
+            let why = param(callback, "error").unwrap_or("no code");
+            return Err(OidcError::Refused(format!("{why:.64}")));
         };
-        let session = async {
-            let attempt = attempt.filter(|attempt| param("state") == Some(attempt.state.secret()));
-            let attempt = attempt.ok_or(OidcError::WrongState)?;
-            if param("iss").is_some_and(|issuer| *issuer != provider.settings.issuer.text) {
-                return Err(OidcError::WrongIssuer);
-            }
-            let refused = || {
-                OidcError::Refused(format!(
-                    "{:.64}",
-                    param("error").map_or("no code", String::as_str)
-                ))
-            };
-            let code = AuthorizationCode::new(param("code").ok_or_else(refused)?.clone());
-            provider.admit_exchange(sender)?;
-            let client = provider
-                .client()
-                .await?
-                .1
-                .set_redirect_uri(provider.redirect_url()?);
-            let request = client
-                .exchange_code(code)
-                .set_pkce_verifier(attempt.verifier);
-            let tokens = request
-                .request_async(&provider.http)
-                .await
-                .map_err(failure)?;
-            provider
-                .identify(&tokens, Some(&attempt.nonce), self.now())
-                .await
-        };
-        self.signed_in(session.await, sender).await
+
+        provider.admit_exchange(sender)?;
+        let (_, client) = provider.client().await?;
+        let client = client.set_redirect_uri(provider.redirect_url()?);
+        let tokens = client
+            .exchange_code(AuthorizationCode::new(code.to_owned()))
+            .set_pkce_verifier(attempt.verifier)
+            .request_async(&provider.http)
+            .await
+            .map_err(failure)?;
+
+        provider
+            .identify(&tokens, Some(&attempt.nonce), self.now())
+            .await
     }
 
     /// Begins a device flow. The node talks to the provider, so that a command needs neither its
     /// address nor a secret.
-    pub async fn begin_device_login(
-        &self,
-        sender: &Principal,
-    ) -> Result<DeviceAuthorization, AuthError> {
-        let provider = self.provider()?;
-        provider.admit_exchange(sender)?;
-        let (metadata, client) = provider.client().await?;
-        let url = DeviceAuthorizationUrl::from_url(endpoint(
-            metadata.endpoints.device_authorization_endpoint.as_ref(),
-        )?);
-        let client = client.set_device_authorization_url(url);
-        let request = client.exchange_device_code().add_scopes(provider.scopes());
-        request
-            .request_async(&provider.http)
-            .await
-            .map_err(|error| self.refuse_sign_in(failure(error), sender))
+    pub fn begin_device_login<'a>(
+        &'a self,
+        sender: &'a Principal,
+    ) -> BoxFuture<'a, Result<DeviceAuthorization, AuthError>> {
+        Box::pin(async move {
+            let provider = self.provider()?;
+            provider.admit_exchange(sender)?;
+
+            let (metadata, client) = provider.client().await?;
+            let url = endpoint(metadata.endpoints.device_authorization_endpoint.as_ref())?;
+            let client = client.set_device_authorization_url(DeviceAuthorizationUrl::from_url(url));
+
+            let request = client.exchange_device_code().add_scopes(provider.scopes());
+            request
+                .request_async(&provider.http)
+                .await
+                .map_err(|error| self.refuse_sign_in(failure(error), sender))
+        })
     }
 
     /// Asks the provider once whether the person has confirmed a device code, and then issues a
     /// token.
-    pub async fn poll_device_login(
-        &self,
-        device_code: &str,
-        sender: &Principal,
-    ) -> Result<DevicePoll, AuthError> {
-        let provider = self.provider()?;
-        provider.admit_exchange(sender)?;
-        let (_, client) = provider.client().await?;
-        let begun = json!({
-            "device_code": device_code, "user_code": "", "verification_uri": provider.settings.issuer.text,
-            "expires_in": 60, "interval": DEFAULT_INTERVAL.as_secs(),
-        });
-        let begun: DeviceAuthorization =
-            serde_json::from_value(begun).expect("all members that it needs");
-        // The library polls in a loop. Its first pause ends this call, because the caller does the
-        // waiting.
-        let first_pause = SetOnce::new();
-        let pause = |length| {
-            let _ = first_pause.set(length);
-            pending()
-        };
-        let http = PollingClient {
-            http: provider.http.clone(),
-            outage: SetOnce::new(),
-        };
-        let tokens = tokio::select! {
-            tokens = client.exchange_device_access_token(&begun).request_async(&http, pause, None) => tokens,
-            length = first_pause.wait() => return match http.outage.get() {
-                Some(error) => Err(error.clone().into()),
-                None if *length > DEFAULT_INTERVAL => Ok(DevicePoll::SlowDown),
-                None => Ok(DevicePoll::Pending),
-            },
-        };
-        let tokens = tokens.map_err(|error| self.refuse_sign_in(failure(error), sender))?;
-        self.signed_in(provider.identify(&tokens, None, self.now()).await, sender)
-            .await
-            .map(DevicePoll::Done)
+    pub fn poll_device_login<'a>(
+        &'a self,
+        device_code: &'a str,
+        sender: &'a Principal,
+    ) -> BoxFuture<'a, Result<DevicePoll, AuthError>> {
+        Box::pin(async move {
+            let provider = self.provider()?;
+            provider.admit_exchange(sender)?;
+            let (_, client) = provider.client().await?;
+            let authorization = provider.device_authorization(device_code);
+            let http = PollingClient {
+                http: provider.http.clone(),
+                outage: SetOnce::new(),
+            };
+
+            // The library polls in a loop. Its first pause ends this call, because the caller does
+            // the waiting.
+            let first_pause = SetOnce::new();
+            let sleep_for_ever = |length| {
+                let _ = first_pause.set(length);
+                pending()
+            };
+            let polling = client
+                .exchange_device_access_token(&authorization)
+                .request_async(&http, sleep_for_ever, None);
+            let tokens = tokio::select! {
+                tokens = polling => tokens,
+                length = first_pause.wait() => return http.explain_pause(*length),
+            };
+
+            let tokens = tokens.map_err(|error| self.refuse_sign_in(failure(error), sender))?;
+            let session = provider.identify(&tokens, None, self.now()).await;
+            Ok(DevicePoll::Done(self.signed_in(session, sender).await?))
+        })
     }
 }

@@ -88,6 +88,48 @@ struct FetchState {
     metadata: Option<Arc<ProviderMetadata>>,
 }
 
+impl FetchState {
+    /// Stores the result of a fetch. Logs only the beginning and the end of an outage.
+    fn record(&mut self, number: u64, fetched: Result<ProviderMetadata, String>) {
+        self.number = number;
+        match fetched {
+            Ok(metadata) => {
+                if self.error.is_some() {
+                    tracing::info!("the provider of single sign-on answers again");
+                }
+                self.error = None;
+                self.metadata = Some(Arc::new(metadata));
+            }
+            Err(error) => {
+                if self.error.is_none() {
+                    tracing::warn!(
+                        error,
+                        "cannot get the keys of the provider of single sign-on"
+                    );
+                }
+                self.error = Some(error);
+            }
+        }
+    }
+}
+
+/// Parses a JWK into its `kid` and its key. `None` unless it is a public key for signatures.
+fn parse_signing_key(json: Value) -> Option<(Option<String>, DecodingKey)> {
+    let jwk: Jwk = serde_json::from_value(json).ok()?;
+    let key = DecodingKey::from_jwk(&jwk).ok()?;
+
+    let is_public = key.family() != AlgorithmFamily::Hmac;
+    let is_for_signatures = matches!(
+        jwk.common.public_key_use,
+        None | Some(PublicKeyUse::Signature)
+    );
+    if is_public && is_for_signatures {
+        Some((jwk.common.key_id, key))
+    } else {
+        None
+    }
+}
+
 /// The configured provider.
 pub struct OidcProvider {
     /// The settings of single sign-on.
@@ -126,38 +168,27 @@ impl OidcProvider {
 
     /// Keeps the endpoints and the keys up to date. Logs when that begins or ceases to fail. Never
     /// returns.
-    pub(crate) async fn follow(&self) {
-        loop {
-            let number = self.fetches_begun.fetch_add(1, SeqCst) + 1;
-            let fetched = self.fetch().await;
-            let pause = if fetched.is_ok() {
-                REFRESH_PERIOD
-            } else {
-                RETRY_PERIOD
-            };
-            self.fetched.send_modify(|state| {
-                match (&fetched, &state.error) {
-                    (Err(error), None) => {
-                        tracing::warn!(
-                            error,
-                            "cannot get the keys of the provider of single sign-on"
-                        );
-                    }
-                    (Ok(_), Some(_)) => {
-                        tracing::info!("the provider of single sign-on answers again")
-                    }
-                    _ => {}
-                }
-                state.number = number;
-                state.error = fetched
-                    .map(|metadata| state.metadata = Some(Arc::new(metadata)))
-                    .err();
-            });
-            sleep(MIN_PAUSE).await;
-            let _ = timeout(pause, self.wanted.notified()).await;
-        }
+    pub(crate) fn follow(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                let number = self.fetches_begun.fetch_add(1, SeqCst) + 1;
+                let fetched = self.fetch().await;
+                let pause = if fetched.is_ok() {
+                    REFRESH_PERIOD
+                } else {
+                    RETRY_PERIOD
+                };
+                self.fetched
+                    .send_modify(|state| state.record(number, fetched));
+
+                // A request for new keys cuts the second pause short, but never the first.
+                sleep(MIN_PAUSE).await;
+                let _ = timeout(pause, self.wanted.notified()).await;
+            }
+        })
     }
 
+    /// Reads the discovery document, and then the keys that it points to.
     async fn fetch(&self) -> Result<ProviderMetadata, String> {
         let issuer = &self.settings.issuer.text;
         let url = format!(
@@ -171,21 +202,11 @@ impl OidcProvider {
                 endpoints.issuer
             ));
         }
-        let signing_key = |key| {
-            let key: Jwk = serde_json::from_value(key).ok()?;
-            let public = DecodingKey::from_jwk(&key)
-                .ok()
-                .filter(|key| key.family() != AlgorithmFamily::Hmac)?;
-            matches!(
-                key.common.public_key_use,
-                None | Some(PublicKeyUse::Signature)
-            )
-            .then_some((key.common.key_id, public))
-        };
+
         let KeySet { keys } = self.http.get(&endpoints.jwks_uri, None).await?;
         Ok(ProviderMetadata {
             endpoints,
-            keys: keys.into_iter().filter_map(signing_key).collect(),
+            keys: keys.into_iter().filter_map(parse_signing_key).collect(),
         })
     }
 
@@ -222,30 +243,33 @@ impl OidcProvider {
 pub(super) struct ProviderClient(reqwest::Client);
 
 impl ProviderClient {
+    /// Sends a request, and reads the whole response.
     async fn send(&self, request: reqwest::Request) -> Result<HttpResponse, String> {
+        // The provider names its endpoints. None of them may get a secret in the clear.
         request.url().as_str().parse::<SecureUrl>()?;
         let mut response = self
             .0
             .execute(request)
             .await
             .map_err(|error| with_causes(&error))?;
-        let mut whole = HttpResponse::default();
-        *whole.status_mut() = response.status();
-        *whole.headers_mut() = response.headers().clone();
+
+        let mut buffered = HttpResponse::default();
+        *buffered.status_mut() = response.status();
+        *buffered.headers_mut() = response.headers().clone();
         while let Some(chunk) = response
             .chunk()
             .await
             .map_err(|error| with_causes(&error))?
         {
-            whole.body_mut().extend_from_slice(&chunk);
-            if whole.body().len() > RESPONSE_BYTES {
+            buffered.body_mut().extend_from_slice(&chunk);
+            if buffered.body().len() > RESPONSE_BYTES {
                 return Err(format!(
                     "{} has more than {RESPONSE_BYTES} bytes",
                     response.url()
                 ));
             }
         }
-        Ok(whole)
+        Ok(buffered)
     }
 
     /// Reads a JSON document, with an access token if one is given.
@@ -254,16 +278,24 @@ impl ProviderClient {
         url: &str,
         token: Option<&str>,
     ) -> Result<T, String> {
-        let request = token
-            .into_iter()
-            .fold(self.0.get(url), reqwest::RequestBuilder::bearer_auth);
+        let body = self.get_body(url, token).await?;
+        serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))
+    }
+
+    /// The part of [`Self::get`] that is not generic.
+    async fn get_body(&self, url: &str, token: Option<&str>) -> Result<Vec<u8>, String> {
+        let mut request = self.0.get(url);
+        if let Some(token) = token {
+            request = request.bearer_auth(token);
+        }
+
         let response = self
             .send(request.build().map_err(|error| with_causes(&error))?)
             .await?;
         if !response.status().is_success() {
             return Err(format!("{url} answers {}", response.status()));
         }
-        serde_json::from_slice(response.body()).map_err(|error| format!("{url}: {error}"))
+        Ok(response.into_body())
     }
 }
 
