@@ -128,7 +128,10 @@ impl Blocker {
         count: usize,
         examples: impl IntoIterator<Item = String>,
     ) -> Option<Self> {
-        (count > 0).then(|| Self {
+        if count == 0 {
+            return None;
+        }
+        Some(Self {
             kind,
             count,
             examples: examples.into_iter().take(EXAMPLES).collect(),

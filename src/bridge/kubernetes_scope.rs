@@ -80,6 +80,19 @@ impl KubernetesScope {
     }
 }
 
+/// Whether this is `*`, or a legal name for a namespace of Kubernetes.
+fn is_legal_source(name: &str) -> bool {
+    let has_legal_bytes = name
+        .bytes()
+        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    name == ALL || (!name.is_empty() && has_legal_bytes)
+}
+
+/// Whether this is `*`, or a legal name for a namespace of Roster.
+fn is_legal_target(name: &str) -> bool {
+    name == ALL || (!name.is_empty() && check_param(ParamName::Namespace, name).is_ok())
+}
+
 impl FromStr for KubernetesScope {
     type Err = KubernetesScopeError;
 
@@ -90,15 +103,7 @@ impl FromStr for KubernetesScope {
         if text.is_empty() {
             return Ok(scope);
         }
-        let is_source = |name: &str| {
-            !name.is_empty()
-                && name
-                    .bytes()
-                    .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-        };
-        let is_target = |name: &&str| {
-            *name == ALL || (!name.is_empty() && check_param(ParamName::Namespace, name).is_ok())
-        };
+
         for entry in text.split(',') {
             let (source, targets) = match entry.split_once('=') {
                 Some((source, targets)) => {
@@ -106,15 +111,13 @@ impl FromStr for KubernetesScope {
                 }
                 None => (entry.trim(), Vec::new()),
             };
-            if (source != ALL && !is_source(source)) || !targets.iter().all(is_target) {
+            if !is_legal_source(source) || !targets.iter().copied().all(is_legal_target) {
                 return Err(KubernetesScopeError::Illegal);
             }
-            scope
-                .0
-                .entry(source.into())
-                .or_default()
-                .extend(targets.into_iter().map(String::from));
+            let mapped = scope.0.entry(source.into()).or_default();
+            mapped.extend(targets.into_iter().map(String::from));
         }
+
         if cfg!(any(feature = "kubernetes", test)) {
             Ok(scope)
         } else {

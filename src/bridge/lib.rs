@@ -72,8 +72,9 @@ impl Bridges {
     /// The registries from which the cluster imports now (Nacos, sites, Kubernetes), sorted by
     /// name. Origins that have ended are left out.
     pub fn origins(&self) -> Vec<Origin> {
-        let all = self.connections.runtime().reader().origins();
-        all.values()
+        let origins = self.connections.runtime().reader().origins();
+        origins
+            .values()
             .filter(|origin| origin.settings.is_some())
             .cloned()
             .collect()
@@ -137,18 +138,17 @@ impl Bridges {
             .as_bytes()
             .strip_prefix(remote::AGENT.as_bytes())?;
         let sent = str::from_utf8(after_name).ok()?.split_whitespace().next()?;
-        // An origin from a backup has the mark of the former cluster.
-        let is_own = self
-            .origins()
-            .into_iter()
-            .map(|origin| origin.mark)
-            .chain(self.mark())
-            .any(|mark| mark == sent);
-        is_own.then(|| {
-            let mut response = tonic::Status::failed_precondition(remote::LOOP).into_http();
-            *response.status_mut() = StatusCode::LOOP_DETECTED;
-            response
-        })
+
+        // An origin from a backup has the label of the former cluster.
+        let is_own = self.origins().iter().any(|origin| origin.mark == sent)
+            || self.mark().is_ok_and(|mark| mark == sent);
+        if !is_own {
+            return None;
+        }
+
+        let mut response = tonic::Status::failed_precondition(remote::LOOP).into_http();
+        *response.status_mut() = StatusCode::LOOP_DETECTED;
+        Some(response)
     }
 
     /// Whether the registry has instances that were imported from this origin. False while this
@@ -178,34 +178,32 @@ impl Bridges {
     pub fn run(self: Arc<Self>, kubernetes: Option<KubernetesScope>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.group.recovered().await;
-            let supervise = async {
-                // Dropping a set aborts its task.
-                let mut tasks: BTreeMap<
-                    (CompactString, Direction),
-                    (Arc<BridgeTask>, JoinSet<()>),
-                > = BTreeMap::new();
-                loop {
-                    let wanted = self.wanted();
-                    tasks.retain(|key, (task, set)| {
-                        wanted.contains_key(key)
-                            && task.is_current()
-                            && set.try_join_next().is_none()
-                    });
-                    for ((name, direction), origin) in wanted {
-                        tasks.entry((name, direction)).or_insert_with(|| {
-                            let task = Arc::new(BridgeTask::new(&self, origin, direction));
-                            (
-                                task.clone(),
-                                JoinSet::from_iter([run_task(task, kubernetes.clone())]),
-                            )
-                        });
-                    }
-                    *self.running.lock() = tasks.values().map(|(task, _)| task.clone()).collect();
-                    sleep(PAUSE).await;
-                }
-            };
-            tokio::join!(supervise, self.announce_kubernetes(kubernetes.is_some()));
+            tokio::join!(
+                self.supervise(kubernetes.as_ref()),
+                self.announce_kubernetes(kubernetes.is_some())
+            );
         })
+    }
+
+    /// The loop of [`Self::run`] that starts and stops the tasks.
+    async fn supervise(&self, kubernetes: Option<&KubernetesScope>) {
+        let mut spawned = BTreeMap::<(CompactString, Direction), SpawnedBridge>::new();
+        loop {
+            let wanted = self.wanted();
+            spawned.retain(|key, bridge| {
+                wanted.contains_key(key) && bridge.task.is_current() && !bridge.has_ended()
+            });
+
+            for ((name, direction), origin) in wanted {
+                spawned.entry((name, direction)).or_insert_with(|| {
+                    let task = BridgeTask::new(self, origin, direction);
+                    SpawnedBridge::spawn(task, kubernetes.cloned())
+                });
+            }
+
+            *self.running.lock() = spawned.values().map(|bridge| bridge.task.clone()).collect();
+            sleep(PAUSE).await;
+        }
     }
 
     /// The tasks that this node should run now. The nodes are ranked for each origin: the first
@@ -247,49 +245,74 @@ impl Bridges {
                     .propose(Proposal::Origin(OriginOperation::Start(Box::new(origin))))
                     .await
             {
-                tracing::debug!(%error, "the bridge to Kubernetes does not start yet; trying again");
+                tracing::debug!(
+                    %error,
+                    "the bridge to Kubernetes does not start yet; trying again"
+                );
             }
             sleep(task::CHECK_INTERVAL).await;
         }
     }
 }
 
-/// Runs the bridge that matches the task's origin and direction. An import also publishes whether
-/// its data is stale.
+/// A bridge that runs on this node. Dropping it aborts the bridge.
+struct SpawnedBridge {
+    task: Arc<BridgeTask>,
+    handle: JoinSet<()>,
+}
+
+impl SpawnedBridge {
+    fn spawn(task: BridgeTask, kubernetes: Option<KubernetesScope>) -> Self {
+        let task = Arc::new(task);
+        let mut handle = JoinSet::new();
+        handle.spawn(run_task(task.clone(), kubernetes));
+        Self { task, handle }
+    }
+
+    fn has_ended(&mut self) -> bool {
+        self.handle.try_join_next().is_some()
+    }
+}
+
+/// Runs a bridge until it ends. An import also publishes whether its data is stale.
 async fn run_task(task: Arc<BridgeTask>, kubernetes: Option<KubernetesScope>) {
-    let work = async {
-        match (&task.origin.settings, kubernetes) {
-            (Some(OriginSettings::Nacos(_)), _) if task.direction == Direction::Export => {
-                nacos::export::run(&task).await;
-            }
-            (Some(OriginSettings::Nacos(migration)), _) => {
-                nacos::follow::run(&task, migration).await
-            }
-            (Some(OriginSettings::Site(link)), _) => site::run(&task, link).await,
-            #[cfg(feature = "kubernetes")]
-            (Some(OriginSettings::Kubernetes), Some(scope)) => kubernetes::run(&task, &scope).await,
-            (Some(OriginSettings::Kubernetes), _) => {
-                task.fail(
-                    &"this node lacks the setting kubernetes_namespaces, so the bridge ends in 5 \
-                      minutes",
-                );
-                sleep(UNSET_GRACE).await;
-                if let Err(error) = task
-                    .propose(OriginOperation::End(Origin::KUBERNETES.into()))
-                    .await
-                {
-                    task.fail(&error);
-                }
-            }
-            // An origin that has ended lists nothing.
-            (None, _) => loop {
-                task.confirm().await;
-                sleep(PAUSE).await;
-            },
-        }
-    };
+    let is_importing = task.direction == Direction::Import && task.origin.settings.is_some();
     tokio::select! {
-        () = work => {}
-        () = task.publish_staleness(), if task.direction == Direction::Import && task.origin.settings.is_some() => {}
+        () = run_bridge(&task, kubernetes) => {}
+        () = task.publish_staleness(), if is_importing => {}
+    }
+}
+
+/// Runs the bridge that matches the task's origin and direction.
+async fn run_bridge(task: &BridgeTask, kubernetes: Option<KubernetesScope>) {
+    match &task.origin.settings {
+        Some(OriginSettings::Nacos(migration)) => match task.direction {
+            Direction::Import => nacos::follow::run(task, migration).await,
+            Direction::Export => nacos::export::run(task).await,
+        },
+        Some(OriginSettings::Site(link)) => site::run(task, link).await,
+        Some(OriginSettings::Kubernetes) => match kubernetes {
+            #[cfg(feature = "kubernetes")]
+            Some(scope) => kubernetes::run(task, &scope).await,
+            _ => end_kubernetes(task).await,
+        },
+        // An origin that has ended lists nothing, so each confirmation removes instances.
+        None => loop {
+            task.confirm().await;
+            sleep(PAUSE).await;
+        },
+    }
+}
+
+/// Ends the origin Kubernetes after [`UNSET_GRACE`], because this node is not set up to follow it.
+async fn end_kubernetes(task: &BridgeTask) {
+    task.fail(
+        &"this node lacks the setting kubernetes_namespaces, so the bridge ends in 5 minutes",
+    );
+    sleep(UNSET_GRACE).await;
+
+    let end = OriginOperation::End(Origin::KUBERNETES.into());
+    if let Err(error) = task.propose(end).await {
+        task.fail(&error);
     }
 }

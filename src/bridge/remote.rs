@@ -1,8 +1,9 @@
 //! One server of an origin: HTTP, gRPC, TLS, the login, and the limit on requests.
 
-use std::{future::ready, io, path::Path, time::Duration};
+use std::{future::ready, io, path::Path, sync::OnceLock, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
@@ -124,28 +125,39 @@ impl ServerUrl {
     /// Reads `[http[s]://]host[:port][/path]`. The error does not repeat the text, which may have a
     /// password.
     pub fn parse(text: &str) -> Result<Self, BridgeError> {
-        let invalid = || {
+        Self::parse_parts(text).ok_or_else(|| {
             BridgeError::Invalid(
                 "an address must be like http://HOST:8848; a login belongs in ROSTER_SOURCE_LOGIN"
                     .into(),
             )
-        };
+        })
+    }
+
+    fn parse_parts(text: &str) -> Option<Self> {
+        // A login, a query and a fragment are not allowed.
+        if text.contains(['@', '?', '#']) || text.len() > 512 {
+            return None;
+        }
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-        let uri: Uri = format!("http://{rest}").parse().map_err(|_| invalid())?;
-        let host = uri.host().filter(|host| {
-            !host.is_empty() && !text.contains(['@', '?', '#']) && text.len() <= 512
-        });
-        let host = host
-            .filter(|_| ["http", "https"].contains(&scheme))
-            .ok_or_else(invalid)?;
-        let port = uri
-            .port_u16()
-            .or_else(|| (uri.authority()? == host).then_some(8848))
-            .ok_or_else(invalid)?;
-        let path = rest
-            .contains('/')
-            .then(|| uri.path().trim_end_matches('/').to_owned());
-        Ok(Self {
+        if scheme != "http" && scheme != "https" {
+            return None;
+        }
+
+        let uri: Uri = format!("http://{rest}").parse().ok()?;
+        let host = uri.host().filter(|host| !host.is_empty())?;
+        let port = match uri.port_u16() {
+            Some(port) => port,
+            None if uri.authority()? == host => 8848,
+            // Something follows the host, but it is no port.
+            None => return None,
+        };
+        let path = if rest.contains('/') {
+            Some(uri.path().trim_end_matches('/').to_owned())
+        } else {
+            None
+        };
+
+        Some(Self {
             is_tls: scheme == "https",
             host: host.to_owned(),
             port,
@@ -186,7 +198,7 @@ pub(super) struct RemoteServer {
     pub(super) pacer: RequestPacer,
     tls: ClientConfig,
     http: reqwest::Client,
-    /// The `User-Agent` of all requests, with the mark of this cluster.
+    /// The `User-Agent` of all requests, with the origin label of this cluster.
     agent: String,
     login: Option<(String, String)>,
     login_path: &'static str,
@@ -203,6 +215,38 @@ fn grpc_connector(mut tls: ClientConfig) -> HttpsConnector<HttpConnector> {
     (tcp, tls).into()
 }
 
+/// The TLS settings for an origin. They trust the CAs that the operator gave, or else those of the
+/// system.
+fn tls_config(remote: &Remote) -> Result<ClientConfig, BridgeError> {
+    static SYSTEM_ROOTS: OnceLock<tls::RootCertStore> = OnceLock::new();
+
+    let roots = match &remote.ca {
+        Some(pem) => tls::roots_in(Path::new("--source-ca"), pem.as_bytes()).map_err(invalid)?,
+        None => SYSTEM_ROOTS
+            .get_or_init(|| tls::system_roots().unwrap_or_else(tls::RootCertStore::empty))
+            .clone(),
+    };
+    tls::client(roots, None).map_err(invalid)
+}
+
+fn invalid(error: impl std::error::Error) -> BridgeError {
+    BridgeError::Invalid(error.to_string())
+}
+
+/// Sends an HTTP request, and reads a response of at most [`RESPONSE_BYTES`]. The future is boxed,
+/// so that the many futures which await a request stay small.
+fn send(
+    request: reqwest::RequestBuilder,
+) -> BoxFuture<'static, anyhow::Result<(StatusCode, Bytes)>> {
+    Box::pin(async move {
+        let response = request.send().await.map_err(reqwest::Error::without_url)?;
+        let status = response.status();
+        let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES);
+        let body = body.collect().await.map_err(anyhow::Error::from_boxed)?;
+        Ok((status, body.to_bytes()))
+    })
+}
+
 impl RemoteServer {
     /// Prepares a client for `url` without connecting. `mark` is the origin label of this cluster,
     /// and `rate` the limit in requests per second.
@@ -213,33 +257,22 @@ impl RemoteServer {
         login_path: &'static str,
         rate: u32,
     ) -> Result<Self, BridgeError> {
-        static SYSTEM: std::sync::OnceLock<tls::RootCertStore> = std::sync::OnceLock::new();
-        let invalid = |error: &dyn std::error::Error| BridgeError::Invalid(error.to_string());
-        let roots = match &remote.ca {
-            Some(pem) => tls::roots_in(Path::new("--source-ca"), pem.as_bytes())
-                .map_err(|error| invalid(&error))?,
-            None => SYSTEM
-                .get_or_init(|| tls::system_roots().unwrap_or_else(tls::RootCertStore::empty))
-                .clone(),
-        };
-        let tls = tls::client(roots, None).map_err(|error| invalid(&error))?;
+        let tls = tls_config(remote)?;
         let agent = format!("{AGENT} {mark}");
         let http = client_builder(tls.clone())
             .user_agent(&agent)
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(TIMEOUT)
             .build()
-            .map_err(|error| invalid(&error))?;
-        let url = ServerUrl::parse(url)?;
-        let pacer = RequestPacer::new(rate);
-        let login = remote.login.clone();
+            .map_err(invalid)?;
+
         Ok(Self {
-            url,
-            pacer,
+            url: ServerUrl::parse(url)?,
+            pacer: RequestPacer::new(rate),
             tls,
             http,
             agent,
-            login,
+            login: remote.login.clone(),
             login_path,
             token: Mutex::default(),
         })
@@ -248,28 +281,28 @@ impl RemoteServer {
     /// Opens one HTTP/2 connection to `url` for gRPC. The channel never reconnects, so an answer
     /// over it proves that the server has not restarted.
     pub(super) async fn channel(&self, url: &ServerUrl) -> Result<Channel, BridgeError> {
-        let connect = async {
-            let uri: Uri = url.root().parse()?;
-            let mut stream = Some(
-                grpc_connector(self.tls.clone())
-                    .oneshot(uri.clone())
-                    .await
-                    .map_err(anyhow::Error::from_boxed)?,
-            );
-            let once = service_fn(move |_| {
-                ready(
-                    stream
-                        .take()
-                        .ok_or_else(|| io::Error::other("the connection has ended")),
-                )
-            });
-            Ok(Endpoint::from_static("http://connected")
-                .origin(uri)
-                .user_agent(&self.agent)?
-                .connect_with_connector(once)
-                .await?)
-        };
-        with_timeout(&format!("gRPC at {}", url.root()), TIMEOUT, connect).await
+        let server = format!("gRPC at {}", url.root());
+        with_timeout(&server, TIMEOUT, self.connect_once(url)).await
+    }
+
+    async fn connect_once(&self, url: &ServerUrl) -> anyhow::Result<Channel> {
+        let uri: Uri = url.root().parse()?;
+        let stream = grpc_connector(self.tls.clone())
+            .oneshot(uri.clone())
+            .await
+            .map_err(anyhow::Error::from_boxed)?;
+
+        // tonic reconnects through its connector. This one has a single stream to hand out.
+        let mut unused_stream = Some(stream);
+        let connector = service_fn(move |_| {
+            let stream = unused_stream.take();
+            ready(stream.ok_or_else(|| io::Error::other("the connection has ended")))
+        });
+
+        let endpoint = Endpoint::from_static("http://connected")
+            .origin(uri)
+            .user_agent(&self.agent)?;
+        Ok(endpoint.connect_with_connector(connector).await?)
     }
 
     /// Sends one rate-limited HTTP request without logging in, and returns status and body, also
@@ -295,19 +328,13 @@ impl RemoteServer {
         if let Some(token) = token {
             request = request.bearer_auth(token);
         }
+
         self.pacer.wait(1).await;
-        let exchange = async {
-            let response = request.send().await.map_err(reqwest::Error::without_url)?;
-            let status = response.status();
-            let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES)
-                .collect()
-                .await;
-            Ok((status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
-        };
-        match with_timeout(&root, TIMEOUT, exchange).await? {
-            (StatusCode::LOOP_DETECTED, _) => Err(BridgeError::Invalid(format!("{root}: {LOOP}"))),
-            response => Ok(response),
+        let (status, body) = with_timeout(&root, TIMEOUT, send(request)).await?;
+        if status == StatusCode::LOOP_DETECTED {
+            return Err(BridgeError::Invalid(format!("{root}: {LOOP}")));
         }
+        Ok((status, body))
     }
 
     /// Returns an access token, and logs in if there is none or half of its lifetime is over. None
@@ -317,44 +344,44 @@ impl RemoteServer {
         let Some((user, password)) = &self.login else {
             return Ok(None);
         };
+
         let now = Instant::now();
         if let Some(token) = &mut *self.token.lock() {
             if now < token.renew_at {
                 return Ok(Some(token.text.clone()));
             }
+            // This caller renews the token. Let the others use the old one meanwhile.
             token.since = now;
             token.renew_at = now + NEW_TOKEN;
         }
-        let (status, body) = self
-            .exchange(
-                Method::POST,
-                self.login_path,
-                &[("username", user), ("password", password)],
-                None,
-            )
-            .await?;
-        if matches!(status.as_u16(), 429 | 502..) {
-            return Err(BridgeError::Unreachable(format!(
-                "{} answers the login with {status}",
-                self.url.root()
-            )));
-        }
-        let refused = if status.is_server_error() {
-            BridgeError::LoginFailure
-        } else {
-            BridgeError::Login
-        };
-        let TokenGrant {
-            access_token: text,
-            token_ttl,
-        } = serde_json::from_slice(&body).map_err(|_| refused(self.url.root()))?;
-        let renew_at = now + Duration::from_secs(token_ttl.unwrap_or(600).clamp(2, 86_400)) / 2;
+
+        let grant = self.log_in(user, password).await?;
+        let lifetime = Duration::from_secs(grant.token_ttl.unwrap_or(600).clamp(2, 86_400));
         *self.token.lock() = Some(RemoteToken {
-            text: text.clone(),
+            text: grant.access_token.clone(),
             since: now,
-            renew_at,
+            renew_at: now + lifetime / 2,
         });
-        Ok(Some(text))
+        Ok(Some(grant.access_token))
+    }
+
+    /// Asks the server for a token. The error tells a busy server from a wrong password.
+    async fn log_in(&self, user: &str, password: &str) -> Result<TokenGrant, BridgeError> {
+        let form = [("username", user), ("password", password)];
+        let (status, body) = self
+            .exchange(Method::POST, self.login_path, &form, None)
+            .await?;
+
+        let server = self.url.root();
+        if matches!(status.as_u16(), 429 | 502..) {
+            let why = format!("{server} answers the login with {status}");
+            return Err(BridgeError::Unreachable(why));
+        }
+        match serde_json::from_slice(&body) {
+            Ok(grant) => Ok(grant),
+            Err(_) if status.is_server_error() => Err(BridgeError::LoginFailure(server)),
+            Err(_) => Err(BridgeError::Login(server)),
+        }
     }
 
     /// Builds the error for a refused request, with the token removed from the message. After 401
@@ -367,10 +394,12 @@ impl RemoteServer {
             }
             return BridgeError::Denied(format!("{request} at {}", self.url.root()));
         }
+
         // Proxies may repeat the headers of the request. Only the login has the password.
-        let message = token.iter().fold(message.to_owned(), |text, token| {
-            text.replace(&token.text, "…")
-        });
+        let message = match &*token {
+            Some(token) => message.replace(&token.text, "…"),
+            None => message.to_owned(),
+        };
         BridgeError::Refused {
             request: request.to_owned(),
             code,
@@ -387,27 +416,28 @@ impl RemoteServer {
         path: &str,
         params: &[(&str, &str)],
     ) -> Result<Value, BridgeError> {
+        let token = self.token().await?;
         let (status, body) = self
-            .exchange(method, path, params, self.token().await?.as_deref())
+            .exchange(method, path, params, token.as_deref())
             .await?;
-        let refusal = || {
-            self.refusal(
-                path,
-                status.as_u16().into(),
-                &String::from_utf8_lossy(&body),
-            )
-        };
-        let mut answer: Value = match &*body {
-            _ if !status.is_success() => return Err(refusal()),
-            b"" => Value::Null,
-            body => serde_json::from_slice(body)
-                .map_err(|error| BridgeError::Malformed(format!("{path}: {error}")))?,
-        };
+        if !status.is_success() {
+            return Err(self.http_refusal(path, status, &body));
+        }
+        if body.is_empty() {
+            return Ok(Value::Null);
+        }
+
+        let mut answer: Value = serde_json::from_slice(&body)
+            .map_err(|error| BridgeError::Malformed(format!("{path}: {error}")))?;
         match answer["code"].as_i64() {
             None => Ok(answer),
             Some(0 | 200) => Ok(answer["data"].take()),
-            Some(_) => Err(refusal()),
+            Some(_) => Err(self.http_refusal(path, status, &body)),
         }
+    }
+
+    fn http_refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> BridgeError {
+        self.refusal(path, status.as_u16().into(), &String::from_utf8_lossy(body))
     }
 
     /// Sends an authenticated GET request, and parses the data of the response.

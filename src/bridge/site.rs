@@ -9,7 +9,7 @@ use roster_engine::{
     registry::{WatchScope, address},
 };
 use roster_model::{
-    Address, Instance, Millis, ParamName, ServiceKey, SiteLink, check_param, limits,
+    Address, Instance, Millis, ParamName, ServiceKey, SiteLink, Tick, check_param, limits,
 };
 use roster_net::grpc::service_watch_client::ServiceWatchClient;
 use roster_wire::proto::{watch as proto, watch::watch_event::Event};
@@ -66,6 +66,7 @@ async fn open(
     url: &str,
     revision: &str,
 ) -> Result<(RemoteServer, Streaming<proto::WatchEvent>), BridgeError> {
+    // Refuse illegal patterns without asking the site.
     scope(link)?;
     let server = RemoteServer::new(
         mark,
@@ -74,6 +75,7 @@ async fn open(
         "/v3/auth/user/login",
         CHANGES_PER_SECOND,
     )?;
+
     let [namespace, group, service] = link.services.clone();
     let mut request = Request::new(proto::WatchRequest {
         namespace,
@@ -82,13 +84,12 @@ async fn open(
         revision: revision.to_owned(),
     });
     if let Some(token) = server.token().await? {
-        request.metadata_mut().insert(
-            "accesstoken",
-            token
-                .parse()
-                .map_err(|_| BridgeError::Login(server.url.root()))?,
-        );
+        let token = token
+            .parse()
+            .map_err(|_| BridgeError::Login(server.url.root()))?;
+        request.metadata_mut().insert("accesstoken", token);
     }
+
     let mut client = ServiceWatchClient::new(server.channel(&server.url).await?)
         .max_decoding_message_size(limits::MESSAGE_BYTES);
     let response = with_timeout(url, TIMEOUT, async { Ok(client.watch(request).await) }).await?;
@@ -139,7 +140,7 @@ impl ServiceParts {
         self.instances.extend(
             part.instances
                 .into_iter()
-                .map(|one| (address(&one), Some(one))),
+                .map(|instance| (address(&instance), Some(instance))),
         );
         self.weight += weight;
     }
@@ -149,7 +150,7 @@ impl ServiceParts {
         let gone = self
             .instances
             .iter()
-            .filter(|(_, one)| one.is_none())
+            .filter(|(_, instance)| instance.is_none())
             .map(|(address, _)| address.clone());
         let removed = (!self.replaces).then(|| gone.collect());
         ImportedService {
@@ -178,77 +179,36 @@ async fn follow(
     }
     let (server, mut events) = open(&task.origin.mark, link, url, revision).await?;
     let began = task.now();
+
     let mut partial: Option<ServiceParts> = None;
     loop {
-        let message = with_timeout(url, Duration::from_millis(STALE_MILLIS), async {
-            Ok(events.message().await)
-        })
-        .await?;
-        let ended = || BridgeError::Unreachable(format!("{url} has ended the watch"));
-        let message = message
-            .map_err(|status| refusal(url, &status))?
-            .ok_or_else(ended)?;
-        let bytes = message.encoded_len();
-        let event = message.event;
-        let update = event
+        let message = next_message(&mut events, url).await?;
+        let size = EventSize::of(&message);
+        server.pacer.wait(size.weight as u32).await;
+        task.record_contact();
+
+        // Any message but a keep-alive leads away from the last revision.
+        if message.event.is_some() {
+            revision.clear();
+        }
+        let update = message
+            .event
             .as_ref()
             .and_then(decode)
             .filter(|update| scope.matches(&update.key));
-        let size = if let Some(Event::Service(one)) = &event {
-            one.instances.len() + one.removed.len()
-        } else {
-            0
-        };
-        let weight = 1 + size.max(bytes / 1024);
-        server.pacer.wait(weight as u32).await;
-        task.record_contact();
-        if event.is_some() {
-            revision.clear();
-        }
-        if let Some(whole) =
-            partial.take_if(|parts| update.as_ref().is_none_or(|next| next.key != parts.key))
-        {
-            task.import(whole.join()).await;
-        }
-        if let Some(update) = update {
-            partial
-                .get_or_insert_with(|| ServiceParts {
-                    key: update.key.clone(),
-                    ..ServiceParts::default()
-                })
-                .add(update, weight);
-        }
-        if let Some(whole) = partial
-            .take_if(|parts| size < limits::WATCHED_INSTANCES || parts.weight / 4 > link.budget)
-        {
-            task.import(whole.join()).await;
-        }
-        match event {
+        import_part(task, link, &mut partial, update, size).await;
+
+        match message.event {
             Some(Event::Reset(_)) => task.reset(),
             Some(Event::Revision(state)) => *revision = state,
             _ => {}
         }
+
+        // At a revision the importer has exactly what the site has.
         if !revision.is_empty() {
             task.confirm().await;
-            let counts = task.importer.lock().counts();
-            let advice = || {
-                format!(
-                    "the site shows no instance in {}; check these names, and what the user may \
-                     read there",
-                    link.services.join(":")
-                )
-            };
-            task.note(
-                "services",
-                (counts.instances + counts.refused == 0)
-                    .then(advice)
-                    .into_iter()
-                    .collect(),
-            );
-            if counts.refused > 0
-                && counts.weight <= link.budget - link.budget.div_ceil(10)
-                && task.now().since(began) > REFETCH_MILLIS + link.hold
-            {
+            note_if_empty(task, link);
+            if needs_refetch(task, link, began) {
                 revision.clear();
                 return Err(BridgeError::Invalid(
                     "the budget has room again, so the site is copied anew".into(),
@@ -258,45 +218,139 @@ async fn follow(
     }
 }
 
+/// Waits for the next message of a watch. Fails if the watch ends, or is silent for too long.
+async fn next_message(
+    events: &mut Streaming<proto::WatchEvent>,
+    url: &str,
+) -> Result<proto::WatchEvent, BridgeError> {
+    let timeout = Duration::from_millis(STALE_MILLIS);
+    match with_timeout(url, timeout, async { Ok(events.message().await) }).await? {
+        Ok(Some(message)) => Ok(message),
+        Ok(None) => Err(BridgeError::Unreachable(format!(
+            "{url} has ended the watch"
+        ))),
+        Err(status) => Err(refusal(url, &status)),
+    }
+}
+
+/// How large a message of the watch is.
+#[derive(Clone, Copy)]
+struct EventSize {
+    /// The number of changed and removed instances.
+    instances: usize,
+    /// The cost for the rate limit and the buffer: instances or KiB, whichever is more.
+    weight: usize,
+}
+
+impl EventSize {
+    fn of(message: &proto::WatchEvent) -> Self {
+        let instances = match &message.event {
+            Some(Event::Service(update)) => update.instances.len() + update.removed.len(),
+            _ => 0,
+        };
+        let weight = 1 + instances.max(message.encoded_len() / 1024);
+        Self { instances, weight }
+    }
+}
+
+/// Collects the parts of a service in `partial`, and imports them when they are complete. `update`
+/// is None for a message that is about no service of the link.
+async fn import_part(
+    task: &BridgeTask,
+    link: &SiteLink,
+    partial: &mut Option<ServiceParts>,
+    update: Option<ImportedService>,
+    size: EventSize,
+) {
+    // A message about anything else ends the service before it.
+    let key = update.as_ref().map(|update| &update.key);
+    if let Some(parts) = partial.take_if(|parts| Some(&parts.key) != key) {
+        task.import(parts.join()).await;
+    }
+    let Some(update) = update else {
+        return;
+    };
+
+    let mut parts = partial.take().unwrap_or_else(|| ServiceParts {
+        key: update.key.clone(),
+        ..ServiceParts::default()
+    });
+    parts.add(update, size.weight);
+
+    // Only a full message can have a sequel.
+    let is_complete = size.instances < limits::WATCHED_INSTANCES;
+    let is_too_large = parts.weight / 4 > link.budget;
+    if is_complete || is_too_large {
+        task.import(parts.join()).await;
+    } else {
+        *partial = Some(parts);
+    }
+}
+
+/// Tells the operator if the site shows no instance at all, and otherwise clears that note.
+fn note_if_empty(task: &BridgeTask, link: &SiteLink) {
+    let counts = task.importer.lock().counts();
+    let mut notes = Vec::new();
+    if counts.instances + counts.refused == 0 {
+        notes.push(format!(
+            "the site shows no instance in {}; check these names, and what the user may read there",
+            link.services.join(":")
+        ));
+    }
+    task.note("services", notes);
+}
+
+/// Whether a new full copy is due, because instances were refused and a tenth of the budget is free
+/// again. The watch that `began` then would not repeat these instances.
+fn needs_refetch(task: &BridgeTask, link: &SiteLink, began: Tick) -> bool {
+    let counts = task.importer.lock().counts();
+    let has_room = counts.weight <= link.budget - link.budget.div_ceil(10);
+    counts.refused > 0 && has_room && task.now().since(began) > REFETCH_MILLIS + link.hold
+}
+
 /// Converts a watch event into an update for the importer, without illegal instances. A deleted
 /// service becomes an empty list. None if the event is not about a service, or the name is illegal.
 fn decode(event: &Event) -> Option<ImportedService> {
-    let key = |proto::ServiceName {
-                   namespace,
-                   group,
-                   name,
-               }: &proto::ServiceName| {
-        ServiceKey::new(namespace, group, name)
-            .ok()
-            .filter(|_| !name.trim().is_empty())
-            .map(Arc::new)
-    };
     match event {
         Event::Gone(name) => Some(ImportedService {
-            key: key(name)?,
+            key: decode_name(name)?,
             instances: Vec::new(),
             removed: None,
         }),
-        Event::Service(update) => Some(ImportedService {
-            key: key(update.service.as_ref()?)?,
-            instances: update
-                .instances
-                .iter()
-                .filter_map(decode_instance)
-                .collect(),
-            removed: (!update.replace)
-                .then(|| update.removed.iter().filter_map(decode_address).collect()),
-        }),
+        Event::Service(update) => {
+            let key = decode_name(update.service.as_ref()?)?;
+            let instances = update.instances.iter().filter_map(decode_instance);
+            let removed = if update.replace {
+                None
+            } else {
+                Some(update.removed.iter().filter_map(decode_address).collect())
+            };
+            Some(ImportedService {
+                key,
+                instances: instances.collect(),
+                removed,
+            })
+        }
         Event::Reset(_) | Event::Revision(_) => None,
     }
 }
 
+/// Validates the name of a service that the site has sent. None if it is blank or illegal.
+fn decode_name(service: &proto::ServiceName) -> Option<Arc<ServiceKey>> {
+    if service.name.trim().is_empty() {
+        return None;
+    }
+    let key = ServiceKey::new(&service.namespace, &service.group, &service.name).ok()?;
+    Some(Arc::new(key))
+}
+
 /// Validates an address that the site has sent. None if its IP, port or cluster is illegal.
 fn decode_address(proto::Address { ip, port, cluster }: &proto::Address) -> Option<Address> {
-    check_param(ParamName::Ip, ip)
-        .and(check_param(ParamName::Cluster, cluster))
-        .ok()
-        .filter(|()| !cluster.trim().is_empty())?;
+    check_param(ParamName::Ip, ip).ok()?;
+    check_param(ParamName::Cluster, cluster).ok()?;
+    if cluster.trim().is_empty() {
+        return None;
+    }
     Some(Address {
         ip: ip.into(),
         port: (*port).try_into().ok()?,
@@ -308,24 +362,22 @@ fn decode_address(proto::Address { ip, port, cluster }: &proto::Address) -> Opti
 /// finite.
 fn decode_instance(instance: &proto::Instance) -> Option<Instance> {
     let Address { ip, port, cluster } = decode_address(instance.address.as_ref()?)?;
-    let proto::Instance {
-        weight,
-        healthy,
-        enabled,
-        ..
-    } = *instance;
+    if !instance.weight.is_finite() {
+        return None;
+    }
+
     let metadata = instance
         .metadata
         .iter()
         .map(|(key, value)| (key.into(), value.into()))
         .collect();
-    weight.is_finite().then(|| Instance {
+    Some(Instance {
         ip,
         port,
         cluster,
-        weight,
-        healthy,
-        enabled,
+        weight: instance.weight,
+        healthy: instance.healthy,
+        enabled: instance.enabled,
         metadata,
         ..Instance::default()
     })

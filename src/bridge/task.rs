@@ -126,37 +126,50 @@ impl Drop for OriginGauge {
     }
 }
 
+/// How many instances are imported from an origin, and how long they outlast its list.
+fn import_rules(origin: &Origin) -> ImportRules {
+    match &origin.settings {
+        Some(OriginSettings::Nacos(migration)) => ImportRules {
+            hold: migration.hold,
+            linger: 0,
+            budget: limits::IMPORTS,
+        },
+        Some(OriginSettings::Site(link)) => ImportRules {
+            hold: link.hold,
+            linger: 0,
+            budget: link.budget,
+        },
+        // After a change of ports, pods are in no slice for a moment. A deleted slice is back
+        // after 1.1 s.
+        Some(OriginSettings::Kubernetes) => ImportRules {
+            hold: 3_000,
+            linger: 3_000,
+            budget: limits::IMPORTS,
+        },
+        None => ImportRules {
+            hold: 0,
+            linger: 0,
+            budget: 0,
+        },
+    }
+}
+
+/// The counter of the writes of an origin's bridge, for the direction `import` or `export`.
+fn write_counter(origin: &Origin, direction: &'static str) -> Counter {
+    counter!(names::ORIGIN_WRITES, "origin" => origin.name.to_string(), "direction" => direction)
+}
+
 impl BridgeTask {
     /// Creates the state of a bridge that has not contacted its origin yet.
     pub fn new(bridges: &Bridges, origin: Origin, direction: Direction) -> Self {
-        let rules = match &origin.settings {
-            Some(OriginSettings::Nacos(migration)) => ImportRules {
-                hold: migration.hold,
-                linger: 0,
-                budget: limits::IMPORTS,
-            },
-            Some(OriginSettings::Site(link)) => ImportRules {
-                hold: link.hold,
-                linger: 0,
-                budget: link.budget,
-            },
-            // After a change of ports, pods are in no slice for a moment. A deleted slice is back
-            // after 1.1 s.
-            Some(OriginSettings::Kubernetes) => ImportRules {
-                hold: 3_000,
-                linger: 3_000,
-                budget: limits::IMPORTS,
-            },
-            None => ImportRules {
-                hold: 0,
-                linger: 0,
-                budget: 0,
-            },
-        };
         let now = bridges.connections.runtime().clock().now();
-        let [imports, exports] = ["import", "export"].map(
-            |direction| counter!(names::ORIGIN_WRITES, "origin" => origin.name.to_string(), "direction" => direction),
-        );
+        let rules = import_rules(&origin);
+        // Data that another node has left stale keeps its age.
+        let age = match origin.stale_since {
+            Some(since) => now.wall.saturating_sub(since),
+            None => 0,
+        };
+
         Self {
             connections: bridges.connections.clone(),
             group: bridges.group.clone(),
@@ -166,18 +179,13 @@ impl BridgeTask {
                 direction,
                 ..BridgeReport::default()
             }),
-            last_contact: Mutex::new((
-                now.tick,
-                origin
-                    .stale_since
-                    .map_or(0, |since| now.wall.saturating_sub(since)),
-            )),
+            last_contact: Mutex::new((now.tick, age)),
             differences: Mutex::default(),
             login_failures: AtomicU32::new(0),
+            imports: write_counter(&origin, "import"),
+            exports: write_counter(&origin, "export"),
             origin,
             direction,
-            imports,
-            exports,
         }
     }
 
@@ -291,7 +299,12 @@ impl BridgeTask {
             .replace(error.to_string())
             .is_none()
         {
-            tracing::warn!(origin = %self.origin.name, direction = ?self.direction, %error, "cannot follow an origin; its last list stays");
+            tracing::warn!(
+                origin = %self.origin.name,
+                direction = ?self.direction,
+                %error,
+                "cannot follow an origin; its last list stays"
+            );
         }
     }
 
@@ -325,11 +338,11 @@ impl BridgeTask {
     /// Replaces the reported differences of one subject, such as a service. An empty list clears
     /// them.
     pub(super) fn record(&self, subject: impl Display, differences: Vec<Difference>) {
-        let mut all = self.differences.lock();
+        let mut by_subject = self.differences.lock();
         if !differences.is_empty() {
-            all.insert(subject.to_string(), differences);
-        } else if !all.is_empty() {
-            all.remove(&subject.to_string());
+            by_subject.insert(subject.to_string(), differences);
+        } else if !by_subject.is_empty() {
+            by_subject.remove(&subject.to_string());
         }
     }
 
@@ -358,61 +371,59 @@ impl BridgeTask {
     /// Up to `limit` of the recorded differences between the origin and Roster, each as
     /// `subject: text`, and their total number.
     pub(super) fn differences(&self, limit: usize) -> (Vec<String>, usize) {
-        let all = self.differences.lock();
-        let each = all.iter().flat_map(|(subject, all)| {
-            all.iter()
-                .map(move |one| format!("{subject}: {}", one.text))
+        let by_subject = self.differences.lock();
+        let sentences = by_subject.iter().flat_map(|(subject, differences)| {
+            differences
+                .iter()
+                .map(move |difference| format!("{subject}: {}", difference.text))
         });
-        (each.take(limit).collect(), all.values().map(Vec::len).sum())
+        let total = by_subject.values().map(Vec::len).sum();
+        (sentences.take(limit).collect(), total)
     }
 
     /// Groups the differences that block a step of a migration or link, such as its end, into one
     /// blocker per kind.
     fn blockers(&self) -> Vec<Blocker> {
         let mut by_kind = BTreeMap::<BlockerKind, Vec<_>>::new();
-        let all = self.differences.lock();
-        for (subject, differences) in all.iter() {
+        let by_subject = self.differences.lock();
+        for (subject, differences) in by_subject.iter() {
             for Difference { blocker, text } in differences {
                 if let Some(kind) = blocker {
                     by_kind.entry(*kind).or_default().push((subject, text));
                 }
             }
         }
-        by_kind
-            .into_iter()
-            .filter_map(|(kind, cases)| {
-                Blocker::new(
-                    kind,
-                    cases.len(),
-                    cases
-                        .iter()
-                        .map(|(subject, text)| format!("{subject}: {text}")),
-                )
-            })
-            .collect()
+
+        let mut blockers = Vec::new();
+        for (kind, cases) in by_kind {
+            let examples = cases
+                .iter()
+                .map(|(subject, text)| format!("{subject}: {text}"));
+            blockers.extend(Blocker::new(kind, cases.len(), examples));
+        }
+        blockers
     }
 
     /// The current state of the task, for operators. Also updates the note about an exhausted
     /// import budget.
     pub(super) fn report(&self) -> BridgeReport {
         let counts = self.importer.lock().counts();
+        let mut budget_notes = Vec::new();
+        if counts.refused > 0 {
+            let note = "is used up, so instances are missing; select fewer services, or raise it";
+            budget_notes.push(note.to_owned());
+        }
+        self.note("budget", budget_notes);
+
         let age = self.age();
-        let over = (counts.refused > 0).then(|| {
-            "is used up, so instances are missing; select fewer services, or raise it".to_owned()
-        });
-        self.note("budget", over.into_iter().collect());
         let (differences, difference_count) = self.differences(NAMED);
         let status = self.status.lock().clone();
-        let services = counts.services;
-        let imported = counts.instances;
-        let held = counts.held;
-        let is_stale = self.is_stale(age);
         BridgeReport {
             age,
-            is_stale,
-            services,
-            imported,
-            held,
+            is_stale: self.is_stale(age),
+            services: counts.services,
+            imported: counts.instances,
+            held: counts.held,
             differences,
             difference_count,
             blockers: self.blockers(),
@@ -425,22 +436,40 @@ impl BridgeTask {
     /// completes.
     pub(super) async fn publish_staleness(&self) {
         let name = &self.origin.name;
-        let [stale, age] = [names::ORIGIN_STALE, names::ORIGIN_AGE]
-            .map(|of| OriginGauge(gauge!(of, "origin" => name.to_string())));
+        let stale_gauge = OriginGauge(gauge!(names::ORIGIN_STALE, "origin" => name.to_string()));
+        let age_gauge = OriginGauge(gauge!(names::ORIGIN_AGE, "origin" => name.to_string()));
         loop {
-            let millis = self.age();
-            stale.0.set(f64::from(self.is_stale(millis)));
-            age.0.set(millis as f64 / 1_000.0);
-            let since = (millis > STALE_MILLIS)
-                .then(|| self.runtime().clock().now().wall.saturating_sub(millis));
-            if self.latest(|origin| origin.stale_since.is_some()) == Some(since.is_none())
-                && let Err(error) = self
-                    .propose(OriginOperation::MarkStale(name.clone(), since))
-                    .await
-            {
-                tracing::debug!(%error, "the other nodes do not know yet whether an origin is stale; trying again");
+            let age = self.age();
+            stale_gauge.0.set(f64::from(self.is_stale(age)));
+            age_gauge.0.set(age as f64 / 1_000.0);
+
+            if let Err(error) = self.commit_staleness(age).await {
+                tracing::debug!(
+                    %error,
+                    "the other nodes do not know yet whether an origin is stale; trying again"
+                );
             }
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Proposes that the origin is stale, or no longer is, unless its record says so already.
+    async fn commit_staleness(&self, age: Millis) -> Result<(), GroupError> {
+        let is_stale = age > STALE_MILLIS;
+        let Some(was_stale) = self.latest(|origin| origin.stale_since.is_some()) else {
+            return Ok(());
+        };
+        if is_stale == was_stale {
+            return Ok(());
+        }
+
+        let now = self.runtime().clock().now().wall;
+        let since = if is_stale {
+            Some(now.saturating_sub(age))
+        } else {
+            None
+        };
+        self.propose(OriginOperation::MarkStale(self.origin.name.clone(), since))
+            .await
     }
 }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
+use roster_cluster::raft::GroupError;
 use roster_engine::registry::{ServiceView, Views, WatchEvent, WatchScope, Watcher, address};
 use roster_model::{Address, HybridTime, MetadataOperation, Origin, Proposal, ServiceKey};
 use tokio::{task::yield_now, time::timeout};
@@ -25,9 +26,21 @@ const PARALLEL: usize = 32;
 /// Pause between two passes while changes of the registry are waiting.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(1);
 
-/// An instance that a pod may have registered: its parsed IP and port, its service, and its address
-/// in the service.
-type PodInstance = (SocketAddr, Arc<ServiceKey>, Address);
+/// An instance that a pod may have registered. Ordered by `socket` first, for lookups by pod.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct PodInstance {
+    /// The parsed IP and port.
+    socket: SocketAddr,
+    service: Arc<ServiceKey>,
+    address: Address,
+}
+
+/// A drain to propose, or to undo.
+struct DrainChange {
+    instance: PodInstance,
+    /// The time of the registration that the drain hides. `None` undoes the drain.
+    at: Option<HybridTime>,
+}
 
 /// An index of the registry by IP and port, to find the instances of a terminating pod in any
 /// service.
@@ -56,88 +69,110 @@ impl Default for PodDrains {
 /// imported from Kubernetes or a site: only instances registered here or in Nacos are drained.
 fn registered_at(view: &ServiceView, address: &Address) -> Option<HybridTime> {
     let publisher = view.publisher_at(address)?;
-    publisher
-        .client
-        .id
-        .origin()
-        .is_none_or(|origin| origin == Origin::NACOS)
-        .then_some(publisher.publication.published)
+    match publisher.client.id.origin() {
+        None | Some(Origin::NACOS) => Some(publisher.publication.published),
+        Some(_) => None,
+    }
 }
 
 impl PodDrains {
     /// Updates the index with the next batch of changes in the registry. Returns true if more
     /// changes are waiting.
     fn follow(&mut self, views: &Views) -> bool {
-        let news = self.watcher.next(views);
-        for event in news.events {
-            let known = |key| self.by_service.get(key).cloned().unwrap_or_default();
-            let (touched, key, view) = match event {
+        let update = self.watcher.next(views);
+        for event in update.events {
+            match event {
                 WatchEvent::Reset => {
                     self.instances.clear();
                     self.by_service.clear();
-                    continue;
                 }
-                WatchEvent::Gone(ref key) => (known(key), key.clone(), ServiceView::empty()),
-                WatchEvent::Service(ref service, view) => (
-                    view.visible()
-                        .map(|(_, one)| address(&one))
-                        .chain(known(&service.key))
-                        .collect(),
-                    service.key.clone(),
-                    view,
-                ),
+                WatchEvent::Gone(key) => self.reindex_service(&key, &ServiceView::empty()),
+                WatchEvent::Service(service, view) => self.reindex_service(&service.key, &view),
                 WatchEvent::Changed {
                     service,
                     view,
                     instances,
                     ..
-                } => (instances, service.key.clone(), view),
-            };
-            let mut all = self.by_service.remove(&key).unwrap_or_default();
-            for address in touched {
-                let Some(ip) = parse_ip(&address.ip) else {
-                    continue;
-                };
-                let entry = (
-                    SocketAddr::new(ip, address.port),
-                    key.clone(),
-                    address.clone(),
-                );
-                if registered_at(&view, &address).is_some() {
-                    all.insert(address);
-                    self.instances.insert(entry);
-                } else {
-                    all.remove(&address);
-                    self.instances.remove(&entry);
-                }
-            }
-            if !all.is_empty() {
-                self.by_service.insert(key, all);
+                } => self.reindex(&service.key, &view, instances),
             }
         }
-        if news.state.is_some() {
-            self.drained.retain(|one| self.instances.contains(one));
+
+        // Only a complete index tells which drained instances are gone.
+        let is_caught_up = update.state.is_some();
+        if is_caught_up {
+            self.drained
+                .retain(|instance| self.instances.contains(instance));
         }
-        news.state.is_none()
+        !is_caught_up
     }
 
-    /// The instances at this IP and port, in any service, that are not drained yet. Each comes with
-    /// the time of its registration, which is always `Some` and becomes the time of its drain.
-    fn undrained(
-        &self,
-        views: &Views,
-        at: SocketAddr,
-    ) -> impl Iterator<Item = (PodInstance, Option<HybridTime>)> {
-        let all = self
-            .instances
-            .range((at, Arc::default(), Address::default())..)
-            .take_while(move |one| one.0 == at);
-        all.filter_map(|one @ (_, key, address)| {
-            let view = views.find(key)?.view();
-            registered_at(&view, address)
-                .filter(|_| !view.is_drained(address))
-                .map(|at| (one.clone(), Some(at)))
-        })
+    /// Updates the index for all addresses that a service has now, or had before.
+    fn reindex_service(&mut self, service: &Arc<ServiceKey>, view: &ServiceView) {
+        let mut addresses = self.by_service.get(service).cloned().unwrap_or_default();
+        addresses.extend(view.visible().map(|(_, instance)| address(&instance)));
+        self.reindex(service, view, addresses);
+    }
+
+    /// Adds each of these addresses of a service to the index, or removes it, according to `view`.
+    fn reindex(
+        &mut self,
+        service: &Arc<ServiceKey>,
+        view: &ServiceView,
+        addresses: BTreeSet<Address>,
+    ) {
+        let mut indexed = self.by_service.remove(service).unwrap_or_default();
+        for address in addresses {
+            let Some(ip) = parse_ip(&address.ip) else {
+                continue;
+            };
+            let instance = PodInstance {
+                socket: SocketAddr::new(ip, address.port),
+                service: service.clone(),
+                address: address.clone(),
+            };
+
+            if registered_at(view, &address).is_some() {
+                indexed.insert(address);
+                self.instances.insert(instance);
+            } else {
+                indexed.remove(&address);
+                self.instances.remove(&instance);
+            }
+        }
+
+        if !indexed.is_empty() {
+            self.by_service.insert(service.clone(), indexed);
+        }
+    }
+
+    /// A drain for each instance at this IP and port, in any service, that is not drained yet.
+    fn missing_drains(&self, views: &Views, socket: SocketAddr) -> Vec<DrainChange> {
+        let first = PodInstance {
+            socket,
+            service: Arc::default(),
+            address: Address::default(),
+        };
+
+        let mut drains = Vec::new();
+        for instance in self.instances.range(first..) {
+            if instance.socket != socket {
+                break;
+            }
+            let Some(service) = views.find(&instance.service) else {
+                continue;
+            };
+
+            let view = service.view();
+            if let Some(registered) = registered_at(&view, &instance.address)
+                && !view.is_drained(&instance.address)
+            {
+                drains.push(DrainChange {
+                    instance: instance.clone(),
+                    at: Some(registered),
+                });
+            }
+        }
+        drains
     }
 }
 
@@ -146,67 +181,106 @@ impl KubernetesSession<'_> {
     /// before the pods exit. Undoes a drain when a new pod serves at the same address. Never
     /// completes.
     pub(super) async fn drain(&self, drains: &mut PodDrains) -> Result<Infallible, BridgeError> {
-        let views = self.task.views();
         let mut pods_changed = true;
         loop {
-            let is_behind = drains.follow(views);
-            let mut due: Vec<_> = self
-                .objects
-                .lock()
-                .terminating()
-                .flat_map(|(at, is_mapped)| {
-                    drains
-                        .undrained(views, at)
-                        .filter(move |((_, service, _), _)| is_mapped(service))
-                })
-                .collect();
-            // A new pod may have the address, and may have registered before Kubernetes listed it.
-            let to_recheck: Vec<_> = drains.drained.iter().filter(|_| pods_changed).collect();
-            let living = self.objects.lock().living(
-                &due.iter()
-                    .map(|(one, _)| one)
-                    .chain(to_recheck.clone())
-                    .map(|one| one.0)
-                    .collect(),
-            );
-            due.retain(|(one, _)| !living.contains_key(&one.0));
-            due.extend(
-                to_recheck
-                    .into_iter()
-                    .filter(|one| living.get(&one.0) == Some(&true))
-                    .map(|one| (one.clone(), None)),
-            );
-            let propose = |(one, at): (PodInstance, Option<HybridTime>)| async move {
-                let drain = MetadataOperation::Drain {
-                    service: ServiceKey::clone(&one.1),
-                    address: one.2.clone(),
-                    at,
-                };
-                self.task
-                    .group
-                    .propose(Proposal::Metadata(drain))
-                    .await
-                    .map(|_| (one, at))
-            };
-            let mut results = stream::iter(due).map(propose).buffer_unordered(PARALLEL);
-            let mut fault = None;
-            while let Some(result) = results.next().await {
-                match result {
-                    Ok((one, Some(_))) => drop(drains.drained.insert(one)),
-                    Ok((one, None)) => drop(drains.drained.remove(&one)),
-                    Err(error) => fault = Some(format!("are not drained: {error}")),
-                }
+            let is_behind = drains.follow(self.task.views());
+            let mut changes = self.due_drains(drains);
+            if pods_changed {
+                changes.extend(self.due_undrains(drains));
             }
+            let fault = self.propose_changes(drains, changes).await;
+
             let pause = if is_behind {
                 CATCH_UP_PAUSE
             } else {
                 CHECK_INTERVAL / 10
             };
-            pods_changed =
-                timeout(pause, self.pods_changed.notified()).await.is_ok() || fault.is_some();
+            let notified = timeout(pause, self.pods_changed.notified()).await;
+            // After a failure, the undrains must be looked for again too.
+            pods_changed = notified.is_ok() || fault.is_some();
+
             self.task
                 .note("terminating pods", fault.into_iter().collect());
             yield_now().await;
         }
+    }
+
+    /// The drains that are missing for the instances of terminating pods.
+    fn due_drains(&self, drains: &PodDrains) -> Vec<DrainChange> {
+        let objects = self.objects.lock();
+        let mut changes = Vec::new();
+        let mut sockets = BTreeSet::new();
+        for (socket, is_mapped) in objects.terminating() {
+            for change in drains.missing_drains(self.task.views(), socket) {
+                if is_mapped(&change.instance.service) {
+                    sockets.insert(socket);
+                    changes.push(change);
+                }
+            }
+        }
+
+        // A new pod of any Service may have the address by now.
+        let living = objects.living(&sockets);
+        changes.retain(|change| !living.contains_key(&change.instance.socket));
+        changes
+    }
+
+    /// The drains to undo, because a new pod serves at the address. That pod may have registered
+    /// before Kubernetes listed it.
+    fn due_undrains(&self, drains: &PodDrains) -> Vec<DrainChange> {
+        let mut sockets = BTreeSet::new();
+        sockets.extend(drains.drained.iter().map(|instance| instance.socket));
+        let is_serving = self.objects.lock().living(&sockets);
+
+        let mut changes = Vec::new();
+        for instance in &drains.drained {
+            if is_serving.get(&instance.socket) == Some(&true) {
+                changes.push(DrainChange {
+                    instance: instance.clone(),
+                    at: None,
+                });
+            }
+        }
+        changes
+    }
+
+    /// Proposes the changes concurrently, and records those that were committed. Returns a message
+    /// for the operator if one has failed.
+    async fn propose_changes(
+        &self,
+        drains: &mut PodDrains,
+        changes: Vec<DrainChange>,
+    ) -> Option<String> {
+        let mut results = stream::iter(changes)
+            .map(|change| self.propose_change(change))
+            .buffer_unordered(PARALLEL);
+
+        let mut fault = None;
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(drain) if drain.at.is_some() => {
+                    drains.drained.insert(drain.instance);
+                }
+                Ok(undrain) => {
+                    drains.drained.remove(&undrain.instance);
+                }
+                Err(error) => fault = Some(format!("are not drained: {error}")),
+            }
+        }
+        fault
+    }
+
+    /// Commits one change through Raft, and hands it back.
+    async fn propose_change(&self, change: DrainChange) -> Result<DrainChange, GroupError> {
+        let operation = MetadataOperation::Drain {
+            service: ServiceKey::clone(&change.instance.service),
+            address: change.instance.address.clone(),
+            at: change.at,
+        };
+        self.task
+            .group
+            .propose(Proposal::Metadata(operation))
+            .await?;
+        Ok(change)
     }
 }

@@ -1,10 +1,11 @@
 //! Writes the EndpointSlices of Services without a selector. It changes and deletes only slices
-//! with the mark of this cluster.
+//! with the origin label of this cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     net::IpAddr,
+    sync::Arc,
 };
 
 use futures_util::{StreamExt, stream};
@@ -17,7 +18,7 @@ use kube::{
     api::{DeleteParams, ObjectMeta, Patch, PatchParams, Preconditions},
 };
 use roster_engine::{import::may_export, registry::address, task::DelayedTasks};
-use roster_model::{Instance, Millis, Origin};
+use roster_model::{Instance, Millis, Origin, ServiceKey, Tick};
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -36,6 +37,25 @@ const ENDPOINTS: usize = 1_000;
 const PARALLEL: usize = 8;
 const RETRY_MILLIS: Millis = 3_000;
 
+/// The slices that a Service has from this cluster and those that it should have, by their names.
+#[derive(Default)]
+struct SlicePlan {
+    existing: BTreeMap<String, EndpointSlice>,
+    wanted: BTreeMap<String, EndpointSlice>,
+    /// Problems that no retry would solve, for the operator.
+    faults: Vec<String>,
+}
+
+/// The result of writing the slices of one Service.
+struct SliceOutcome {
+    service: ObjectName,
+    /// The number of endpoints that the Service should have.
+    endpoints: usize,
+    /// All problems, for the operator.
+    faults: Vec<String>,
+    needs_retry: bool,
+}
+
 /// The IP of an instance for an EndpointSlice, or why the instance must be left out. A single
 /// address that Kubernetes refuses would block its whole slice.
 fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
@@ -44,35 +64,38 @@ fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr,
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    match ip {
-        _ if instance.port == 0 => Err("it has no port"),
-        ip if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || is_link_local => {
-            Err("Kubernetes refuses such addresses")
-        }
-        ip if cluster_ips.contains(&ip) => Err("it is the address of a Service"),
-        ip => Ok(ip),
+
+    if instance.port == 0 {
+        return Err("it has no port");
     }
+    if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || is_link_local {
+        return Err("Kubernetes refuses such addresses");
+    }
+    if cluster_ips.contains(&ip) {
+        return Err("it is the address of a Service");
+    }
+    Ok(ip)
 }
 
 /// Builds the EndpointSlices that a Service should have for these instances, by name: at least one
 /// for each IP family and port. Also returns why some instances are left out. `mark` is the origin
 /// label of this cluster.
 pub(super) fn slices<'a>(
-    ObjectName(namespace, service): &ObjectName,
+    service: &ObjectName,
     binding: &ServiceBinding,
     mark: &str,
     instances: impl Iterator<Item = &'a Instance>,
     cluster_ips: &BTreeSet<IpAddr>,
 ) -> (BTreeMap<String, EndpointSlice>, Vec<String>) {
+    // A slice has one IP family and one port.
     let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
     let mut faults = Vec::new();
     for instance in instances {
         match usable(instance, cluster_ips) {
             Ok(ip) => {
-                groups
-                    .entry((if ip.is_ipv4() { 4 } else { 6 }, instance.port))
-                    .or_default()
-                    .insert(ip.to_string());
+                let family = if ip.is_ipv4() { 4 } else { 6 };
+                let ips = groups.entry((family, instance.port)).or_default();
+                ips.insert(ip.to_string());
             }
             Err(why) => faults.push(format!(
                 "{} is left out: {why}",
@@ -80,70 +103,85 @@ pub(super) fn slices<'a>(
             )),
         }
     }
-    let labels = [(LABEL, "true"), (SERVICE_NAME, service), (MANAGED_BY, mark)]
-        .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let api_version = "v1".into();
-    let kind = "Service".into();
-    let name = service.clone();
-    let uid = binding.uid.clone();
-    let owner = OwnerReference {
-        api_version,
-        kind,
-        name,
-        uid,
-        ..OwnerReference::default()
-    };
-    let mut all = BTreeMap::new();
+
+    // Large groups are split by hash, so that a change moves no other address. With another number
+    // of parts all slices have other names.
+    let mut slices = BTreeMap::new();
     for ((family, port), ips) in groups {
-        // By hash, so that a change moves no other address. With another number of parts all slices
-        // have other names.
         let parts = ips.len().div_ceil(ENDPOINTS * 3 / 4).next_power_of_two() as u64;
         for ip in ips {
-            let name = format!(
-                "{service}-{mark}-v{family}-{port}-{}of{parts}",
-                xxh3_64(ip.as_bytes()) % parts + 1
-            );
-            let slice = all.entry(name).or_insert_with_key(|name| EndpointSlice {
-                metadata: ObjectMeta {
-                    name: Some(name.clone()),
-                    namespace: Some(namespace.clone()),
-                    labels: Some(labels.clone().into()),
-                    owner_references: Some(vec![owner.clone()]),
-                    ..ObjectMeta::default()
-                },
+            let part = xxh3_64(ip.as_bytes()) % parts + 1;
+            let name = format!("{}-{mark}-v{family}-{port}-{part}of{parts}", service.name);
+            let slice = slices.entry(name).or_insert_with_key(|name| EndpointSlice {
+                metadata: slice_metadata(name, service, binding, mark),
                 address_type: format!("IPv{family}"),
-                // kube-proxy matches ports by their names.
-                ports: Some(vec![EndpointPort {
-                    name: Some(binding.port.name.clone().unwrap_or_default()),
-                    port: Some(port.into()),
-                    protocol: binding.port.protocol.clone(),
-                    app_protocol: binding.port.app_protocol.clone(),
-                }]),
+                ports: Some(vec![slice_port(binding, port)]),
                 endpoints: Vec::new(),
             });
-            let conditions = Some(EndpointConditions {
-                ready: Some(true),
-                serving: Some(true),
-                terminating: Some(false),
-            });
-            slice.endpoints.push(Endpoint {
-                addresses: vec![ip],
-                conditions,
-                ..Endpoint::default()
-            });
+            slice.endpoints.push(ready_endpoint(ip));
         }
     }
-    (all, faults)
+    (slices, faults)
+}
+
+/// The metadata of the slice `name`, which belongs to `service` and is managed by this cluster.
+fn slice_metadata(
+    name: &str,
+    service: &ObjectName,
+    binding: &ServiceBinding,
+    mark: &str,
+) -> ObjectMeta {
+    let mut labels = BTreeMap::new();
+    labels.insert(LABEL.to_owned(), "true".to_owned());
+    labels.insert(SERVICE_NAME.to_owned(), service.name.clone());
+    labels.insert(MANAGED_BY.to_owned(), mark.to_owned());
+
+    let owner = OwnerReference {
+        api_version: "v1".into(),
+        kind: "Service".into(),
+        name: service.name.clone(),
+        uid: binding.uid.clone(),
+        ..OwnerReference::default()
+    };
+    ObjectMeta {
+        name: Some(name.to_owned()),
+        namespace: Some(service.namespace.clone()),
+        labels: Some(labels),
+        owner_references: Some(vec![owner]),
+        ..ObjectMeta::default()
+    }
+}
+
+/// The port of a slice. It has the name of the Service's port, by which kube-proxy matches them.
+fn slice_port(binding: &ServiceBinding, port: u16) -> EndpointPort {
+    EndpointPort {
+        name: Some(binding.port.name.clone().unwrap_or_default()),
+        port: Some(port.into()),
+        protocol: binding.port.protocol.clone(),
+        app_protocol: binding.port.app_protocol.clone(),
+    }
+}
+
+fn ready_endpoint(ip: String) -> Endpoint {
+    Endpoint {
+        addresses: vec![ip],
+        conditions: Some(EndpointConditions {
+            ready: Some(true),
+            serving: Some(true),
+            terminating: Some(false),
+        }),
+        ..Endpoint::default()
+    }
 }
 
 /// Whether the slice in Kubernetes already has the wanted endpoints, ports and owner, and so needs
 /// no write.
-fn is_same(known: &EndpointSlice, wanted: &EndpointSlice) -> bool {
-    (&known.endpoints, &known.ports) == (&wanted.endpoints, &wanted.ports)
+fn is_same(existing: &EndpointSlice, wanted: &EndpointSlice) -> bool {
+    (&existing.endpoints, &existing.ports) == (&wanted.endpoints, &wanted.ports)
         && wanted
             .owner_references()
             .iter()
-            .all(|owner| known.owner_references().contains(owner))
+            .all(|owner| existing.owner_references().contains(owner))
 }
 
 impl KubernetesSession<'_> {
@@ -154,55 +192,72 @@ impl KubernetesSession<'_> {
         let _announced = task.runtime().reader().watch_services();
         let mut changes = task.connections.service_watches().begin();
         changes.add_everything();
+
         let mut due = DelayedTasks::default();
-        let mut counts = BTreeMap::new();
+        let mut endpoint_counts = BTreeMap::new();
         loop {
             let changed = timeout(CHECK_INTERVAL / 5, changes.changed())
                 .await
                 .unwrap_or_default();
             let now = task.now();
-            {
-                let mut objects = self.objects.lock();
-                for name in changed
-                    .iter()
-                    .filter_map(|key| objects.bound.get(key))
-                    .flatten()
-                {
-                    due.add(name.clone(), (), now);
+            self.queue_changed(&mut due, &changed, now);
+
+            let mut outcomes = stream::iter(self.take_due(&mut due, now))
+                .map(|service| self.write_slices(service))
+                .buffer_unordered(PARALLEL);
+            while let Some(outcome) = outcomes.next().await {
+                let service = outcome.service;
+                task.note(format_args!("slices of {service}"), outcome.faults);
+                if outcome.needs_retry {
+                    due.add(service.clone(), (), now + RETRY_MILLIS);
                 }
-                for name in std::mem::take(&mut objects.unchecked) {
-                    due.add(name, (), now);
-                }
-            }
-            let may_write = self.may_write();
-            task.note(
-                "slices",
-                (!may_write)
-                    .then(|| "are not written while this node has no majority".to_owned())
-                    .into_iter()
-                    .collect(),
-            );
-            let names: Vec<_> =
-                std::iter::from_fn(|| if may_write { due.pop_due(now) } else { None })
-                    .map(|(name, ())| name)
-                    .collect();
-            let write = |name: ObjectName| async move { (self.write_slices(&name).await, name) };
-            let mut results = stream::iter(names).map(write).buffer_unordered(PARALLEL);
-            while let Some(((count, faults, has_failed), name)) = results.next().await {
-                task.note(format_args!("slices of {name}"), faults);
-                if has_failed {
-                    due.add(name.clone(), (), now + RETRY_MILLIS);
-                }
-                if count == 0 {
-                    counts.remove(&name)
+                if outcome.endpoints == 0 {
+                    endpoint_counts.remove(&service);
                 } else {
-                    counts.insert(name, count)
-                };
+                    endpoint_counts.insert(service, outcome.endpoints);
+                }
             }
-            task.status.lock().exported = counts.values().sum();
+            task.status.lock().exported = endpoint_counts.values().sum();
+
             // Changes of a rolling update are written together.
             sleep(CHECK_INTERVAL / 10).await;
         }
+    }
+
+    /// Queues the Services that have changed in Kubernetes, and those that are bound to the
+    /// `changed` services of Roster.
+    fn queue_changed(
+        &self,
+        due: &mut DelayedTasks<ObjectName, ()>,
+        changed: &BTreeSet<Arc<ServiceKey>>,
+        now: Tick,
+    ) {
+        let mut objects = self.objects.lock();
+        for key in changed {
+            for name in objects.bound.get(key).into_iter().flatten() {
+                due.add(name.clone(), (), now);
+            }
+        }
+        for name in std::mem::take(&mut objects.unchecked) {
+            due.add(name, (), now);
+        }
+    }
+
+    /// Takes the Services whose slices are to be written now. While this node may not write, they
+    /// stay in the queue, and a note tells the operator.
+    fn take_due(&self, due: &mut DelayedTasks<ObjectName, ()>, now: Tick) -> Vec<ObjectName> {
+        if !self.may_write() {
+            let note = "are not written while this node has no majority";
+            self.task.note("slices", vec![note.to_owned()]);
+            return Vec::new();
+        }
+        self.task.note("slices", Vec::new());
+
+        let mut services = Vec::new();
+        while let Some((name, ())) = due.pop_due(now) {
+            services.push(name);
+        }
+        services
     }
 
     /// Whether this node may write slices: it has loaded the registry, and reaches a majority of
@@ -212,88 +267,86 @@ impl KubernetesSession<'_> {
             && self.task.runtime().reader().complete().is_ok()
     }
 
-    /// Creates, updates and deletes this cluster's EndpointSlices of one Service to match the
-    /// registry. Returns the number of endpoints, the problems for the operator, and whether a
-    /// write failed and must be retried.
-    async fn write_slices(&self, name: &ObjectName) -> (usize, Vec<String>, bool) {
+    /// Works out from the registry which slices a Service should have, and finds those that it has.
+    fn plan_slices(&self, name: &ObjectName) -> SlicePlan {
         let mark = &self.task.origin.mark;
-        let (mut own, wanted, mut faults) = {
-            let objects = self.objects.lock();
-            let Some(service) = objects.services.get(name) else {
-                return Default::default();
-            };
-            let (own, foreign): (Vec<_>, Vec<_>) = service
-                .slices
-                .values()
-                .partition(|slice| slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark));
-            let binding = service
-                .binding
-                .as_ref()
-                .filter(|binding| !binding.has_selector);
-            let wanted = binding.and_then(|binding| {
-                let view = self.task.views().find(&binding.key)?.view();
-                let callable = view.callable();
-                let instances = callable
-                    .iter()
-                    .map(|one| &**one)
-                    .filter(|one| may_export(one, Origin::KUBERNETES));
-                Some(slices(name, binding, mark, instances, &objects.cluster_ips))
-            });
-            let (wanted, mut faults) = wanted.unwrap_or_default();
-            // Warn of slices that others manage, such as leftovers from when the Service had a
-            // selector. Their endpoints stay ready for ever.
-            let foreign = foreign
-                .into_iter()
-                .filter(|slice| binding.is_some() && !slice.endpoints.is_empty());
-            faults.extend(foreign.map(|slice| {
-                format!(
-                    "{} is not from this cluster, and gets calls too",
-                    slice.name_any()
-                )
-            }));
-            (
-                own.into_iter()
-                    .map(|slice| (slice.name_any(), slice.clone()))
-                    .collect::<BTreeMap<_, _>>(),
-                wanted,
-                faults,
-            )
+        let mut plan = SlicePlan::default();
+        let objects = self.objects.lock();
+        let Some(service) = objects.services.get(name) else {
+            return plan;
         };
-        let api = Api::<EndpointSlice>::namespaced(self.client.clone(), &name.0);
-        let left_out = faults.len();
-        for (name, slice) in &wanted {
-            if own.remove(name).is_none_or(|known| !is_same(&known, slice)) {
-                faults.extend(
-                    self.write(api.patch(
-                        name,
-                        &PatchParams::apply(mark).force(),
-                        &Patch::Apply(slice),
-                    ))
-                    .await,
-                );
+
+        // Only a Service without a selector gets the instances of Roster.
+        let binding = service
+            .binding
+            .as_ref()
+            .filter(|binding| !binding.has_selector);
+        if let Some(binding) = binding
+            && let Some(registered) = self.task.views().find(&binding.key)
+        {
+            let view = registered.view();
+            let callable = view.callable();
+            let instances = callable
+                .iter()
+                .map(|instance| &**instance)
+                .filter(|instance| may_export(instance, Origin::KUBERNETES));
+            (plan.wanted, plan.faults) =
+                slices(name, binding, mark, instances, &objects.cluster_ips);
+        }
+
+        for slice in service.slices.values() {
+            let slice_name = slice.name_any();
+            if slice.labels().get(MANAGED_BY).is_some_and(|by| by == mark) {
+                plan.existing.insert(slice_name, slice.clone());
+            } else if binding.is_some() && !slice.endpoints.is_empty() {
+                // Such as a leftover from when the Service had a selector. Its endpoints stay ready
+                // for ever.
+                let warning = format!("{slice_name} is not from this cluster, and gets calls too");
+                plan.faults.push(warning);
             }
         }
-        // Old slices go only when their addresses are in new ones.
-        for (name, slice) in if faults.len() == left_out {
-            own
-        } else {
-            BTreeMap::new()
-        } {
-            let unchanged = Preconditions {
-                uid: slice.uid(),
-                resource_version: slice.resource_version(),
-            };
-            faults.extend(
-                self.write(api.delete(&name, &DeleteParams::default().preconditions(unchanged)))
-                    .await,
-            );
+        plan
+    }
+
+    /// Creates, updates and deletes this cluster's EndpointSlices of one Service to match the
+    /// registry.
+    async fn write_slices(&self, service: ObjectName) -> SliceOutcome {
+        let SlicePlan {
+            mut existing,
+            wanted,
+            mut faults,
+        } = self.plan_slices(&service);
+        let api = Api::<EndpointSlice>::namespaced(self.client.clone(), &service.namespace);
+
+        let mut failures = Vec::new();
+        for (name, slice) in &wanted {
+            let old = existing.remove(name);
+            if old.is_none_or(|old| !is_same(&old, slice)) {
+                let params = PatchParams::apply(&self.task.origin.mark).force();
+                let patch = Patch::Apply(slice);
+                failures.extend(self.write(api.patch(name, &params, &patch)).await);
+            }
         }
-        let has_failed = faults.len() > left_out;
-        (
-            wanted.values().map(|slice| slice.endpoints.len()).sum(),
+
+        // The remaining slices go only when their addresses are in new ones.
+        if failures.is_empty() {
+            for (name, slice) in existing {
+                let if_unchanged = DeleteParams::default().preconditions(Preconditions {
+                    uid: slice.uid(),
+                    resource_version: slice.resource_version(),
+                });
+                failures.extend(self.write(api.delete(&name, &if_unchanged)).await);
+            }
+        }
+
+        let needs_retry = !failures.is_empty();
+        faults.append(&mut failures);
+        SliceOutcome {
+            service,
+            endpoints: wanted.values().map(|slice| slice.endpoints.len()).sum(),
             faults,
-            has_failed,
-        )
+            needs_retry,
+        }
     }
 
     /// Sends one change to the API server and counts it. Returns None on success, or else a message

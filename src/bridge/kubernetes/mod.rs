@@ -9,7 +9,7 @@ mod drain;
 mod export;
 mod objects;
 #[cfg(test)]
-mod objects_test;
+mod tests;
 
 use std::{collections::BTreeSet, convert::Infallible, fmt::Debug, time::Duration};
 
@@ -57,9 +57,15 @@ struct KubernetesSession<'a> {
     pods_changed: Notify,
 }
 
-/// The events of one or more watches. Each watch yields None once, when its initial list is
-/// complete.
-type ObjectChanges = BoxStream<'static, Result<Option<ObjectChange>, BridgeError>>;
+/// An event of a watch of Kubernetes.
+enum ObjectEvent {
+    Changed(ObjectChange),
+    /// The initial list of one watch is complete. Each watch says so once.
+    Listed,
+}
+
+/// The events of one or more watches.
+type ObjectEvents = BoxStream<'static, Result<ObjectEvent, BridgeError>>;
 
 /// Runs the bridge to Kubernetes. Starts again from a full list after each error, and every
 /// [`RELIST`]. Never completes.
@@ -114,28 +120,29 @@ fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(
 /// Lists and then watches the objects of one kind that have the bridge label. `change` wraps an
 /// object and whether it still exists. Any error ends the session, so a stream has only one initial
 /// list.
-fn watch<K>(api: Api<K>, change: fn(Box<K>, bool) -> ObjectChange) -> ObjectChanges
+fn watch<K>(api: Api<K>, change: fn(Box<K>, bool) -> ObjectChange) -> ObjectEvents
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
 {
-    let events = watcher::watcher(
-        api,
-        watcher::Config::default()
-            .labels(&format!("{LABEL}=true"))
-            .timeout(WATCH_SECONDS),
-    );
-    let events = events
-        .map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {}", brief(&error))));
-    let read = move |event| match event {
-        Event::Init => None,
-        Event::InitDone => Some(None),
-        Event::Apply(object) | Event::InitApply(object) => {
-            Some(Some(change(Box::new(object), true)))
-        }
-        Event::Delete(object) => Some(Some(change(Box::new(object), false))),
-    };
-    events
-        .try_filter_map(move |event| std::future::ready(Ok(read(event))))
+    let config = watcher::Config::default()
+        .labels(&format!("{LABEL}=true"))
+        .timeout(WATCH_SECONDS);
+
+    watcher::watcher(api, config)
+        .map_err(|error| BridgeError::Unreachable(format!("{API_SERVER}: {}", brief(&error))))
+        .try_filter_map(move |event| {
+            let event = match event {
+                Event::Init => None,
+                Event::InitDone => Some(ObjectEvent::Listed),
+                Event::Apply(object) | Event::InitApply(object) => {
+                    Some(ObjectEvent::Changed(change(Box::new(object), true)))
+                }
+                Event::Delete(object) => {
+                    Some(ObjectEvent::Changed(change(Box::new(object), false)))
+                }
+            };
+            std::future::ready(Ok(event))
+        })
         .boxed()
 }
 
@@ -147,20 +154,26 @@ async fn follow(
     drains: &mut drain::PodDrains,
 ) -> Result<Infallible, BridgeError> {
     let client = with_timeout(API_SERVER, TIMEOUT, connect()).await?;
-    let both = |name: &str| {
-        [
-            watch(api::<Service>(&client, name), ObjectChange::Service),
-            watch(api::<EndpointSlice>(&client, name), ObjectChange::Slice),
-        ]
-    };
-    let mut changes = stream::select_all(scope.watched().into_iter().flat_map(both)).boxed();
-    let mut objects = KubernetesObjects::new(scope.clone());
+
+    let mut watches = Vec::new();
+    for namespace in scope.watched() {
+        let services = api::<Service>(&client, namespace);
+        let slices = api::<EndpointSlice>(&client, namespace);
+        watches.push(watch(services, ObjectChange::Service));
+        watches.push(watch(slices, ObjectChange::Slice));
+    }
+
     // Nothing is changed on either side before all lists are complete.
-    for _ in 0..2 * scope.watched().len() {
-        while let Some(change) = next(&mut changes).await? {
-            objects.apply(change);
+    let mut incomplete_lists = watches.len();
+    let mut events = stream::select_all(watches).boxed();
+    let mut objects = KubernetesObjects::new(scope.clone());
+    while incomplete_lists > 0 {
+        match next(&mut events).await? {
+            ObjectEvent::Changed(change) => objects.apply(change),
+            ObjectEvent::Listed => incomplete_lists -= 1,
         }
     }
+
     task.reset();
     let session = KubernetesSession {
         task,
@@ -169,19 +182,20 @@ async fn follow(
         pods_changed: Notify::new(),
     };
     session.import_changed().await;
-    let parts = [
-        session.import(changes).boxed(),
+
+    let loops = [
+        session.import(events).boxed(),
         session.probe(scope).boxed(),
         session.export().boxed(),
         session.drain(drains).boxed(),
     ];
-    select_all(parts).await.0
+    let (first_error, ..) = select_all(loops).await;
+    first_error
 }
 
-/// The next event of the watches. None marks the end of an initial list. The end of the stream is
-/// an error.
-async fn next(changes: &mut ObjectChanges) -> Result<Option<ObjectChange>, BridgeError> {
-    changes
+/// The next event of the watches. The end of the stream is an error.
+async fn next(events: &mut ObjectEvents) -> Result<ObjectEvent, BridgeError> {
+    events
         .try_next()
         .await?
         .ok_or_else(|| BridgeError::Unreachable(format!("{API_SERVER} has ended the watch")))
@@ -190,15 +204,13 @@ async fn next(changes: &mut ObjectChanges) -> Result<Option<ObjectChange>, Bridg
 impl KubernetesSession<'_> {
     /// Applies watch events to the local objects in batches, and imports the affected services,
     /// until a watch fails.
-    async fn import(&self, mut changes: ObjectChanges) -> Result<Infallible, BridgeError> {
+    async fn import(&self, mut events: ObjectEvents) -> Result<Infallible, BridgeError> {
         loop {
-            let first = next(&mut changes).await;
-            // Slices change in bursts.
-            for change in [first]
-                .into_iter()
-                .chain(std::iter::from_fn(|| next(&mut changes).now_or_never()).take(100))
-            {
-                if let Some(change) = change? {
+            // Slices change in bursts, so also take the events that have arrived already.
+            let first = next(&mut events).await;
+            let arrived = std::iter::from_fn(|| next(&mut events).now_or_never());
+            for event in std::iter::once(first).chain(arrived.take(100)) {
+                if let ObjectEvent::Changed(change) = event? {
                     self.objects.lock().apply(change);
                 }
             }

@@ -47,11 +47,14 @@ pub(super) enum ObjectChange {
 
 /// Namespace and name of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ObjectName(pub(super) String, pub(super) String);
+pub(super) struct ObjectName {
+    pub(super) namespace: String,
+    pub(super) name: String,
+}
 
 impl fmt::Display for ObjectName {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "Service {}/{}", self.0, self.1)
+        write!(out, "Service {}/{}", self.namespace, self.name)
     }
 }
 
@@ -69,55 +72,59 @@ pub(super) struct ServiceBinding {
     family: Option<String>,
 }
 
+/// The annotation `roster/{name}` of a Service. None if it is missing or blank.
+fn annotation<'a>(service: &'a Service, name: &str) -> Option<&'a str> {
+    let text = service.annotations().get(&format!("roster/{name}"))?.trim();
+    if text.is_empty() { None } else { Some(text) }
+}
+
+/// The service of Roster that a Service stands for. Fails if `scope` does not allow its namespace.
+fn bound_service(service: &Service, scope: &KubernetesScope) -> Result<ServiceKey, String> {
+    let source = service.namespace().unwrap_or_default();
+    let namespace = annotation(service, "namespace").unwrap_or(scope.default_target(&source));
+    if !scope.allows(&source, namespace) {
+        return Err(format!(
+            "the setting kubernetes_namespaces does not map {source} to the namespace \
+             {namespace:.128} of Roster"
+        ));
+    }
+
+    let own_name = service.name_any();
+    let group = annotation(service, "group").unwrap_or_default();
+    let name = annotation(service, "service").unwrap_or(&own_name);
+    ServiceKey::new(namespace, group, name)
+        .map_err(|error| format!("an annotation is wrong: {error}"))
+}
+
 impl ServiceBinding {
     /// Reads from the spec and the `roster/*` annotations which service of Roster and which port a
     /// Service stands for. The error tells the operator why the Service cannot be bridged.
-    fn of(service: &Service, scope: &KubernetesScope) -> Result<Self, String> {
+    fn new(service: &Service, scope: &KubernetesScope) -> Result<Self, String> {
         let spec = service.spec.clone().unwrap_or_default();
-        let own = service.namespace().unwrap_or_default();
         if spec.type_.as_deref() == Some("ExternalName") {
             return Err("an ExternalName has no endpoints".into());
         }
-        let given = |name: &str| {
-            service
-                .annotations()
-                .get(&format!("roster/{name}"))
-                .map(|text| text.trim())
-                .filter(|text| !text.is_empty())
+        let key = bound_service(service, scope)?;
+
+        // The annotation has the name or the number of a port.
+        let ports = spec.ports.unwrap_or_default();
+        let port = match annotation(service, "port") {
+            Some(wanted) => ports.iter().find(|port| {
+                port.name.as_deref() == Some(wanted) || port.port.to_string() == wanted
+            }),
+            None => ports.first(),
         };
-        let namespace = given("namespace").unwrap_or(scope.default_target(&own));
-        if !scope.allows(&own, namespace) {
-            return Err(format!(
-                "the setting kubernetes_namespaces does not map {own} to the namespace \
-                 {namespace:.128} of Roster"
-            ));
-        }
-        let key = ServiceKey::new(
-            namespace,
-            given("group").unwrap_or_default(),
-            given("service").unwrap_or(&service.name_any()),
-        );
-        let is_it = |port: &ServicePort| {
-            given("port").is_none_or(|name| {
-                port.name.as_deref() == Some(name) || port.port.to_string() == name
-            })
-        };
+        let port = port.ok_or("it has no port, or not the one in its annotation roster/port")?;
+
         Ok(Self {
-            key: Arc::new(key.map_err(|error| format!("an annotation is wrong: {error}"))?),
+            key: Arc::new(key),
             has_selector: spec.selector.is_some_and(|selector| !selector.is_empty()),
             family: spec.ip_families.into_iter().flatten().next(),
-            port_names: spec
-                .ports
+            port_names: ports
                 .iter()
-                .flatten()
                 .map(|port| port.name.clone().unwrap_or_default())
                 .collect(),
-            port: spec
-                .ports
-                .into_iter()
-                .flatten()
-                .find(is_it)
-                .ok_or("it has no port, or not the one in its annotation roster/port")?,
+            port: port.clone(),
             uid: service.uid().unwrap_or_default(),
             cluster_ips: spec
                 .cluster_ips
@@ -126,6 +133,35 @@ impl ServiceBinding {
                 .filter_map(|ip| ip.parse().ok())
                 .collect(),
         })
+    }
+
+    /// Each port of each pod in one slice.
+    fn pods_in<'a>(&self, slice: &'a EndpointSlice) -> Vec<PodPort<'a>> {
+        let ports = slice.ports.as_deref().unwrap_or_default();
+        let chosen_port = self.choose(ports);
+        let is_first_family = self
+            .family
+            .as_ref()
+            .is_none_or(|family| *family == slice.address_type);
+
+        let mut pods = Vec::new();
+        for port in ports {
+            let Some(Ok(number)) = port.port.map(u16::try_from) else {
+                continue;
+            };
+            let is_chosen = is_first_family && Some(port) == chosen_port;
+            for endpoint in &slice.endpoints {
+                if let Some(ip) = endpoint.addresses.first() {
+                    pods.push(PodPort {
+                        endpoint,
+                        ip,
+                        port: number,
+                        is_chosen,
+                    });
+                }
+            }
+        }
+        pods
     }
 
     /// Picks the port to import among the ports of a slice, by name. Falls back to a port that
@@ -168,6 +204,22 @@ impl PodPort<'_> {
         Some(SocketAddr::new(parse_ip(self.ip)?, self.port))
     }
 
+    /// The instance that is imported for the pod. That of a terminating pod is disabled.
+    fn to_instance(&self) -> Instance {
+        let mut metadata = Vec::new();
+        if let Some(zone) = &self.endpoint.zone {
+            metadata.push(("zone", zone.as_str()));
+        }
+        Instance {
+            ip: self.ip.into(),
+            port: self.port,
+            healthy: self.is_serving(),
+            enabled: !self.is_terminating(),
+            metadata: Metadata::from_pairs(metadata),
+            ..Instance::default()
+        }
+    }
+
     /// Whether the pod can take calls. Prefers the condition `serving`, because `ready` is always
     /// true with `publishNotReadyAddresses`.
     fn is_serving(&self) -> bool {
@@ -194,36 +246,30 @@ impl BridgedService {
         let Some(binding) = self.binding.as_ref().filter(|binding| binding.has_selector) else {
             return Vec::new();
         };
-        let mut all = Vec::new();
-        let is_exported = |slice: &EndpointSlice| {
-            slice
-                .labels()
-                .get(MANAGED_BY)
-                .is_some_and(|by| by.starts_with("roster-"))
-        };
-        for slice in self.slices.values().filter(|slice| !is_exported(slice)) {
-            let ports = slice.ports.as_deref().unwrap_or_default();
-            let chosen = binding.choose(ports).filter(|_| {
-                binding
-                    .family
-                    .as_ref()
-                    .is_none_or(|first| *first == slice.address_type)
-            });
-            for (port, is_chosen) in ports
-                .iter()
-                .filter_map(|one| Some((u16::try_from(one.port?).ok()?, Some(one) == chosen)))
-            {
-                all.extend(slice.endpoints.iter().filter_map(|endpoint| {
-                    Some(PodPort {
-                        endpoint,
-                        ip: endpoint.addresses.first()?,
-                        port,
-                        is_chosen,
-                    })
-                }));
+
+        let mut pods = Vec::new();
+        for slice in self.slices.values() {
+            let manager = slice.labels().get(MANAGED_BY);
+            let is_exported = manager.is_some_and(|manager| manager.starts_with("roster-"));
+            if !is_exported {
+                pods.extend(binding.pods_in(slice));
             }
         }
-        all
+        pods
+    }
+
+    /// The addresses of the terminating pods, except those that another pod has taken over.
+    fn find_terminating(&self) -> BTreeSet<SocketAddr> {
+        let mut terminating = BTreeSet::new();
+        let mut living = BTreeSet::new();
+        for pod in self.pods() {
+            if pod.is_terminating() {
+                terminating.extend(pod.address());
+            } else {
+                living.extend(pod.address());
+            }
+        }
+        &terminating - &living
     }
 }
 
@@ -255,69 +301,80 @@ impl KubernetesObjects {
 
     /// Stores or removes a Service or a slice, and marks what has to be imported or exported again.
     pub(super) fn apply(&mut self, change: ObjectChange) {
-        let name = match change {
-            ObjectChange::Service(service, exists) => {
-                let name = ObjectName(service.namespace().unwrap_or_default(), service.name_any());
-                let binding = exists
-                    .then(|| ServiceBinding::of(&service, &self.scope))
-                    .transpose();
-                self.faults.insert(name.clone(), binding.clone().err());
-                self.bind(&name, binding.unwrap_or_default());
-                name
-            }
-            ObjectChange::Slice(mut slice, exists) => {
-                let name = ObjectName(
-                    slice.namespace().unwrap_or_default(),
-                    slice
-                        .labels()
-                        .get(SERVICE_NAME)
-                        .cloned()
-                        .unwrap_or_default(),
-                );
-                let id = (name.0.clone(), slice.name_any());
-                if let Some(before) = self.slice_owners.remove(&id) {
-                    self.services
-                        .entry(before.clone())
-                        .or_default()
-                        .slices
-                        .remove(&id.1);
-                    if before != name {
-                        self.refresh(before);
-                    }
-                }
-                if exists {
-                    slice.metadata.managed_fields = None;
-                    self.services
-                        .entry(name.clone())
-                        .or_default()
-                        .slices
-                        .insert(id.1.clone(), *slice);
-                    self.slice_owners.insert(id, name.clone());
-                }
-                name
-            }
+        match change {
+            ObjectChange::Service(service, exists) => self.apply_service(&service, exists),
+            ObjectChange::Slice(slice, exists) => self.apply_slice(*slice, exists),
+        }
+    }
+
+    /// Binds a Service anew, or unbinds it if it is gone or cannot be bridged.
+    fn apply_service(&mut self, service: &Service, exists: bool) {
+        let name = ObjectName {
+            namespace: service.namespace().unwrap_or_default(),
+            name: service.name_any(),
         };
+
+        let mut binding = None;
+        let mut fault = None;
+        if exists {
+            match ServiceBinding::new(service, &self.scope) {
+                Ok(valid) => binding = Some(valid),
+                Err(why) => fault = Some(why),
+            }
+        }
+
+        self.faults.insert(name.clone(), fault);
+        self.bind(&name, binding);
         self.refresh(name);
+    }
+
+    /// Stores a slice with the Service that its label names, or removes it.
+    fn apply_slice(&mut self, mut slice: EndpointSlice, exists: bool) {
+        let owner = ObjectName {
+            namespace: slice.namespace().unwrap_or_default(),
+            name: slice
+                .labels()
+                .get(SERVICE_NAME)
+                .cloned()
+                .unwrap_or_default(),
+        };
+        let slice_name = slice.name_any();
+        let id = (owner.namespace.clone(), slice_name.clone());
+
+        // The old version may belong to another Service.
+        if let Some(old_owner) = self.slice_owners.remove(&id) {
+            let service = self.services.entry(old_owner.clone()).or_default();
+            service.slices.remove(&slice_name);
+            if old_owner != owner {
+                self.refresh(old_owner);
+            }
+        }
+
+        if exists {
+            // The managed fields are large, and nothing here reads them.
+            slice.metadata.managed_fields = None;
+            let service = self.services.entry(owner.clone()).or_default();
+            service.slices.insert(slice_name, slice);
+            self.slice_owners.insert(id, owner.clone());
+        }
+        self.refresh(owner);
     }
 
     /// After a change of a Service or its slices: recomputes its terminating pods, marks it for
     /// import and export, and forgets it if nothing is left of it.
     fn refresh(&mut self, name: ObjectName) {
         let service = self.services.entry(name.clone()).or_default();
-        self.changed
-            .extend(service.binding.iter().map(|binding| binding.key.clone()));
-        let (ending, living): (Vec<_>, Vec<_>) = service
-            .pods()
-            .into_iter()
-            .partition(PodPort::is_terminating);
-        let [ending, living]: [BTreeSet<_>; 2] =
-            [ending, living].map(|pods| pods.iter().filter_map(PodPort::address).collect());
-        service.terminating = &ending - &living;
+        if let Some(binding) = &service.binding {
+            self.changed.insert(binding.key.clone());
+        }
+
+        service.terminating = service.find_terminating();
         if service.terminating.is_empty() {
-            self.with_terminating.remove(&name)
+            self.with_terminating.remove(&name);
         } else {
-            self.with_terminating.insert(name.clone())
-        };
+            self.with_terminating.insert(name.clone());
+        }
+
         if service.binding.is_none() && service.slices.is_empty() {
             self.services.remove(&name);
         }
@@ -328,29 +385,26 @@ impl KubernetesObjects {
     /// the Service is no longer bridged.
     fn bind(&mut self, name: &ObjectName, binding: Option<ServiceBinding>) {
         let service = self.services.entry(name.clone()).or_default();
-        if let Some(ServiceBinding {
-            key, cluster_ips, ..
-        }) = std::mem::replace(&mut service.binding, binding)
-        {
-            for ip in cluster_ips {
-                self.cluster_ips.remove(&ip);
+
+        if let Some(old) = service.binding.take() {
+            for ip in &old.cluster_ips {
+                self.cluster_ips.remove(ip);
             }
-            if self
-                .bound
-                .get_mut(&key)
-                .is_some_and(|all| all.remove(name) && all.is_empty())
-            {
-                self.bound.remove(&key);
+            if let Some(names) = self.bound.get_mut(&old.key) {
+                names.remove(name);
+                if names.is_empty() {
+                    self.bound.remove(&old.key);
+                }
             }
-            self.changed.insert(key);
+            self.changed.insert(old.key);
         }
-        if let Some(binding) = &service.binding {
-            self.cluster_ips.extend(&binding.cluster_ips);
-            self.bound
-                .entry(binding.key.clone())
-                .or_default()
-                .insert(name.clone());
+
+        if let Some(new) = &binding {
+            self.cluster_ips.extend(&new.cluster_ips);
+            let names = self.bound.entry(new.key.clone()).or_default();
+            names.insert(name.clone());
         }
+        service.binding = binding;
     }
 
     /// Takes what has changed since the last call: the services of Roster to import again, and for
@@ -370,28 +424,16 @@ impl KubernetesObjects {
     /// The full list of instances to import for a service, one per pod. A terminating pod is
     /// disabled. If a new pod has the same address, the importer prefers the callable instance.
     pub(super) fn imported(&self, key: Arc<ServiceKey>) -> ImportedService {
-        let pods = self
-            .bound
-            .get(&key)
-            .into_iter()
-            .flatten()
-            .flat_map(|name| self.services[name].pods());
-        let instances = pods.filter(|pod| pod.is_chosen).map(|pod| Instance {
-            ip: pod.ip.into(),
-            port: pod.port,
-            healthy: pod.is_serving(),
-            enabled: !pod.is_terminating(),
-            metadata: Metadata::from_pairs(
-                pod.endpoint
-                    .zone
-                    .iter()
-                    .map(|zone| ("zone", zone.as_str()))
-                    .collect(),
-            ),
-            ..Instance::default()
-        });
+        let mut instances = Vec::new();
+        for name in self.bound.get(&key).into_iter().flatten() {
+            for pod in self.services[name].pods() {
+                if pod.is_chosen {
+                    instances.push(pod.to_instance());
+                }
+            }
+        }
         ImportedService {
-            instances: instances.collect(),
+            instances,
             key,
             removed: None,
         }
@@ -404,7 +446,7 @@ impl KubernetesObjects {
     ) -> impl Iterator<Item = (SocketAddr, impl Fn(&ServiceKey) -> bool)> {
         self.with_terminating.iter().flat_map(move |name| {
             let is_mapped =
-                move |service: &ServiceKey| self.scope.allows(&name.0, &service.namespace);
+                move |service: &ServiceKey| self.scope.allows(&name.namespace, &service.namespace);
             self.services[name]
                 .terminating
                 .iter()
@@ -415,16 +457,19 @@ impl KubernetesObjects {
     /// Finds which of `addresses` belong to a pod that is not terminating, and maps them to whether
     /// the pod serves. Scans all pods, unless `addresses` is empty.
     pub(super) fn living(&self, addresses: &BTreeSet<SocketAddr>) -> BTreeMap<SocketAddr, bool> {
-        let pods = self
-            .services
-            .values()
-            .take_while(|_| !addresses.is_empty())
-            .flat_map(BridgedService::pods);
-        let found = pods
-            .filter(|pod| !pod.is_terminating())
-            .filter_map(|pod| Some((pod.address()?, pod.is_serving())));
-        found
-            .filter(|(address, _)| addresses.contains(address))
-            .collect()
+        let mut is_serving = BTreeMap::new();
+        if addresses.is_empty() {
+            return is_serving;
+        }
+
+        for pod in self.services.values().flat_map(BridgedService::pods) {
+            if !pod.is_terminating()
+                && let Some(address) = pod.address()
+                && addresses.contains(&address)
+            {
+                is_serving.insert(address, pod.is_serving());
+            }
+        }
+        is_serving
     }
 }

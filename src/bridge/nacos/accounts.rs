@@ -64,10 +64,10 @@ impl NacosServer {
         &self,
     ) -> Result<Vec<Result<CommittedValue, String>>, BridgeError> {
         if self.dialect == Dialect::RNacos {
-            return Ok(vec![Err("r-nacos does not list its users; create them \
-                                in Roster"
-                .into())]);
+            let why = "r-nacos does not list its users; create them in Roster";
+            return Ok(vec![Err(why.into())]);
         }
+
         let users = self
             .whole_list(self.pick("/v1/auth/users", "/v3/auth/user/list"))
             .await?;
@@ -77,12 +77,12 @@ impl NacosServer {
         let permissions = self
             .whole_list(self.pick("/v1/auth/permissions", "/v3/auth/permission/list"))
             .await?;
-        Ok(users
-            .iter()
-            .map(user)
-            .chain(roles.iter().map(role))
-            .chain(permissions.iter().map(permission))
-            .collect())
+
+        let mut values = Vec::new();
+        values.extend(users.iter().map(user));
+        values.extend(roles.iter().map(role));
+        values.extend(permissions.iter().map(permission));
+        Ok(values)
     }
 
     /// Reads all pages of a list of accounts. Fails if paging has skipped an entry, which would
@@ -91,19 +91,19 @@ impl NacosServer {
         &self,
         path: &str,
     ) -> Result<BTreeSet<T>, BridgeError> {
-        let mut all = BTreeSet::new();
-        if self
-            .pages(path, &[("search", "accurate")], 1_000, &mut |one| {
-                _ = all.insert(one)
+        let mut entries = BTreeSet::new();
+        let count = self
+            .pages(path, &[("search", "accurate")], 1_000, &mut |entry| {
+                entries.insert(entry);
             })
-            .await?
-            > all.len()
-        {
+            .await?;
+
+        if entries.len() < count {
             return Err(BridgeError::Malformed(format!(
                 "{path} is shorter than its count"
             )));
         }
-        Ok(all)
+        Ok(entries)
     }
 }
 

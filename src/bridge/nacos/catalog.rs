@@ -24,8 +24,12 @@ use crate::{
     remote::BridgeError,
 };
 
-/// The numbers of all and of healthy instances.
-pub(super) type InstanceCounts = (u64, u64);
+/// The numbers of instances of a service, as the list of services has them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct InstanceCounts {
+    total: u64,
+    healthy: u64,
+}
 
 /// A hash of the instances as a push shows them, independent of their order. It tells whether a
 /// push differs from the last read.
@@ -44,16 +48,16 @@ impl PushDigest {
             "ephemeral",
             "metadata",
         ];
-        let hash = |one: &Value| {
-            BuildHasherDefault::<DefaultHasher>::new().hash_one(members.map(|name| &one[name]))
-        };
-        Self(
-            instances
-                .iter()
-                .filter(|one| one["enabled"] != false)
-                .map(hash)
-                .fold(self.0, u64::wrapping_add),
-        )
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+
+        let mut sum = self.0;
+        for instance in instances {
+            if instance["enabled"] != false {
+                let values = members.map(|name| &instance[name]);
+                sum = sum.wrapping_add(hasher.hash_one(values));
+            }
+        }
+        Self(sum)
     }
 }
 
@@ -85,56 +89,55 @@ impl SourceService {
     /// Converts the settings of the service. A selector that Roster cannot decode is dropped, and
     /// noted in `faults`.
     fn read_settings(&mut self, settings: &ServiceSettings) -> ServiceMetadata {
-        let selector = settings
-            .selector
-            .as_ref()
-            .filter(|selector| selector.is_object());
-        let selector = selector
-            .map(|selector| decode_selector(&selector.to_string()))
-            .transpose();
-        let selector = selector.inspect_err(|error| {
-            self.faults
-                .push(format!("its selector cannot move: {error}"))
-        });
-        // Nacos shows 0 also if nobody has set a threshold.
-        let protect_threshold =
-            Some(settings.protect_threshold).filter(|threshold| *threshold != 0.0);
-        ServiceMetadata {
-            protect_threshold,
-            selector: selector.ok().flatten().unwrap_or_default(),
+        let mut converted = ServiceMetadata {
             metadata: labels(&settings.metadata),
+            protect_threshold: None,
+            selector: Default::default(),
+        };
+
+        // Nacos shows 0 also if nobody has set a threshold.
+        if settings.protect_threshold != 0.0 {
+            converted.protect_threshold = Some(settings.protect_threshold);
         }
+
+        if let Some(json) = &settings.selector
+            && json.is_object()
+        {
+            match decode_selector(&json.to_string()) {
+                Ok(selector) => converted.selector = selector,
+                Err(error) => self
+                    .faults
+                    .push(format!("its selector cannot move: {error}")),
+            }
+        }
+        converted
     }
 
     /// Adds the settings of a cluster, or a fault if Roster cannot decode its health check.
     fn read_cluster(&mut self, settings: &SourceCluster) {
         let name = settings.name.clone();
-        let cluster = ClusterMetadata {
+        let mut cluster = ClusterMetadata {
             metadata: labels(&settings.metadata),
             check_port: settings.healthy_check_port,
             use_instance_port: settings.use_instance_port_for_check,
             ..ClusterMetadata::default()
         };
-        match settings
-            .health_checker
-            .as_ref()
-            .map(|checker| decode_checker(&checker.to_string()))
-        {
-            None => self.clusters.push((name, cluster)),
-            Some(Ok((checker, pace))) => self.clusters.push((
-                name,
-                ClusterMetadata {
-                    checker,
-                    pace,
-                    ..cluster
-                },
-            )),
-            Some(Err(error)) => {
-                self.faults.push(format!(
-                    "the health check of its cluster {name} cannot move: {error}"
-                ));
+
+        if let Some(json) = &settings.health_checker {
+            match decode_checker(&json.to_string()) {
+                Ok((checker, pace)) => {
+                    cluster.checker = checker;
+                    cluster.pace = pace;
+                }
+                Err(error) => {
+                    self.faults.push(format!(
+                        "the health check of its cluster {name} cannot move: {error}"
+                    ));
+                    return;
+                }
             }
         }
+        self.clusters.push((name, cluster));
     }
 
     /// Adds an instance to `ephemeral` or `persistent`, or a fault if Roster refuses it.
@@ -156,20 +159,20 @@ impl SourceService {
 impl NacosServer {
     /// Reads the namespaces that somebody has created in Nacos. The default namespace is left out.
     pub(super) async fn created_namespaces(&self) -> Result<Vec<Namespace>, BridgeError> {
-        let all: Vec<SourceNamespace> = self
+        let entries: Vec<SourceNamespace> = self
             .remote
             .get(
                 self.pick("/v1/console/namespaces", "/v3/admin/core/namespace/list"),
                 &[],
             )
             .await?;
-        let all = all.into_iter().map(|one| Namespace {
-            id: one.namespace,
-            name: one.namespace_show_name,
-            description: one.namespace_desc,
+        let entries = entries.into_iter().map(|entry| Namespace {
+            id: entry.namespace,
+            name: entry.namespace_show_name,
+            description: entry.namespace_desc,
         });
-        Ok(all
-            .filter(|one| !["", DEFAULT_NAMESPACE].contains(&&*one.id))
+        Ok(entries
+            .filter(|entry| !["", DEFAULT_NAMESPACE].contains(&&*entry.id))
             .collect())
     }
 
@@ -195,11 +198,14 @@ impl NacosServer {
         &self,
         client: &str,
     ) -> Result<Vec<CompactString>, BridgeError> {
-        let all: Vec<PublishedService> = self
+        let entries: Vec<PublishedService> = self
             .find("/v3/admin/ns/client/publish/list", &[("clientId", client)])
             .await?
             .unwrap_or_default();
-        Ok(all.into_iter().map(|one| one.namespace_id).collect())
+        Ok(entries
+            .into_iter()
+            .map(|entry| entry.namespace_id)
+            .collect())
     }
 
     /// Lists the services of a namespace with their instance counts, and adds illegal names to
@@ -210,29 +216,34 @@ impl NacosServer {
         namespace: &str,
         faults: &mut Vec<Difference>,
     ) -> Result<Vec<(ServiceKey, InstanceCounts)>, BridgeError> {
-        let mut all = Vec::new();
+        let path = self.pick("/v1/ns/catalog/services", "/v3/admin/ns/service/list");
+        let params = [("namespaceId", namespace), ("withInstances", "false")];
+        let mut entries: Vec<ServiceEntry> = Vec::new();
+        let count = self
+            .pages(path, &params, 1_000, &mut |entry| entries.push(entry))
+            .await?;
+
+        let mut services = Vec::new();
         let mut names = BTreeSet::new();
-        let mut take = |ServiceEntry {
-                            name,
-                            group_name,
-                            ip_count,
-                            healthy_instance_count,
-                        }| {
-            match ServiceKey::new(namespace, &group_name, &name) {
-                Ok(key) => all.push((key, (ip_count, healthy_instance_count))),
+        for entry in entries {
+            let name = entry.name;
+            let counts = InstanceCounts {
+                total: entry.ip_count,
+                healthy: entry.healthy_instance_count,
+            };
+            match ServiceKey::new(namespace, &entry.group_name, &name) {
+                Ok(key) => services.push((key, counts)),
                 Err(error) => {
                     let why =
                         format!("the service {name:.128} of {namespace} cannot move: {error}");
                     faults.push(BlockerKind::NotCopied.because(why));
                 }
             }
-            names.insert((group_name, name));
-        };
-        let path = self.pick("/v1/ns/catalog/services", "/v3/admin/ns/service/list");
-        let params = [("namespaceId", namespace), ("withInstances", "false")];
-        let count = self.pages(path, &params, 1_000, &mut take).await?;
+            names.insert((entry.group_name, name));
+        }
+
         faults.extend(skipped_entries("services", namespace, names.len(), count));
-        Ok(all)
+        Ok(services)
     }
 
     /// Reads the settings, clusters and instances of a service. The result is empty if the service
@@ -242,36 +253,19 @@ impl NacosServer {
         key: &ServiceKey,
         counts: InstanceCounts,
     ) -> Result<SourceService, BridgeError> {
+        // Before Nacos 3, the name must repeat the group.
         let grouped = key.grouped().to_string();
-        let mut service = SourceService::default();
-        let plain = [
-            ("namespaceId", &*key.namespace),
-            ("groupName", &key.group),
-            ("serviceName", &key.name),
-        ];
         let names = [
-            plain[0],
-            plain[1],
-            self.pick(("serviceName", &*grouped), plain[2]),
+            ("namespaceId", key.namespace.as_str()),
+            ("groupName", &key.group),
+            ("serviceName", self.pick(grouped.as_str(), &key.name)),
         ];
         if self.dialect == Dialect::RNacos {
             return self.service_of_r_nacos(key, &names, counts).await;
         }
-        let found = match self.dialect {
-            Dialect::Nacos3 => self.find("/v3/admin/ns/service", &names).await?.map(
-                |AdminService {
-                     service,
-                     cluster_map,
-                 }| {
-                    CatalogService {
-                        service,
-                        clusters: cluster_map.into_values().collect(),
-                    }
-                },
-            ),
-            _ => self.find("/v1/ns/catalog/service", &names).await?,
-        };
-        let Some(detail) = found else {
+
+        let mut service = SourceService::default();
+        let Some(detail) = self.service_detail(&names).await? else {
             return Ok(service);
         };
         for cluster in &detail.clusters {
@@ -279,22 +273,48 @@ impl NacosServer {
             self.read_instances(key, &names, &cluster.name, &mut service)
                 .await?;
         }
+
+        // The v1 API does not say whether a service is ephemeral. Usually its instances tell, so
+        // another request is made only for an empty service with settings to copy.
         let settings = service.read_settings(&detail.service);
         let mut ephemeral = detail.service.ephemeral;
         if ephemeral.is_none()
             && service.clusters.is_empty()
             && settings != ServiceMetadata::default()
         {
-            // Nacos has this path since 2.2.
-            ephemeral = self
-                .remote
-                .get("/v2/ns/service", &plain)
-                .await
-                .ok()
-                .and_then(|one: ServiceSettings| one.ephemeral);
+            ephemeral = self.ask_if_ephemeral(key).await;
         }
-        service.settings = Some((ephemeral.unwrap_or(service.persistent.is_empty()), settings));
+        let is_ephemeral = ephemeral.unwrap_or(service.persistent.is_empty());
+
+        service.settings = Some((is_ephemeral, settings));
         Ok(service)
+    }
+
+    /// Reads the settings and the clusters of a service. None if it does not exist.
+    async fn service_detail(
+        &self,
+        names: &[(&str, &str)],
+    ) -> Result<Option<CatalogService>, BridgeError> {
+        if self.dialect != Dialect::Nacos3 {
+            return self.find("/v1/ns/catalog/service", names).await;
+        }
+
+        let detail: Option<AdminService> = self.find("/v3/admin/ns/service", names).await?;
+        Ok(detail.map(|detail| CatalogService {
+            service: detail.service,
+            clusters: detail.cluster_map.into_values().collect(),
+        }))
+    }
+
+    /// Asks the v2 API whether a service is ephemeral. None if that fails, as before Nacos 2.2.
+    async fn ask_if_ephemeral(&self, key: &ServiceKey) -> Option<bool> {
+        let names = [
+            ("namespaceId", key.namespace.as_str()),
+            ("groupName", &key.group),
+            ("serviceName", &key.name),
+        ];
+        let settings: ServiceSettings = self.remote.get("/v2/ns/service", &names).await.ok()?;
+        settings.ephemeral
     }
 
     /// Reads the instances of one cluster into `service`, and adds them to its digest. Asks for a
@@ -309,36 +329,34 @@ impl NacosServer {
     ) -> Result<(), BridgeError> {
         let path = self.pick("/v1/ns/catalog/instances", "/v3/admin/ns/instance/list");
         let size = MAX_LIST_ENTRIES.to_string();
-        let params = [
-            names,
-            &[
-                ("clusterName", cluster),
-                ("pageNo", "1"),
-                ("pageSize", &size),
-            ],
-        ]
-        .concat();
-        let found = match self.dialect {
-            Dialect::Nacos3 => self.find(path, &params).await?.map(|all: Vec<Value>| Page {
-                total_count: all.len(),
-                page_items: all,
-            }),
-            _ => self.find(path, &params).await?,
+        let mut params = names.to_vec();
+        params.extend([
+            ("clusterName", cluster),
+            ("pageNo", "1"),
+            ("pageSize", &size),
+        ]);
+
+        let page = if self.dialect == Dialect::Nacos3 {
+            // Nacos 3 answers with a plain list.
+            let list: Option<Vec<Value>> = self.find(path, &params).await?;
+            list.map(|instances| Page {
+                total_count: instances.len(),
+                page_items: instances,
+            })
+        } else {
+            self.find(path, &params).await?
         };
-        let Some(Page {
-            total_count,
-            page_items: all,
-        }) = &found
-        else {
+        let Some(page) = page else {
             return Ok(());
         };
-        if *total_count > all.len() {
+        if page.page_items.len() < page.total_count {
             return Err(BridgeError::Malformed(
                 "the list of instances is shorter than its count".into(),
             ));
         }
-        service.digest = service.digest.with(all);
-        for instance in all {
+
+        service.digest = service.digest.with(&page.page_items);
+        for instance in &page.page_items {
             service.read_instance(key, instance);
         }
         Ok(())
@@ -350,32 +368,18 @@ impl NacosServer {
         &self,
         key: &ServiceKey,
         names: &[(&str, &str)],
-        (all, healthy): InstanceCounts,
+        counts: InstanceCounts,
     ) -> Result<SourceService, BridgeError> {
         let mut service = SourceService::default();
-        // It ignores the cluster.
+        // r-nacos ignores the cluster, so one request reads all instances.
         self.read_instances(key, names, DEFAULT_CLUSTER, &mut service)
             .await?;
-        let listed: Vec<_> = service
-            .ephemeral
-            .iter_mut()
-            .chain(&mut service.persistent)
-            .collect();
-        let hidden = all.saturating_sub(listed.len() as u64);
-        // At the protection threshold its catalog calls all instances healthy.
-        if healthy < all && listed.iter().all(|instance| instance.healthy) {
-            for instance in listed {
-                let port = instance.port.to_string();
-                let one: SourceHealth = self
-                    .remote
-                    .get(
-                        "/v1/ns/instance",
-                        &[names, &[("ip", &instance.ip), ("port", &port)]].concat(),
-                    )
-                    .await?;
-                instance.healthy = one.healthy;
-            }
+        if counts.healthy < counts.total {
+            self.correct_health(names, &mut service).await?;
         }
+
+        let listed = service.ephemeral.len() + service.persistent.len();
+        let hidden = counts.total.saturating_sub(listed as u64);
         if hidden > 0 {
             service
                 .faults
@@ -389,16 +393,40 @@ impl NacosServer {
             );
             service.ephemeral.append(&mut service.persistent);
         }
+
         match self.remote.get("/v1/ns/service", names).await {
             Ok(detail) => {
-                service.settings = Some((
-                    service.persistent.is_empty(),
-                    service.read_settings(&detail),
-                ))
+                let is_ephemeral = service.persistent.is_empty();
+                service.settings = Some((is_ephemeral, service.read_settings(&detail)));
             }
             Err(BridgeError::Refused { .. }) => {}
             Err(error) => return Err(error),
         }
         Ok(service)
+    }
+
+    /// Asks r-nacos for the true health of each instance, if its catalog has called all of them
+    /// healthy. It does so at the protection threshold.
+    async fn correct_health(
+        &self,
+        names: &[(&str, &str)],
+        service: &mut SourceService,
+    ) -> Result<(), BridgeError> {
+        let instances: Vec<_> = service
+            .ephemeral
+            .iter_mut()
+            .chain(&mut service.persistent)
+            .collect();
+        if instances.iter().any(|instance| !instance.healthy) {
+            return Ok(());
+        }
+
+        for instance in instances {
+            let port = instance.port.to_string();
+            let params = [names, &[("ip", &instance.ip), ("port", &port)]].concat();
+            let health: SourceHealth = self.remote.get("/v1/ns/instance", &params).await?;
+            instance.healthy = health.healthy;
+        }
+        Ok(())
     }
 }

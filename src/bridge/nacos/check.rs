@@ -76,14 +76,14 @@ pub fn verify<'a>(
         if !migration.read_only {
             session.nacos.server.require_writable()?;
         }
+
         session.list().await?;
-        if !migration.skip_users {
-            let failed = |error| {
-                BridgeError::Invalid(format!(
-                    "cannot read the users: {error}. Or leave them out with --skip-users"
-                ))
-            };
-            session.nacos.server.accounts().await.map_err(failed)?;
+        if !migration.skip_users
+            && let Err(error) = session.nacos.server.accounts().await
+        {
+            return Err(BridgeError::Invalid(format!(
+                "cannot read the users: {error}. Or leave them out with --skip-users"
+            )));
         }
         Ok(session.nacos.server.version)
     })
@@ -98,39 +98,48 @@ pub fn inventory<'a>(
     Box::pin(async move {
         let session = &open(task, migration, SessionMode::Preview).await?;
         let server = &session.nacos.server;
-        let listing = list_all(session).await?;
-        let mut namespaces = BTreeSet::new();
-        let mut all = SourceInventory {
+        let mut inventory = SourceInventory {
             source: server.version.clone(),
             is_writable: server.is_writable,
             ..SourceInventory::default()
         };
+
+        // The lists have the services and the configs.
+        let listing = list_all(session).await?;
+        let mut namespaces = BTreeSet::new();
         for item in listing.keys() {
-            let (count, namespace) = match item {
-                SourceItem::Service(key) => (&mut all.services, &key.namespace),
-                SourceItem::Config(key) => (&mut all.configs, &key.namespace),
-                SourceItem::Namespaces | SourceItem::Accounts => continue,
-            };
-            *count += 1;
-            namespaces.insert(namespace.clone());
+            match item {
+                SourceItem::Service(key) => {
+                    inventory.services += 1;
+                    namespaces.insert(key.namespace.clone());
+                }
+                SourceItem::Config(key) => {
+                    inventory.configs += 1;
+                    namespaces.insert(key.namespace.clone());
+                }
+                SourceItem::Namespaces | SourceItem::Accounts => {}
+            }
         }
+
+        // All other values are seen only when the items are read.
         read_all(session, listing).await?;
         for key in session.seen.lock().iter() {
             match key {
-                CommittedKey::Namespace(id) => namespaces.extend([id.clone()]),
-                CommittedKey::Instance(..) => all.persistent_instances += 1,
-                CommittedKey::User(_) => all.users += 1,
-                CommittedKey::RoleMember(_) => all.roles += 1,
-                CommittedKey::Permission(_) => all.permissions += 1,
+                CommittedKey::Namespace(id) => {
+                    namespaces.insert(id.clone());
+                }
+                CommittedKey::Instance(..) => inventory.persistent_instances += 1,
+                CommittedKey::User(_) => inventory.users += 1,
+                CommittedKey::RoleMember(_) => inventory.roles += 1,
+                CommittedKey::Permission(_) => inventory.permissions += 1,
                 _ => {}
             }
         }
-        (all.differences, all.difference_count) = task.differences(100 * NAMED);
-        Ok(SourceInventory {
-            namespaces: namespaces.len(),
-            ephemeral_instances: task.importer.lock().counts().instances,
-            ..all
-        })
+
+        (inventory.differences, inventory.difference_count) = task.differences(100 * NAMED);
+        inventory.namespaces = namespaces.len();
+        inventory.ephemeral_instances = task.importer.lock().counts().instances;
+        Ok(inventory)
     })
 }
 
@@ -148,10 +157,14 @@ pub fn compare<'a>(
             listing.entry(item).or_default();
         }
         read_all(&session, listing).await?;
-        let services = task.views().services(None).filter(|_| !migration.read_only);
-        let exported = services
-            .map(|service| mirrored(&service.view(), &task.origin.mark).len())
-            .sum();
+
+        // Count the instances that the exporters keep in Nacos.
+        let mut exported = 0;
+        if !migration.read_only {
+            for service in task.views().services(None) {
+                exported += mirrored(&service.view(), &task.origin.mark).len();
+            }
+        }
         Ok(BridgeReport {
             exported,
             ..task.report()

@@ -19,19 +19,19 @@ impl NacosServer {
     /// Asks Nacos for the main addresses of all members of its cluster, whatever their state. Fails
     /// if it names more than `MEMBERS`.
     pub(super) async fn members(&self) -> Result<BTreeSet<String>, BridgeError> {
-        let all: Vec<MemberEntry> = self
+        let members: Vec<MemberEntry> = self
             .remote
             .get(
                 self.pick("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"),
                 &[],
             )
             .await?;
-        if all.len() > MEMBERS {
+        if members.len() > MEMBERS {
             return Err(BridgeError::Malformed(format!(
                 "Nacos names more than {MEMBERS} members"
             )));
         }
-        Ok(all.into_iter().map(|member| member.address).collect())
+        Ok(members.into_iter().map(|member| member.address).collect())
     }
 
     /// Asks Nacos for the ids of all clients that register or subscribe, at any member. Each
@@ -50,32 +50,32 @@ impl NacosServer {
     /// connections as `id SDK application`. Connections of bridges and of other members are left
     /// out. Nacos before 2.2 does not show its clients over HTTP.
     async fn clients(&self) -> Result<BTreeSet<String>, BridgeError> {
-        let mut all = if self.has_client_list {
+        let mut clients = if self.has_client_list {
             self.client_ids().await?
         } else {
             BTreeSet::new()
         };
-        all.retain(|id| id.ends_with("#true"));
-        let connections: BTreeMap<String, ConnectionEntry> = self
-            .remote
-            .get(
-                self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current"),
-                &[],
-            )
-            .await?;
+        // A client over HTTP has an id such as `10.0.0.1:80#true`.
+        clients.retain(|id| id.ends_with("#true"));
+
+        let path = self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current");
+        let connections: BTreeMap<String, ConnectionEntry> = self.remote.get(path, &[]).await?;
         for (id, connection) in &connections {
             let about = connection.meta_info.as_deref().unwrap_or(connection);
-            let [agent, app] =
-                [&about.version, &about.app_name].map(|text| text.as_deref().unwrap_or_default());
+            let agent = about.version.as_deref().unwrap_or_default();
+            let app = about.app_name.as_deref().unwrap_or_default();
             let source = about
                 .labels
                 .as_ref()
                 .and_then(|labels| labels.get("source")?.as_deref());
-            if !agent.starts_with(AGENT) && source != Some("cluster") {
-                all.insert(format!("{id} {agent} {app}").trim().to_owned());
+
+            let is_bridge = agent.starts_with(AGENT);
+            let is_member = source == Some("cluster");
+            if !is_bridge && !is_member {
+                clients.insert(format!("{id} {agent} {app}").trim().to_owned());
             }
         }
-        Ok(all)
+        Ok(clients)
     }
 }
 
@@ -102,22 +102,22 @@ async fn named_members(
     if migration.remote.urls.len() < members.len() {
         return None;
     }
-    let named = open_all(mark, migration, &migration.remote.urls)
+    let servers = open_all(mark, migration, &migration.remote.urls)
         .await
         .ok()?;
-    let mut found = BTreeSet::new();
-    for server in &named {
+
+    // Ask each server which member it is.
+    let mut reached = BTreeSet::new();
+    for server in &servers {
         let path = server.pick("/v1/core/cluster/self", "/v3/admin/core/cluster/node/self");
-        found.insert(
-            server
-                .remote
-                .get::<MemberEntry>(path, &[])
-                .await
-                .ok()?
-                .address,
-        );
+        let member: MemberEntry = server.remote.get(path, &[]).await.ok()?;
+        reached.insert(member.address);
     }
-    (found == *members).then_some(named)
+    if reached == *members {
+        Some(servers)
+    } else {
+        None
+    }
 }
 
 /// Connects to every member of the Nacos cluster: by the operator's URLs if possible, or else by
@@ -129,6 +129,7 @@ async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServ
             "r-nacos does not list its clients".into(),
         ));
     }
+
     let members = first.members().await?;
     if members.len() <= 1 {
         return open_all(mark, migration, &migration.remote.urls).await;
@@ -136,6 +137,8 @@ async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServ
     if let Some(named) = named_members(mark, migration, &members).await {
         return Ok(named);
     }
+
+    // Nacos reports only hosts and ports. Assume the scheme and the path of the first server.
     let scheme = if first.remote.url.is_tls {
         "https"
     } else {
@@ -163,10 +166,10 @@ pub fn list<'a>(
     migration: &'a Migration,
 ) -> BoxFuture<'a, Result<BTreeSet<String>, BridgeError>> {
     Box::pin(async move {
-        let mut all = BTreeSet::new();
+        let mut clients = BTreeSet::new();
         for member in open_members(mark, migration).await? {
-            all.extend(member.clients().await?);
+            clients.extend(member.clients().await?);
         }
-        Ok(all)
+        Ok(clients)
     })
 }

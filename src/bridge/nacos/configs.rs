@@ -37,13 +37,18 @@ fn tenant(namespace: &str) -> &str {
 /// Builds the JSON body that identifies a config in a gRPC request to Nacos. Callers may add
 /// further fields.
 fn grpc_names(key: &ConfigKey) -> Value {
-    json!({"dataId": key.id, "group": key.group, "tenant": tenant(&key.namespace), "module": "config"})
+    json!({
+        "dataId": key.id,
+        "group": key.group,
+        "tenant": tenant(&key.namespace),
+        "module": "config",
+    })
 }
 
 /// Parses a timestamp of Nacos into milliseconds since 1970. It is a number, or a text such as
 /// `2026-12-25T01:23:25.784+08:00`. None if the text is malformed.
-fn time(given: &NumberOrText) -> Option<Millis> {
-    let text = match given {
+fn time(timestamp: &NumberOrText) -> Option<Millis> {
+    let text = match timestamp {
         NumberOrText::Number(millis) => return Some(*millis),
         NumberOrText::Text(text) => text,
     };
@@ -89,33 +94,54 @@ pub(super) fn copied_at(at: Millis) -> ChangedBy {
     }
 }
 
+/// The text of an attribute, or `fallback` if it is missing or empty.
+fn first_non_empty(
+    text: &Option<CompactString>,
+    fallback: Option<CompactString>,
+) -> Option<CompactString> {
+    match text {
+        Some(text) if !text.is_empty() => Some(text.clone()),
+        _ => fallback.filter(|text| !text.is_empty()),
+    }
+}
+
+/// The clients that get a beta. None if their addresses are missing or invalid.
+fn beta_audience(detail: &ConfigDetail) -> Option<Audience> {
+    let addresses = match &detail.beta_ips {
+        Some(addresses) => addresses.clone(),
+        None => {
+            let rule: GrayRule = serde_json::from_str(detail.gray_rule.as_deref()?).ok()?;
+            rule.expr
+        }
+    };
+    match Audience::new(&addresses, "") {
+        Ok(Audience::All) | Err(_) => None,
+        Ok(audience) => Some(audience),
+    }
+}
+
 /// Converts a config or a history entry of Nacos into a config of Roster, with `changed` as its
 /// author and time. Attributes that are empty or missing are taken from `extInfo`, where a history
 /// entry has them.
 fn config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) -> Config {
-    let more = detail
+    let own = &detail.attributes;
+    let extra: SourceAttributes = detail
         .ext_info
         .as_deref()
         .and_then(|json| serde_json::from_str(json).ok())
         .unwrap_or_default();
-    let get = |member: fn(&SourceAttributes) -> &Option<CompactString>| {
-        [&detail.attributes, &more]
-            .into_iter()
-            .flat_map(member)
-            .find(|text| !text.is_empty())
-            .cloned()
-    };
+
     let attributes = ConfigAttributes {
-        format: get(|of| &of.r#type)
+        format: first_non_empty(&own.r#type, extra.r#type)
             .and_then(|name| ConfigFormat::named(&name))
             .unwrap_or_default(),
-        description: get(|of| &of.desc),
-        app: get(|of| &of.app_name),
-        tags: get(|of| &of.config_tags),
-        data_key: get(|of| &of.encrypted_data_key),
-        usage: get(|of| &of.r#use),
-        effect: get(|of| &of.effect),
-        schema: get(|of| &of.schema),
+        description: first_non_empty(&own.desc, extra.desc),
+        app: first_non_empty(&own.app_name, extra.app_name),
+        tags: first_non_empty(&own.config_tags, extra.config_tags),
+        data_key: first_non_empty(&own.encrypted_data_key, extra.encrypted_data_key),
+        usage: first_non_empty(&own.r#use, extra.r#use),
+        effect: first_non_empty(&own.effect, extra.effect),
+        schema: first_non_empty(&own.schema, extra.schema),
     };
     Config::new(key.clone(), &detail.content, attributes, changed)
 }
@@ -125,6 +151,10 @@ impl SourceHistoryEntry {
     /// does not say so.
     fn is_gray(&self) -> bool {
         self.publish_type.as_deref() == Some("gray")
+    }
+
+    fn is_insert(&self) -> bool {
+        self.op_type.trim() == "I"
     }
 
     fn is_removal(&self) -> bool {
@@ -159,42 +189,54 @@ impl NacosServer {
         namespace: &str,
         faults: &mut Vec<Difference>,
     ) -> Result<BTreeMap<ConfigKey, CompactString>, BridgeError> {
-        let first = ConfigKey::first(namespace);
-        let mut all = BTreeMap::new();
+        let mut configs = BTreeMap::new();
         let mut names = BTreeSet::new();
-        let mut take = |ConfigEntry {
-                            data_id: id,
-                            group,
-                            tenant,
-                            content,
-                            md5,
-                            ..
-                        }| {
-            // Without either, only a notice or the resync finds a change.
-            let md5 = content.as_deref().map(md5_of).or(md5).unwrap_or_default();
-            match ConfigKey::new(&tenant, &group, &id) {
-                Ok(key) => drop(all.insert(key, md5)),
-                Err(error) => {
-                    faults.push(
-                        BlockerKind::NotCopied
-                            .because(format!("the config {id:.128} cannot move: {error}")),
-                    );
+        let count = self
+            .visit_configs(namespace, &mut |entry| {
+                // Without content and MD5, only a notice or the resync finds a change.
+                let md5 = match &entry.content {
+                    Some(content) => md5_of(content),
+                    None => entry.md5.unwrap_or_default(),
+                };
+
+                let id = entry.data_id;
+                match ConfigKey::new(&entry.tenant, &entry.group, &id) {
+                    Ok(key) => {
+                        configs.insert(key, md5);
+                    }
+                    Err(error) => {
+                        let why = format!("the config {id:.128} cannot move: {error}");
+                        faults.push(BlockerKind::NotCopied.because(why));
+                    }
                 }
-            }
-            names.insert((tenant, group, id));
-        };
-        // Before Nacos 3 a page has the texts.
-        let (path, size) = self.pick(("/v1/cs/configs", 200), ("/v3/admin/cs/config/list", 1_000));
-        let params = self.config_names(&first, &[("search", "blur")]);
-        let count = match self.pages(path, &params, size, &mut take).await {
-            // A Roster limits the bytes of a page.
-            Err(BridgeError::Refused { code: 400, .. }) => {
-                self.pages(path, &params, 10, &mut take).await?
-            }
-            read => read?,
-        };
+                names.insert((entry.tenant, entry.group, id));
+            })
+            .await?;
+
         faults.extend(skipped_entries("configs", namespace, names.len(), count));
-        Ok(all)
+        Ok(configs)
+    }
+
+    /// Passes each config of a namespace to `visit`, perhaps more than once, and returns how many
+    /// Nacos counts.
+    async fn visit_configs(
+        &self,
+        namespace: &str,
+        visit: &mut (dyn FnMut(ConfigEntry) + Send),
+    ) -> Result<usize, BridgeError> {
+        let path = self.pick("/v1/cs/configs", "/v3/admin/cs/config/list");
+        // Before Nacos 3 a page has the contents, so it must be shorter.
+        let size = self.pick(200, 1_000);
+        let any_name = ConfigKey::first(namespace);
+        let params = self.config_names(&any_name, &[("search", "blur")]);
+
+        match self.pages(path, &params, size, visit).await {
+            // If the source is a Roster, it limits the bytes of a page.
+            Err(BridgeError::Refused { code: 400, .. }) => {
+                self.pages(path, &params, 10, visit).await
+            }
+            count => count,
+        }
     }
 
     /// Reads as many of the latest former versions of a config as Roster keeps, the oldest first.
@@ -203,34 +245,26 @@ impl NacosServer {
         if self.dialect == Dialect::RNacos {
             return Ok(Vec::new());
         }
+
+        let path = self.pick("/v1/cs/history", "/v3/admin/cs/history/list");
         let params = self.config_names(
             key,
             &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")],
         );
-        let page: Page<SourceHistoryEntry> = self
-            .remote
-            .get(
-                self.pick("/v1/cs/history", "/v3/admin/cs/history/list"),
-                &params,
-            )
-            .await?;
-        let entries: Vec<_> = page
-            .page_items
-            .iter()
-            .filter(|entry| !entry.is_gray())
-            .collect();
-        // An update or a deletion has the text *before* it. The entry below made that text.
-        let ends = entries
+        let page: Page<SourceHistoryEntry> = self.remote.get(path, &params).await?;
+        let mut entries = page.page_items;
+        entries.retain(|entry| !entry.is_gray());
+
+        // The newest entry comes first. An update or a deletion has the version that it *ended*.
+        let endings: Vec<_> = entries
             .iter()
             .enumerate()
-            .filter(|(_, entry)| entry.op_type.trim() != "I");
-        let mut all = Vec::new();
-        for (place, entry) in ends
+            .filter(|(_, entry)| !entry.is_insert())
             .take(limits::FORMER_CONFIGS)
-            .collect::<Vec<_>>()
-            .into_iter()
-            .rev()
-        {
+            .collect();
+
+        let mut history = Vec::new();
+        for (index, entry) in endings.into_iter().rev() {
             let Some(version) = self.former_version(key, entry).await? else {
                 continue;
             };
@@ -239,16 +273,18 @@ impl NacosServer {
                 by: changed_by(&entry.change, 0),
                 is_removal: entry.is_removal(),
             };
-            let made = entries.get(place + 1).map_or_else(
-                || copied_at(end.by.at),
-                |before| changed_by(&before.change, 0),
-            );
-            let config = config(key, &version, made);
+
+            // The next older entry has created this version.
+            let created = match entries.get(index + 1) {
+                Some(older) => changed_by(&older.change, 0),
+                None => copied_at(end.by.at),
+            };
+            let config = config(key, &version, created);
             if config.check().is_ok() && config.content.len() <= limits::CONFIG_BYTES {
-                all.push(FormerConfig { end, config });
+                history.push(FormerConfig { end, config });
             }
         }
-        Ok(all)
+        Ok(history)
     }
 
     /// Reads the content and the attributes of a history entry. None if Nacos no longer has it.
@@ -278,38 +314,41 @@ impl NacosServer {
         if self.dialect == Dialect::RNacos {
             return Ok(Vec::new());
         }
+
+        let path = self.pick("/v1/cs/history", "/v3/admin/cs/history/list");
+        let params = self.config_names(key, &[("search", "accurate")]);
         let mut entries = Vec::new();
-        let mut is_running = BTreeMap::new();
-        let mut take = |entry: SourceHistoryEntry| {
+        self.pages(path, &params, 500, &mut |entry: SourceHistoryEntry| {
             if entry.is_gray() {
                 entries.push(entry);
             }
-        };
-        let path = self.pick("/v1/cs/history", "/v3/admin/cs/history/list");
-        self.pages(
-            path,
-            &self.config_names(key, &[("search", "accurate")]),
-            500,
-            &mut take,
-        )
+        })
         .await?;
+
+        // The newest entry of each release comes first, and says whether it still runs.
+        let mut releases = BTreeMap::new();
         for entry in entries {
-            let name = match &entry.gray_name {
-                None => self
-                    .former_version(key, &entry)
-                    .await?
-                    .and_then(|version| version.gray_name),
-                name => name.clone(),
-            };
-            let name =
-                name.ok_or_else(|| BridgeError::Malformed("a gray release has no name".into()))?;
-            // The newest entry comes first.
-            is_running.entry(name).or_insert(!entry.is_removal());
+            let name = self.gray_name(key, &entry).await?;
+            releases.entry(name).or_insert(!entry.is_removal());
         }
-        Ok(is_running
-            .into_iter()
-            .filter_map(|(name, is_running)| is_running.then_some(name))
-            .collect())
+        releases.retain(|_, is_running| *is_running);
+        Ok(releases.into_keys().collect())
+    }
+
+    /// The name of the gray release that a history entry is about. With Nacos 3 that takes a
+    /// request, because its list lacks the name.
+    async fn gray_name(
+        &self,
+        key: &ConfigKey,
+        entry: &SourceHistoryEntry,
+    ) -> Result<CompactString, BridgeError> {
+        if let Some(name) = &entry.gray_name {
+            return Ok(name.clone());
+        }
+        let version = self.former_version(key, entry).await?;
+        version
+            .and_then(|version| version.gray_name)
+            .ok_or_else(|| BridgeError::Malformed("a gray release has no name".into()))
     }
 }
 
@@ -322,53 +361,49 @@ impl NacosConnection {
         now: Millis,
     ) -> Result<Option<Config>, BridgeError> {
         let server = &self.server;
-        let found = match server.dialect {
+        let detail = match server.dialect {
             Dialect::Nacos2 => {
-                server
-                    .find(
-                        "/v1/cs/configs",
-                        &server.config_names(key, &[("show", "all")]),
-                    )
-                    .await?
+                let params = server.config_names(key, &[("show", "all")]);
+                server.find("/v1/cs/configs", &params).await?
             }
             Dialect::Nacos3 => {
-                server
-                    .find("/v3/admin/cs/config", &server.config_names(key, &[]))
-                    .await?
+                let params = server.config_names(key, &[]);
+                server.find("/v3/admin/cs/config", &params).await?
             }
-            Dialect::RNacos => {
-                let params = server.config_names(
-                    key,
-                    &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")],
-                );
-                let page: Page<ConfigEntry> = server.remote.get("/v1/cs/configs", &params).await?;
-                let found = page
-                    .page_items
-                    .into_iter()
-                    .find(|one| one.data_id == key.id && one.group == key.group);
-                let Some(ConfigEntry {
-                    content,
-                    mut attributes,
-                    ..
-                }) = found
-                else {
-                    return Ok(None);
-                };
-                let content = content
-                    .ok_or_else(|| BridgeError::Malformed("the config has no content".into()))?;
-                attributes.r#type = self
-                    .call("ConfigQueryRequest", grpc_names(key))
-                    .await?
-                    .content_type
-                    .map(Into::into);
-                Some(ConfigDetail {
-                    content,
-                    attributes,
-                    ..ConfigDetail::default()
-                })
-            }
+            Dialect::RNacos => self.config_of_r_nacos(key).await?,
         };
-        Ok(found.map(|detail| config(key, &detail, changed_by(&detail.change, now))))
+        Ok(detail.map(|detail| config(key, &detail, changed_by(&detail.change, now))))
+    }
+
+    /// Reads a config from r-nacos: its content and attributes from a search, and its format from a
+    /// query over gRPC.
+    async fn config_of_r_nacos(
+        &self,
+        key: &ConfigKey,
+    ) -> Result<Option<ConfigDetail>, BridgeError> {
+        let search = [("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")];
+        let params = self.server.config_names(key, &search);
+        let page: Page<ConfigEntry> = self.server.remote.get("/v1/cs/configs", &params).await?;
+
+        let entry = page
+            .page_items
+            .into_iter()
+            .find(|entry| entry.data_id == key.id && entry.group == key.group);
+        let Some(entry) = entry else {
+            return Ok(None);
+        };
+        let Some(content) = entry.content else {
+            return Err(BridgeError::Malformed("the config has no content".into()));
+        };
+
+        let answer = self.call("ConfigQueryRequest", grpc_names(key)).await?;
+        let mut attributes = entry.attributes;
+        attributes.r#type = answer.content_type.map(Into::into);
+        Ok(Some(ConfigDetail {
+            content,
+            attributes,
+            ..ConfigDetail::default()
+        }))
     }
 
     /// Reads the beta of a config: its gray release for a list of client addresses. None if there
@@ -379,31 +414,20 @@ impl NacosConnection {
         key: &ConfigKey,
         now: Millis,
     ) -> Result<Option<Config>, BridgeError> {
-        if self.server.dialect == Dialect::RNacos {
+        let server = &self.server;
+        if server.dialect == Dialect::RNacos {
             return Ok(None);
         }
-        let path = self
-            .server
-            .pick("/v1/cs/configs", "/v3/admin/cs/config/beta");
-        let Some(detail) = self
-            .server
-            .find::<ConfigDetail>(path, &self.server.config_names(key, &[("beta", "true")]))
-            .await?
-        else {
+
+        let path = server.pick("/v1/cs/configs", "/v3/admin/cs/config/beta");
+        let params = server.config_names(key, &[("beta", "true")]);
+        let Some(detail) = server.find::<ConfigDetail>(path, &params).await? else {
             return Ok(None);
         };
-        let rule = detail
-            .gray_rule
-            .as_deref()
-            .and_then(|json| serde_json::from_str::<GrayRule>(json).ok());
-        let audience = detail
-            .beta_ips
-            .clone()
-            .or(rule.map(|rule| rule.expr))
-            .and_then(|addresses| Audience::new(&addresses, "").ok());
-        let audience = audience
-            .filter(|some| *some != Audience::All)
-            .ok_or_else(|| BridgeError::Malformed("the addresses of the beta".into()))?;
+
+        let Some(audience) = beta_audience(&detail) else {
+            return Err(BridgeError::Malformed("the addresses of the beta".into()));
+        };
         Ok(Some(Config {
             audience,
             ..config(key, &detail, changed_by(&detail.change, now))
@@ -430,7 +454,12 @@ impl NacosConnection {
         md5: &str,
         listen: bool,
     ) -> Result<(), BridgeError> {
-        let context = json!({"dataId": key.id, "group": key.group, "tenant": tenant(&key.namespace), "md5": md5});
+        let context = json!({
+            "dataId": key.id,
+            "group": key.group,
+            "tenant": tenant(&key.namespace),
+            "md5": md5,
+        });
         let body = json!({"listen": listen, "configListenContexts": [context], "module": "config"});
         self.call("ConfigBatchListenRequest", body).await.map(drop)
     }
@@ -438,34 +467,29 @@ impl NacosConnection {
     /// Writes a config or its beta to Nacos. Sends all attributes, even empty ones, because Nacos
     /// would clear some omitted attributes and keep others.
     pub(super) async fn publish(&self, config: &Config) -> Result<(), BridgeError> {
-        let mut body = grpc_names(&config.key);
-        let of = &config.attributes;
-        let mut more = json!({"type": of.format.name(), "src_user": config.changed.name().unwrap_or("roster")});
-        let names = [
-            "desc",
-            "appName",
-            "config_tags",
-            "encryptedDataKey",
-            "use",
-            "effect",
-            "schema",
-        ];
-        for (name, value) in names.into_iter().zip([
-            &of.description,
-            &of.app,
-            &of.tags,
-            &of.data_key,
-            &of.usage,
-            &of.effect,
-            &of.schema,
-        ]) {
-            more[name] = value.as_deref().unwrap_or_default().into();
+        let attributes = &config.attributes;
+        let mut additions = json!({
+            "type": attributes.format.name(),
+            "src_user": config.changed.name().unwrap_or("roster"),
+        });
+        for (name, value) in [
+            ("desc", &attributes.description),
+            ("appName", &attributes.app),
+            ("config_tags", &attributes.tags),
+            ("encryptedDataKey", &attributes.data_key),
+            ("use", &attributes.usage),
+            ("effect", &attributes.effect),
+            ("schema", &attributes.schema),
+        ] {
+            additions[name] = value.as_deref().unwrap_or_default().into();
         }
         if let Audience::Beta(addresses) = &config.audience {
-            more["betaIps"] = addresses.as_str().into();
+            additions["betaIps"] = addresses.as_str().into();
         }
+
+        let mut body = grpc_names(&config.key);
         body["content"] = config.content.text().into();
-        body["additionMap"] = more;
+        body["additionMap"] = additions;
         self.call("ConfigPublishRequest", body).await.map(drop)
     }
 

@@ -38,34 +38,39 @@ impl NacosConnection {
         server: NacosServer,
         receive: PushReceiver,
     ) -> Result<Self, BridgeError> {
-        let main = &server.remote.url;
+        let remote = &server.remote;
         let url = ServerUrl {
             is_tls: server.grpc_tls,
-            port: main.port.saturating_add(GRPC_OFFSET),
-            ..main.clone()
+            port: remote.url.port.saturating_add(GRPC_OFFSET),
+            ..remote.url.clone()
         };
-        let remote = &server.remote;
         let channel = NacosChannel {
             channel: remote.channel(&url).await?,
             timeout: TIMEOUT,
             max_message_bytes: RESPONSE_BYTES,
             accepts_gzip: false,
         };
+
         let options = HandshakeOptions {
             client_version: format!("{AGENT}:v{}", env!("CARGO_PKG_VERSION")),
             token: remote.token().await?,
             poll_interval: remote.pacer.interval.max(HANDSHAKE_POLL),
         };
-        // The server check and the first health check.
+        // The handshake makes two requests at once: the server check and the first health check.
         remote.pacer.wait(2).await;
-        let (ended, end) = watch::channel(String::new());
-        let on_end = move |error: NacosClientError| {
-            ended.send_replace(error.to_string());
-        };
+
+        let (end_sender, end) = watch::channel(String::new());
         let stream = channel
-            .handshake(options, move |request| receive(&request.body), on_end)
-            .await;
-        let stream = stream.map_err(|error| bridge_error(remote, error))?;
+            .handshake(
+                options,
+                move |request| receive(&request.body),
+                move |error: NacosClientError| {
+                    end_sender.send_replace(error.to_string());
+                },
+            )
+            .await
+            .map_err(|error| bridge_error(remote, error))?;
+
         Ok(Self {
             server,
             channel,
@@ -105,19 +110,10 @@ impl NacosConnection {
         service: &ServiceKey,
         mut body: Value,
     ) -> Result<(), BridgeError> {
-        let ServiceKey {
-            namespace,
-            group,
-            name,
-        } = service;
-        for (member, value) in [
-            ("namespace", &**namespace),
-            ("groupName", group),
-            ("serviceName", name),
-            ("module", "naming"),
-        ] {
-            body[member] = value.into();
-        }
+        body["namespace"] = service.namespace.as_str().into();
+        body["groupName"] = service.group.as_str().into();
+        body["serviceName"] = service.name.as_str().into();
+        body["module"] = "naming".into();
         self.call(kind, body).await.map(drop)
     }
 
@@ -134,7 +130,10 @@ impl NacosConnection {
     pub(super) async fn beat(&self) -> Result<(), BridgeError> {
         let mut end = self.end.clone();
         tokio::select! {
-            _ = end.changed() => Err(BridgeError::Unreachable(format!("{}: {}", self.server.remote.url.root(), *self.end.borrow()))),
+            _ = end.changed() => {
+                let server = self.server.remote.url.root();
+                Err(BridgeError::Unreachable(format!("{server}: {}", *self.end.borrow())))
+            }
             () = sleep(CHECK_INTERVAL) => self.check().await,
         }
     }

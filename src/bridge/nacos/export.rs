@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::{FutureExt, future::join_all};
 use roster_engine::{import::mirrored, registry::address, task::DelayedTasks};
-use roster_model::{Address, Instance, Migration, Millis, ServiceKey};
+use roster_model::{Address, Instance, Migration, Millis, ServiceKey, Tick};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -43,56 +43,66 @@ struct ExportedService {
 /// Keeps Roster's instances registered in Nacos, and connects to the next server after a failure.
 /// Returns only when the migration has ended or has no URL.
 pub(crate) async fn run(task: &BridgeTask) {
-    // The last connection stays until the next one has registered everything. Nacos may still have
-    // it.
+    // The last connection stays until the next one has registered everything, because Nacos may
+    // still list its instances.
     let mut last = None;
     // The ids of ended connections that Nacos may still list.
     let mut frozen = BTreeSet::new();
+
     // The two exporting nodes begin at different servers.
-    for attempt in task
-        .runtime()
-        .cluster()
-        .rank_for(&task.origin.name)
-        .unwrap_or_default()..
-    {
+    let rank = task.runtime().cluster().rank_for(&task.origin.name);
+    for attempt in rank.unwrap_or_default().. {
         let Some(migration) = settings(task) else {
             return;
         };
-        let Some(url) = migration
-            .remote
-            .urls
-            .get(attempt % migration.remote.urls.len().max(1))
-        else {
+        let urls = &migration.remote.urls;
+        if urls.is_empty() {
             return;
-        };
-        let session = async {
-            let server =
-                NacosServer::open(&task.origin.mark, &migration, url, migration.rate / 10).await?;
-            server.require_writable()?;
-            let is_single = server
-                .members()
-                .await
-                .is_ok_and(|members| members.len() <= 1);
-            let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
-            task.reset();
+        }
 
-            let end = tokio::select! {
-                end = keep_alive(task, &migration, &nacos) => end,
-                never = wait_for_thaw(task, &nacos, &mut frozen) => match never {},
-                never = export(task, &nacos, &mut last) => match never {},
-            };
-            let mut status = task.status.lock();
-            if end.is_err() && !is_single && status.exported > 0 {
-                frozen.extend(nacos.stream.connection_id.clone());
-                status.frozen_until = Some(task.runtime().clock().now().wall + FROZEN_MILLIS);
-            }
-            last.get_or_insert(nacos);
-            end
-        };
-        if let Err(error) = session.await {
+        let url = &urls[attempt % urls.len()];
+        if let Err(error) = run_session(task, &migration, url, &mut last, &mut frozen).await {
             task.back_off(error).await;
         }
     }
+}
+
+/// Exports over one connection to `url`, until that breaks or the settings change. [`run`]
+/// describes `last` and `frozen`.
+async fn run_session(
+    task: &BridgeTask,
+    migration: &Migration,
+    url: &str,
+    last: &mut Option<NacosConnection>,
+    frozen: &mut BTreeSet<String>,
+) -> Result<(), BridgeError> {
+    let server = NacosServer::open(&task.origin.mark, migration, url, migration.rate / 10).await?;
+    server.require_writable()?;
+    let is_standalone = server
+        .members()
+        .await
+        .is_ok_and(|members| members.len() <= 1);
+    let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
+    task.reset();
+
+    let end = tokio::select! {
+        end = keep_alive(task, migration, &nacos) => end,
+        never = wait_for_thaw(task, &nacos, frozen) => match never {},
+        never = export(task, &nacos, last) => match never {},
+    };
+
+    // If this member of Nacos has ended, the others keep what the connection had registered.
+    let mut status = task.status.lock();
+    if end.is_err() && !is_standalone && status.exported > 0 {
+        frozen.extend(nacos.stream.connection_id.clone());
+        status.frozen_until = Some(task.runtime().clock().now().wall + FROZEN_MILLIS);
+    }
+
+    // An older connection is still there if this one did not get to register everything.
+    if last.is_none() {
+        *last = Some(nacos);
+    }
+    end
 }
 
 /// The current settings of the migration. None if it has ended.
@@ -145,80 +155,29 @@ async fn export(
     let _announced = task.runtime().reader().watch_services();
     let mut changes = task.connections.service_watches().begin();
     changes.add_everything();
-    let mut unsent: BTreeSet<Arc<ServiceKey>> = task
-        .views()
-        .services(None)
-        .map(|service| service.key.clone())
-        .collect();
-    let mut services = BTreeMap::<Arc<ServiceKey>, ExportedService>::new();
-    let mut count = 0;
-    let mut due = DelayedTasks::default();
-    let mut retries = DelayedTasks::default();
+
+    let mut state = ExportState::default();
+    for service in task.views().services(None) {
+        state.unsent.insert(service.key.clone());
+    }
+
     loop {
-        let changed = if due.is_empty() && unsent.is_empty() {
+        // Wait for changes only if there is nothing else to send.
+        let changed = if state.due.is_empty() && state.unsent.is_empty() {
             timeout(CHECK_INTERVAL / 5, changes.changed()).await.ok()
         } else {
             changes.changed().now_or_never()
         };
         let now = task.now();
-        for key in changed.into_iter().flatten() {
-            due.add(key, (), now);
+        for key in changed.unwrap_or_default() {
+            state.due.add(key, (), now);
         }
-        while let Some((key, ())) = retries.pop_due(now) {
-            if let Some(service) = services.get_mut(&key) {
-                service.refused.clear();
-            }
-            due.add(key, (), now);
-        }
-        let urgent = std::iter::from_fn(|| due.pop_due(now))
-            .map(|(key, ())| key)
-            .take(PARALLEL);
-        let keys: BTreeSet<_> = urgent
-            .chain(std::iter::from_fn(|| unsent.pop_first()).take(PARALLEL))
-            .collect();
-        let mut some: Vec<_> = keys
-            .into_iter()
-            .map(|key| (services.remove(&key).unwrap_or_default(), key))
-            .collect();
-        count -= some
-            .iter()
-            .map(|(service, _)| service.registered.len())
-            .sum::<usize>();
-        let results = join_all(
-            some.iter_mut()
-                .map(|(service, key)| service.update(task, nacos, key).boxed())
-                .collect::<Vec<_>>(),
-        )
-        .await;
-        for ((mut service, key), result) in some.into_iter().zip(results) {
-            let refused = service.refused.iter().map(|(at, (_, why))| {
-                format!("Nacos refuses the instance {}: {why}", at.host_port())
-            });
-            let failed = result
-                .as_ref()
-                .err()
-                .map(|error| format!("its instances are not mirrored to Nacos: {error}"));
-            task.note(
-                SourceItem::Service(key.clone()),
-                refused.chain(failed).collect(),
-            );
-            if result.is_err() || !service.refused.is_empty() {
-                service.pause = if service.is_uncertain {
-                    1_000
-                } else {
-                    (service.pause * 2).clamp(250, REFUSED_MILLIS)
-                };
-                retries.add(key.clone(), (), now + service.pause);
-            } else {
-                service.pause = 0;
-            }
-            count += service.registered.len();
-            if service.pause > 0 || !service.registered.is_empty() {
-                services.insert(key, service);
-            }
-        }
-        task.status.lock().exported = count;
-        if unsent.is_empty() {
+
+        state.queue_retries(now);
+        state.send_next(task, nacos, now).await;
+
+        task.status.lock().exported = state.registered_count;
+        if state.unsent.is_empty() {
             *last = None;
             task.status.lock().is_complete = true;
         }
@@ -226,71 +185,203 @@ async fn export(
     }
 }
 
+/// What one connection has registered, and what it still has to send.
+#[derive(Default)]
+struct ExportState {
+    /// The services that have instances in Nacos, or wait for a retry.
+    services: BTreeMap<Arc<ServiceKey>, ExportedService>,
+    /// The number of instances that all services have in Nacos.
+    registered_count: usize,
+    /// The services that the first pass has not reached yet.
+    unsent: BTreeSet<Arc<ServiceKey>>,
+    /// The services that have changed.
+    due: DelayedTasks<Arc<ServiceKey>, ()>,
+    /// The services that back off after a failure.
+    retries: DelayedTasks<Arc<ServiceKey>, ()>,
+}
+
+impl ExportState {
+    /// Makes the services due whose backoff is over. Their refused instances get another try.
+    fn queue_retries(&mut self, now: Tick) {
+        while let Some((key, ())) = self.retries.pop_due(now) {
+            if let Some(service) = self.services.get_mut(&key) {
+                service.refused.clear();
+            }
+            self.due.add(key, (), now);
+        }
+    }
+
+    /// Updates some services in Nacos, concurrently, and schedules retries for those that fail.
+    async fn send_next(&mut self, task: &BridgeTask, nacos: &NacosConnection, now: Tick) {
+        // Changes and the first pass get equal shares, so that neither waits for the other.
+        let mut keys = BTreeSet::new();
+        for _ in 0..PARALLEL {
+            keys.extend(self.due.pop_due(now).map(|(key, ())| key));
+            keys.extend(self.unsent.pop_first());
+        }
+
+        // Each update owns its service while it runs.
+        let mut updates = Vec::new();
+        for key in keys {
+            let mut service = self.services.remove(&key).unwrap_or_default();
+            self.registered_count -= service.registered.len();
+            updates.push(async move {
+                let error = service.update(task, nacos, &key).boxed().await.err();
+                (key, service, error)
+            });
+        }
+
+        for (key, mut service, error) in join_all(updates).await {
+            let problems = service.describe_problems(error.as_ref());
+            let needs_retry = !problems.is_empty();
+            task.note(SourceItem::Service(key.clone()), problems);
+
+            if needs_retry {
+                service.pause = service.next_pause();
+                self.retries.add(key.clone(), (), now + service.pause);
+            } else {
+                service.pause = 0;
+            }
+
+            self.registered_count += service.registered.len();
+            if needs_retry || !service.registered.is_empty() {
+                self.services.insert(key, service);
+            }
+        }
+    }
+}
+
+/// The instances of a service that Nacos should have.
+fn wanted_batch(task: &BridgeTask, key: &ServiceKey) -> ExportBatch {
+    let mut batch = ExportBatch::new();
+    if let Some(service) = task.views().find(key) {
+        for instance in mirrored(&service.view(), &task.origin.mark) {
+            batch.insert(address(&instance), instance);
+        }
+    }
+    batch
+}
+
+/// Encodes an instance for a batch. It has no `serviceName`, because Nacos refuses the one that its
+/// own lists have.
+fn encode_instance(key: &ServiceKey, instance: &Instance) -> Value {
+    json!({
+        "instanceId": instance.display_id(key).to_string(),
+        "ip": instance.ip,
+        "port": instance.port,
+        "clusterName": instance.cluster,
+        "weight": instance.weight,
+        "healthy": instance.healthy,
+        "enabled": instance.enabled,
+        "ephemeral": true,
+        "metadata": instance.metadata,
+    })
+}
+
 impl ExportedService {
+    /// Tells the operator which instances Nacos refuses, and why the last update has failed.
+    fn describe_problems(&self, error: Option<&BridgeError>) -> Vec<String> {
+        let mut problems = Vec::new();
+        for (address, (_, why)) in &self.refused {
+            let address = address.host_port();
+            problems.push(format!("Nacos refuses the instance {address}: {why}"));
+        }
+        if let Some(error) = error {
+            problems.push(format!("its instances are not mirrored to Nacos: {error}"));
+        }
+        problems
+    }
+
+    /// The backoff after a failure. It grows only if Nacos has clearly refused something.
+    fn next_pause(&self) -> Millis {
+        if self.is_uncertain {
+            1_000
+        } else {
+            (self.pause * 2).clamp(250, REFUSED_MILLIS)
+        }
+    }
+
     /// Makes the batch of a service in Nacos equal to Roster's instances. One bad instance makes
     /// Nacos refuse a whole batch, so after a refusal the new instances are bisected to find it.
-    /// Each attempt includes all accepted instances, because a batch replaces the previous batch.
     async fn update(
         &mut self,
         task: &BridgeTask,
         nacos: &NacosConnection,
         key: &ServiceKey,
     ) -> Result<(), BridgeError> {
-        let wanted = task
-            .views()
-            .find(key)
-            .map(|service| mirrored(&service.view(), &task.origin.mark))
-            .unwrap_or_default();
-        let mut wanted: ExportBatch = wanted
-            .into_iter()
-            .map(|instance| (address(&instance), instance))
-            .collect();
+        // Leave out what Nacos has refused, unless it has changed since.
+        let mut wanted = wanted_batch(task, key);
         self.refused
             .retain(|address, (instance, _)| wanted.get(address) == Some(instance));
         wanted.retain(|address, _| !self.refused.contains_key(address));
         if wanted == self.registered && !self.is_uncertain {
             return Ok(());
         }
-        match self.send(task, nacos, key, wanted.clone()).await {
-            Err(_) if !self.is_uncertain => {}
-            sent => return sent,
+
+        let sent = self.send(task, nacos, key, wanted.clone()).await;
+        let is_refused = sent.is_err() && !self.is_uncertain;
+        if !is_refused {
+            return sent;
         }
+
+        // Fall back to the instances that Nacos has accepted before. If it refuses even these, the
+        // fault is with the service, and a search for a bad instance is futile.
         let mut staying = self.registered.clone();
         staying.retain(|address, _| wanted.contains_key(address));
-        // If even this is refused, the fault is with the service.
         if staying != self.registered || (staying.is_empty() && wanted.len() > 1) {
             self.send(task, nacos, key, staying).await?;
         }
-        let new: Vec<_> = wanted
-            .iter()
-            .filter(|(address, one)| self.registered.get(address) != Some(one))
-            .collect();
-        let mut parts = vec![&new[..]];
-        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-            let batch = self
-                .registered
-                .iter()
-                .chain(part.iter().copied())
-                .map(|(at, one)| (at.clone(), one.clone()))
-                .collect();
-            match (self.send(task, nacos, key, batch).await, part) {
-                (Ok(()), _) => {}
-                (Err(error), _) if self.is_uncertain => return Err(error),
-                (Err(error), [(address, one)]) => {
-                    drop(
-                        self.refused
-                            .insert((*address).clone(), ((*one).clone(), error.to_string())),
-                    );
-                }
-                (Err(_), _) => parts.extend(<[_; 2]>::from(part.split_at(part.len() / 2))),
-            }
-        }
+        self.bisect(task, nacos, key, &wanted).await?;
+
+        // Nacos may still have the old version of an instance whose change it has refused.
         wanted.retain(|address, _| !self.refused.contains_key(address));
         if wanted == self.registered {
             Ok(())
         } else {
             self.send(task, nacos, key, wanted).await
         }
+    }
+
+    /// Registers as many of the new and changed instances in `wanted` as Nacos accepts, and records
+    /// the others in `refused`.
+    async fn bisect(
+        &mut self,
+        task: &BridgeTask,
+        nacos: &NacosConnection,
+        key: &ServiceKey,
+        wanted: &ExportBatch,
+    ) -> Result<(), BridgeError> {
+        let suspects: Vec<_> = wanted
+            .iter()
+            .filter(|(address, instance)| self.registered.get(address) != Some(instance))
+            .collect();
+        if suspects.is_empty() {
+            return Ok(());
+        }
+
+        let mut parts = vec![suspects.as_slice()];
+        while let Some(part) = parts.pop() {
+            // A batch replaces the previous batch, so it includes all accepted instances.
+            let mut batch = self.registered.clone();
+            for &(address, instance) in part {
+                batch.insert(address.clone(), instance.clone());
+            }
+            let Err(error) = self.send(task, nacos, key, batch).await else {
+                continue;
+            };
+            if self.is_uncertain {
+                return Err(error);
+            }
+
+            if let &[(address, instance)] = part {
+                let refusal = (instance.clone(), error.to_string());
+                self.refused.insert(address.clone(), refusal);
+            } else {
+                let (first_half, second_half) = part.split_at(part.len() / 2);
+                parts.extend([first_half, second_half]);
+            }
+        }
+        Ok(())
     }
 
     /// Registers `batch` in place of the previous batch. Sets `is_uncertain` unless Nacos has
@@ -302,24 +393,20 @@ impl ExportedService {
         key: &ServiceKey,
         batch: ExportBatch,
     ) -> Result<(), BridgeError> {
-        // Nacos refuses the `serviceName` that its own lists have.
-        let encode = |one: &Instance| {
-            json!({
-                "instanceId": one.display_id(key).to_string(), "ip": one.ip, "port": one.port, "clusterName": one.cluster,
-                "weight": one.weight, "healthy": one.healthy, "enabled": one.enabled, "ephemeral": true, "metadata": one.metadata,
-            })
-        };
-        let body = json!({"type": "batchRegisterInstance", "instances": batch.values().map(encode).collect::<Value>()});
+        let instances: Value = batch
+            .values()
+            .map(|instance| encode_instance(key, instance))
+            .collect();
+        let body = json!({"type": "batchRegisterInstance", "instances": instances});
+
         let sent = nacos.call_for("BatchInstanceRequest", key, body).await;
-        self.is_uncertain = !matches!(
-            sent,
-            Ok(())
-                | Err(BridgeError::Refused {
-                    code: 400 | 500,
-                    ..
-                })
-        );
+        self.is_uncertain = match &sent {
+            Ok(()) => false,
+            Err(BridgeError::Refused { code, .. }) => !matches!(code, 400 | 500),
+            Err(_) => true,
+        };
         sent?;
+
         self.registered = batch;
         task.exports.increment(1);
         Ok(())

@@ -29,7 +29,7 @@ use crate::{
         Dialect, NacosServer,
         catalog::PushDigest,
         connection::NacosConnection,
-        queue::{ItemState, ReadQueue, SourceItem},
+        queue::{ItemState, ReadOutcome, ReadQueue, SourceItem},
         session::{MigrationSession, PARALLEL},
     },
     remote::BridgeError,
@@ -62,6 +62,37 @@ struct PushedItem {
     data_id: Option<CompactString>,
 }
 
+impl PushedItem {
+    /// The group of a pushed service, and its name without the prefix `group@@`.
+    fn group_and_name(&self) -> Option<(CompactString, CompactString)> {
+        let name = self.name.as_ref()?.rsplit("@@").next()?;
+        Some((self.group_name.clone()?, name.into()))
+    }
+
+    /// The hash of the pushed instances. None at the protection threshold, which hides bad health.
+    fn digest(&self) -> Option<PushDigest> {
+        if self.reach_protection_threshold == Some(true) {
+            return None;
+        }
+        Some(PushDigest::default().with(self.hosts.as_ref()?))
+    }
+
+    /// The name of a pushed config. None if it is incomplete or illegal.
+    fn config_key(&self) -> Option<ConfigKey> {
+        let namespace = self.tenant.as_deref().unwrap_or_default();
+        ConfigKey::new(namespace, self.group.as_ref()?, self.data_id.as_ref()?).ok()
+    }
+}
+
+/// Which clients of Nacos 3 were looked up for their namespaces.
+#[derive(Default)]
+struct ScannedClients {
+    /// The clients of the last successful scan.
+    scanned: BTreeSet<String>,
+    /// The clients that the current round has yet to look up again.
+    to_rescan: Vec<String>,
+}
+
 /// The read queue with a signal for its reader, shared between the push callback and the mirror.
 #[derive(Default)]
 struct SharedQueue {
@@ -77,36 +108,26 @@ impl SharedQueue {
         self.wake.notify_one();
     }
 
-    /// Handles a push of Nacos by queueing the service or config that it names. Returns None if the
-    /// push is malformed or names an unknown config.
-    fn receive(&self, now: Tick, body: &[u8]) -> Option<()> {
-        let push: PushedItem = serde_json::from_slice(body).ok()?;
-        if let Some(service) = push.service_info {
-            let hosts = service
-                .hosts
-                .filter(|_| service.reach_protection_threshold != Some(true));
-            let digest = hosts.map(|hosts| PushDigest::default().with(&hosts));
-            self.queue.lock().pushed(
-                &(
-                    service.group_name?,
-                    service.name?.rsplit("@@").next()?.into(),
-                ),
-                digest,
-                now,
-            );
-            self.wake.notify_one();
-            return Some(());
+    /// Handles a push of Nacos by queueing the service or config that it names. Ignores a push that
+    /// is malformed or names an unknown config.
+    fn receive(&self, now: Tick, body: &[u8]) {
+        let Ok(push) = serde_json::from_slice::<PushedItem>(body) else {
+            return;
+        };
+
+        if let Some(service) = &push.service_info {
+            if let Some(names) = service.group_and_name() {
+                let digest = service.digest();
+                self.queue.lock().pushed(&names, digest, now);
+                self.wake.notify_one();
+            }
+        } else if let Some(key) = push.config_key() {
+            let item = SourceItem::Config(key);
+            let is_known = self.queue.lock().contains(&item);
+            if is_known {
+                self.add(&item, Some(now));
+            }
         }
-        let item = SourceItem::Config(
-            ConfigKey::new(
-                &push.tenant.unwrap_or_default(),
-                &push.group?,
-                &push.data_id?,
-            )
-            .ok()?,
-        );
-        let is_known = self.queue.lock().contains(&item);
-        is_known.then(|| self.add(&item, Some(now)))
     }
 }
 
@@ -140,45 +161,35 @@ pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
 
 /// Connects to one server, and runs all loops of the mirror until one of them fails.
 async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionEnd {
-    // Each of the two exports has a tenth.
-    let server = NacosServer::open(
-        &task.origin.mark,
-        migration,
-        url,
-        migration.rate - migration.rate / 5,
-    )
-    .await?;
+    // Each of the two exports has a tenth of the rate.
+    let rate = migration.rate - migration.rate / 5;
+    let server = NacosServer::open(&task.origin.mark, migration, url, rate).await?;
+    let needs_scan = server.dialect == Dialect::Nacos3;
+
     let shared = Arc::new(SharedQueue::default());
     let runtime = task.connections.runtime().clone();
     let queue = shared.clone();
-    let is_scanned = AtomicBool::new(server.dialect != Dialect::Nacos3);
-    let receive = move |body: &[u8]| {
-        queue
-            .receive(runtime.clock().tick(), body)
-            .unwrap_or_default()
-    };
-    let nacos = NacosConnection::open(server, Box::new(receive)).await?;
+    let on_push = Box::new(move |body: &[u8]| queue.receive(runtime.clock().tick(), body));
+    let nacos = NacosConnection::open(server, on_push).await?;
     task.reset();
 
-    let session = MigrationSession::new(task, migration, nacos, SessionMode::Follow);
-    let is_listed = false.into();
-    let lists_work = false.into();
-    let this = NacosMirror {
-        session,
+    let mirror = NacosMirror {
+        session: MigrationSession::new(task, migration, nacos, SessionMode::Follow),
         shared,
-        is_scanned,
-        is_listed,
-        lists_work,
+        is_scanned: AtomicBool::new(!needs_scan),
+        is_listed: AtomicBool::new(false),
+        lists_work: AtomicBool::new(false),
     };
-    let parts = [
-        this.beat().boxed(),
-        this.read().boxed(),
-        this.list().boxed(),
-        this.resync().boxed(),
-        this.scan().boxed(),
-        this.watch().boxed(),
+    let loops = [
+        mirror.beat().boxed(),
+        mirror.read().boxed(),
+        mirror.list().boxed(),
+        mirror.resync().boxed(),
+        mirror.scan().boxed(),
+        mirror.watch().boxed(),
     ];
-    select_all(parts).await.0
+    let (first_error, ..) = select_all(loops).await;
+    first_error
 }
 
 impl NacosMirror<'_> {
@@ -189,10 +200,15 @@ impl NacosMirror<'_> {
         let task = self.session.task;
         loop {
             self.session.nacos.beat().await?;
-            match (self.lists_work.load(Relaxed), self.note_progress()) {
-                (true, true) => task.confirm().await,
-                (true, false) => task.record_contact(),
-                (false, _) => {}
+            let is_complete = self.note_progress();
+            if !self.lists_work.load(Relaxed) {
+                continue;
+            }
+
+            if is_complete {
+                task.confirm().await;
+            } else {
+                task.record_contact();
             }
         }
     }
@@ -233,72 +249,87 @@ impl NacosMirror<'_> {
     /// the outcome to the queue and the differences to the report. A service that cannot be read
     /// keeps its imported instances.
     async fn read_item(&self, item: SourceItem, state: ItemState) {
-        let MigrationSession { task, nacos, .. } = &self.session;
+        let task = self.session.task;
         let summary = state.summary.unwrap_or_default();
-        let wanted = !state.is_obsolete;
+        let is_wanted = !state.is_obsolete;
+
         // Subscribe before the read, so that no change is missed.
-        let subscribed = match &item {
-            _ if state.is_subscribed == wanted => Ok(()),
-            SourceItem::Service(key) => {
-                nacos
-                    .call_for(
-                        "SubscribeServiceRequest",
-                        key,
-                        json!({"subscribe": wanted, "clusters": ""}),
-                    )
-                    .await
-            }
-            SourceItem::Config(key) => nacos.listen(key, &summary.md5, wanted).await,
-            SourceItem::Namespaces | SourceItem::Accounts => Ok(()),
+        let subscribed = if state.is_subscribed == is_wanted {
+            Ok(())
+        } else {
+            self.set_subscription(&item, &summary.md5, is_wanted).await
         };
+
         let mut digest = None;
         let read = self
             .session
             .synchronize(&item, summary.counts, state.changed, &mut digest)
             .await;
-        if let (Err(_), SourceItem::Service(key)) = (&read, &item) {
+        if read.is_err()
+            && let SourceItem::Service(key) = &item
+        {
             task.importer.lock().keep(task.views(), key);
         }
-        self.shared.queue.lock().finish_read(
-            &item,
+
+        let outcome = ReadOutcome {
             digest,
-            wanted && subscribed.is_ok(),
-            read.is_err() || subscribed.is_err(),
-        );
-        let mut differences = read.unwrap_or_else(|error| {
-            // Known blockers stay, so that a waiver of the failed read does not waive them too.
-            let failure = item.unreadable(&error);
-            let mut known = task.recorded(&item);
-            known.retain(|one| one.blocker.is_some() && one.blocker != failure.blocker);
-            known.push(failure);
-            known
-        });
-        differences.extend(
-            subscribed
-                .err()
-                .map(|error| Difference::note(format!("its changes arrive late: {error}"))),
-        );
-        task.record(item, if wanted { differences } else { Vec::new() });
+            is_subscribed: is_wanted && subscribed.is_ok(),
+            has_failed: read.is_err() || subscribed.is_err(),
+        };
+        self.shared.queue.lock().finish_read(&item, outcome);
+
+        let mut differences = Vec::new();
+        if is_wanted {
+            differences =
+                read.unwrap_or_else(|error| self.differences_after_failure(&item, &error));
+            if let Err(error) = subscribed {
+                differences.push(Difference::note(format!(
+                    "its changes arrive late: {error}"
+                )));
+            }
+        }
+        task.record(item, differences);
+    }
+
+    /// Subscribes to the changes of an item, or unsubscribes. For a config, `md5` is that of the
+    /// listed content.
+    async fn set_subscription(
+        &self,
+        item: &SourceItem,
+        md5: &str,
+        subscribe: bool,
+    ) -> Result<(), BridgeError> {
+        let nacos = &self.session.nacos;
+        match item {
+            SourceItem::Service(key) => {
+                let body = json!({"subscribe": subscribe, "clusters": ""});
+                nacos.call_for("SubscribeServiceRequest", key, body).await
+            }
+            SourceItem::Config(key) => nacos.listen(key, md5, subscribe).await,
+            SourceItem::Namespaces | SourceItem::Accounts => Ok(()),
+        }
+    }
+
+    /// The differences of an item that could not be read. Its earlier blockers stay, so that a
+    /// waiver of the failed read does not waive them too.
+    fn differences_after_failure(&self, item: &SourceItem, error: &BridgeError) -> Vec<Difference> {
+        let failure = item.unreadable(error);
+        let mut differences = self.session.task.recorded(item);
+        differences
+            .retain(|earlier| earlier.blocker.is_some() && earlier.blocker != failure.blocker);
+        differences.push(failure);
+        differences
     }
 
     /// Periodically lists the services and configs of both sides, and queues what is new, changed
     /// or gone. Ends the session after repeated failures, so that the next server is tried.
     async fn list(&self) -> SessionEnd {
         let mut failures = 0;
-        let mut took = Duration::ZERO;
+        let mut last_duration = Duration::ZERO;
         loop {
             let began = Instant::now();
-            let is_scanned = self.is_scanned.load(Relaxed);
-            match self.session.list().await {
-                Ok(mut listing) => {
-                    for item in self.session.own_items() {
-                        listing.entry(item).or_default();
-                    }
-                    self.shared.queue.lock().listed(listing);
-                    self.shared.wake.notify_one();
-                    self.is_listed.fetch_or(is_scanned, Relaxed);
-                    failures = 0;
-                }
+            match self.list_once().await {
+                Ok(()) => failures = 0,
                 Err(error) if failures == LISTING_RETRIES => return Err(error),
                 Err(error) => {
                     self.session.task.fail(&error);
@@ -306,18 +337,30 @@ impl NacosMirror<'_> {
                 }
             }
             self.lists_work.store(failures == 0, Relaxed);
+
             let is_routine = failures == 0 && self.note_progress();
-            sleep(list_pause(
-                began.elapsed(),
-                &mut took,
-                if is_routine {
-                    LISTING_SHARE
-                } else {
-                    URGENT_LISTING_SHARE
-                },
-            ))
-            .await;
+            let share = if is_routine {
+                LISTING_SHARE
+            } else {
+                URGENT_LISTING_SHARE
+            };
+            sleep(list_pause(began.elapsed(), &mut last_duration, share)).await;
         }
+    }
+
+    /// Lists the items of both sides, and gives them to the queue.
+    async fn list_once(&self) -> Result<(), BridgeError> {
+        // The listing is complete only if all namespaces were known before it began.
+        let is_complete = self.is_scanned.load(Relaxed);
+        let mut listing = self.session.list().await?;
+        for item in self.session.own_items() {
+            listing.entry(item).or_default();
+        }
+
+        self.shared.queue.lock().listed(listing);
+        self.shared.wake.notify_one();
+        self.is_listed.fetch_or(is_complete, Relaxed);
+        Ok(())
     }
 
     /// The pause between two items of the resync, which keeps it at a small part of the rate limit.
@@ -349,46 +392,53 @@ impl NacosMirror<'_> {
     /// versions. Never completes.
     async fn scan(&self) -> SessionEnd {
         let server = &self.session.nacos.server;
-        let mut known = BTreeSet::new();
-        let mut turn = Vec::new();
         if server.dialect != Dialect::Nacos3 {
             return std::future::pending().await;
         }
-        let mut took = Duration::ZERO;
+
+        let mut progress = ScannedClients::default();
+        let mut last_duration = Duration::ZERO;
         loop {
             let began = Instant::now();
-            let all = server.client_ids().await;
-            let pause = list_pause(began.elapsed(), &mut took, LISTING_SHARE);
-            let scan = async {
-                let all = all?;
-                if turn.is_empty() {
-                    turn.extend(all.intersection(&known).cloned());
-                }
-                let again = turn
-                    .len()
-                    .saturating_sub(1 + pause.div_duration_f32(self.resync_pause()) as usize);
-                self.session
-                    .scan_clients(
-                        all.difference(&known)
-                            .cloned()
-                            .chain(turn.drain(again..))
-                            .collect(),
-                    )
-                    .await?;
-                known = all;
-                Ok::<_, BridgeError>(())
+            let clients = server.client_ids().await;
+            let pause = list_pause(began.elapsed(), &mut last_duration, LISTING_SHARE);
+
+            let scanned = match clients {
+                Ok(clients) => self.scan_once(&mut progress, clients, pause).await,
+                Err(error) => Err(error),
             };
-            let fault = scan.await.err().map(|error| {
-                BlockerKind::UncheckedData.because(format!(
-                    "namespaces that nobody created may be missing: {error}"
-                ))
-            });
-            self.session
-                .task
-                .record("clients", fault.into_iter().collect());
+            let mut faults = Vec::new();
+            if let Err(error) = scanned {
+                let why = format!("namespaces that nobody created may be missing: {error}");
+                faults.push(BlockerKind::UncheckedData.because(why));
+            }
+            self.session.task.record("clients", faults);
+
             self.is_scanned.store(true, Relaxed);
             sleep(pause).await;
         }
+    }
+
+    /// Looks up the new ones among `clients`, and as many of the others as the resync would read
+    /// during `pause`.
+    async fn scan_once(
+        &self,
+        progress: &mut ScannedClients,
+        clients: BTreeSet<String>,
+        pause: Duration,
+    ) -> Result<(), BridgeError> {
+        let ScannedClients { scanned, to_rescan } = progress;
+        if to_rescan.is_empty() {
+            to_rescan.extend(clients.intersection(scanned).cloned());
+        }
+
+        let rescan_count = 1 + pause.div_duration_f32(self.resync_pause()) as usize;
+        let mut batch: Vec<String> = clients.difference(scanned).cloned().collect();
+        batch.extend(to_rescan.drain(to_rescan.len().saturating_sub(rescan_count)..));
+
+        self.session.scan_clients(batch).await?;
+        *scanned = clients;
+        Ok(())
     }
 
     /// After `switch-config`, queues each config that changes in Roster, so that it is written to
@@ -398,24 +448,26 @@ impl NacosMirror<'_> {
         let mut was_switched = self.session.is_switched();
         let mut configs = task.connections.config_watches().begin();
         configs.add_everything();
+
         loop {
             let changed = tokio::time::timeout(CHECK_INTERVAL / 5, configs.changed())
                 .await
                 .unwrap_or_default();
             let is_switched = self.session.is_switched();
-            for key in changed.into_iter().filter(|_| is_switched) {
-                self.shared.add(
-                    &SourceItem::Config(ConfigKey::clone(&key)),
-                    Some(task.now()),
-                );
+            if is_switched {
+                for key in changed {
+                    let item = SourceItem::Config(ConfigKey::clone(&key));
+                    self.shared.add(&item, Some(task.now()));
+                }
             }
-            if std::mem::replace(&mut was_switched, is_switched) != is_switched {
+
+            if is_switched != was_switched {
+                was_switched = is_switched;
                 let items = self.shared.queue.lock().items();
-                for item in items
-                    .iter()
-                    .filter(|item| matches!(item, SourceItem::Config(_)))
-                {
-                    self.shared.add(item, None);
+                for item in &items {
+                    if let SourceItem::Config(_) = item {
+                        self.shared.add(item, None);
+                    }
                 }
             }
         }

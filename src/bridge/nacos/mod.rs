@@ -72,27 +72,13 @@ impl NacosServer {
         rate: u32,
     ) -> Result<Self, BridgeError> {
         let mut remote = RemoteServer::new(mark, &migration.remote, url, "/v1/auth/login", rate)?;
-        let mut found = None;
-        // A slash at the end may or may not mean that there is no context path.
-        for context in remote
-            .url
-            .path
-            .take()
-            .filter(|path| !path.is_empty())
-            .map_or(vec!["/nacos".into(), String::new()], |path| vec![path])
-        {
-            if found.is_none() {
-                remote.url.path = Some(context);
-                found = identify(&remote).await?;
-            }
-        }
-        let unsupported = |what: &str| {
-            BridgeError::Invalid(format!(
-                "{url} is {what}; a migration needs Nacos 2.x or 3.x, or r-nacos"
-            ))
+        let Some(version) = find_context_path(&mut remote).await? else {
+            return Err(unsupported(
+                url,
+                "no Nacos at its main port and context path",
+            ));
         };
-        let version =
-            found.ok_or_else(|| unsupported("no Nacos at its main port and context path"))?;
+
         let numbers: Vec<u32> = version
             .trim_start_matches("Nacos ")
             .split(['.', '-'])
@@ -103,13 +89,17 @@ impl NacosServer {
             Some(3) => Dialect::Nacos3,
             _ if version == "r-nacos" => Dialect::RNacos,
             Some(1) => {
-                return Err(unsupported(&format!(
+                let what = format!(
                     "{version}, which can only be exported and imported (docs/guides/migrate.md)"
-                )));
+                );
+                return Err(unsupported(url, &what));
             }
-            _ => return Err(unsupported(&version)),
+            _ => return Err(unsupported(url, &version)),
         };
+
+        // Log in now, so that a wrong password is noticed before any other request.
         remote.token().await?;
+
         let grpc_tls = migration.grpc_tls.unwrap_or(remote.url.is_tls);
         let since_2_2 = numbers[..] >= [2, 2][..];
         Ok(Self {
@@ -154,23 +144,23 @@ impl NacosServer {
     /// tag, clients over HTTP), with advice on how to check it by hand. Empty for r-nacos: it has
     /// no gray releases, and listing its clients fails anyway.
     fn blind_spots(&self) -> Vec<Difference> {
-        let mut all = Vec::new();
+        let mut blockers = Vec::new();
         if self.dialect == Dialect::RNacos {
-            return all;
+            return blockers;
         }
         if !self.has_gray_history {
-            all.push(BlockerKind::UncheckedGrayReleases.because(
+            blockers.push(BlockerKind::UncheckedGrayReleases.because(
                 "Nacos before 2.5 does not show gray releases by tag; look in the table \
                  config_info_tag of its database, and repeat them with `roster config set --tag`",
             ));
         }
         if !self.has_client_list {
-            all.push(BlockerKind::UncheckedClients.because(
+            blockers.push(BlockerKind::UncheckedClients.because(
                 "Nacos before 2.2 does not list its clients over HTTP; look for \
                  /v1/ns/instance/list in the access log of each member",
             ));
         }
-        all
+        blockers
     }
 
     /// Returns `since_3` for Nacos 3, which renamed most paths and parameters, and `before_3` for
@@ -191,63 +181,88 @@ impl NacosServer {
         path: &str,
         params: &[(&str, &str)],
     ) -> Result<Option<T>, BridgeError> {
-        let says_absent = |text: &str| {
-            let code = serde_json::from_str::<Value>(text).unwrap_or_default()["code"].as_u64();
-            matches!(code, Some(RESOURCE_NOT_FOUND | SERVICE_NOT_FOUND))
-                || (path.contains("/ns/") && text.contains(" is not found!"))
-        };
-        match self.remote.get(path, params).await {
+        let data = self.find_json(path, params).await?;
+        data.map(|data| parse(path, data)).transpose()
+    }
+
+    /// The part of [`Self::find`] that is not generic.
+    async fn find_json(
+        &self,
+        path: &str,
+        params: &[(&str, &str)],
+    ) -> Result<Option<Value>, BridgeError> {
+        match self.remote.call(Method::GET, path, params).await {
             Ok(Value::Null) if path.starts_with("/v1/cs/") => Ok(None),
-            Ok(value) => parse(path, value).map(Some),
+            Ok(data) => Ok(Some(data)),
             Err(BridgeError::Refused {
                 code: 400 | 404 | 500,
                 message,
                 ..
-            }) if says_absent(&message) => Ok(None),
+            }) if says_absent(path, &message) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Passes each entry of a paged list to `take`, and returns the highest total that a page has
+    /// Passes each entry of a paged list to `visit`, and returns the highest total that a page has
     /// reported. Stops at that total, because Nacos 2.5.1 repeats the last page for ever.
     async fn pages<T: DeserializeOwned>(
         &self,
         path: &str,
         params: &[(&str, &str)],
         size: usize,
-        take: &mut (dyn FnMut(T) + Send),
+        visit: &mut (dyn FnMut(T) + Send),
     ) -> Result<usize, BridgeError> {
-        let mut read = 0;
+        let mut visited = 0;
         let mut max_count = 0;
-        let size = size.to_string();
-        for page in (1..).map(|page: usize| page.to_string()) {
-            let Page {
-                total_count: count,
-                page_items,
-            } = self
-                .remote
-                .get(
-                    path,
-                    &[params, &[("pageNo", &page), ("pageSize", &size)]].concat(),
-                )
-                .await?;
+        for number in 1.. {
+            let page: Page<T> = parse(path, self.read_page(path, params, number, size).await?)?;
+            let count = page.total_count;
             if count > MAX_LIST_ENTRIES {
                 return Err(BridgeError::Malformed(format!(
                     "{path} has more than {MAX_LIST_ENTRIES} entries"
                 )));
             }
-            let is_empty = page_items.is_empty();
-            read += page_items.len();
             max_count = count.max(max_count);
-            for item in page_items {
-                take(item);
+
+            visited += page.page_items.len();
+            let is_last = visited >= count || page.page_items.is_empty();
+            for entry in page.page_items {
+                visit(entry);
             }
-            if read >= count || is_empty {
+            if is_last {
                 break;
             }
         }
         Ok(max_count)
     }
+
+    /// Reads one page of a list as JSON. Pages count from 1.
+    async fn read_page(
+        &self,
+        path: &str,
+        params: &[(&str, &str)],
+        number: usize,
+        size: usize,
+    ) -> Result<Value, BridgeError> {
+        let number = number.to_string();
+        let size = size.to_string();
+        let params = [params, &[("pageNo", &number), ("pageSize", &size)]].concat();
+        self.remote.call(Method::GET, path, &params).await
+    }
+}
+
+/// Whether the body of a refusal says that the resource at `path` does not exist.
+fn says_absent(path: &str, body: &str) -> bool {
+    let code = serde_json::from_str::<Value>(body).unwrap_or_default()["code"].as_u64();
+    matches!(code, Some(RESOURCE_NOT_FOUND | SERVICE_NOT_FOUND))
+        || (path.contains("/ns/") && body.contains(" is not found!"))
+}
+
+/// The error that the server at `url` is `what`, from which no migration is possible.
+fn unsupported(url: &str, what: &str) -> BridgeError {
+    BridgeError::Invalid(format!(
+        "{url} is {what}; a migration needs Nacos 2.x or 3.x, or r-nacos"
+    ))
 }
 
 /// Returns the blocker `unchecked-data` if a paged list of `what` had fewer `distinct` entries than
@@ -267,33 +282,60 @@ fn skipped_entries(
     })
 }
 
+/// Sets the context path of `remote` to the first one at which a Nacos answers, and returns its
+/// product and version. None if there is no such path.
+async fn find_context_path(remote: &mut RemoteServer) -> Result<Option<String>, BridgeError> {
+    let candidates = match remote.url.path.take() {
+        Some(path) if !path.is_empty() => vec![path],
+        // A slash at the end may or may not mean that there is no context path.
+        _ => vec!["/nacos".into(), String::new()],
+    };
+
+    for path in candidates {
+        remote.url.path = Some(path);
+        if let Some(version) = identify(remote).await? {
+            return Ok(Some(version));
+        }
+    }
+    Ok(None)
+}
+
 /// Asks a server for its product and version, such as `Nacos 2.5.1`. None if no Nacos is at this
 /// context path.
 async fn identify(remote: &RemoteServer) -> Result<Option<String>, BridgeError> {
     for path in ["/v1/console/server/state", "/v3/admin/core/state"] {
-        let (status, body) = remote.exchange(Method::GET, path, &[], None).await?;
-        let state: Value = match status.as_u16() {
-            401 | 403 => remote.get(path, &[]).await.or_else(|error| match error {
-                BridgeError::Refused { code: 404, .. } => Ok(Value::Null),
-                error => Err(error),
-            })?,
-            500.. => {
-                return Err(BridgeError::Unreachable(format!(
-                    "{} answers {status}",
-                    remote.url.root()
-                )));
-            }
-            _ => serde_json::from_slice(&body).unwrap_or_default(),
-        };
-        if let Some(version) = state["version"]
+        let state = read_server_state(remote, path).await?;
+        let version = state["version"]
             .as_str()
-            .or(state["data"]["version"].as_str())
-        {
+            .or(state["data"]["version"].as_str());
+        if let Some(version) = version {
             return Ok(Some(format!("Nacos {version:.32}")));
         }
     }
+
+    // r-nacos names no version, but answers the readiness check with a short text.
     let (status, body) = remote
         .exchange(Method::GET, "/v1/console/health/readiness", &[], None)
         .await?;
-    Ok((status.is_success() && body.len() < 32).then(|| "r-nacos".to_owned()))
+    if status.is_success() && body.len() < 32 {
+        return Ok(Some("r-nacos".to_owned()));
+    }
+    Ok(None)
+}
+
+/// Reads the JSON in which a server describes itself, or null if there is none at `path`. Logs in
+/// only if the server demands it.
+async fn read_server_state(remote: &RemoteServer, path: &str) -> Result<Value, BridgeError> {
+    let (status, body) = remote.exchange(Method::GET, path, &[], None).await?;
+    match status.as_u16() {
+        401 | 403 => match remote.call(Method::GET, path, &[]).await {
+            Err(BridgeError::Refused { code: 404, .. }) => Ok(Value::Null),
+            state => state,
+        },
+        500.. => Err(BridgeError::Unreachable(format!(
+            "{} answers {status}",
+            remote.url.root()
+        ))),
+        _ => Ok(serde_json::from_slice(&body).unwrap_or_default()),
+    }
 }

@@ -2,7 +2,7 @@
 //! time.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
     fmt,
     sync::Arc,
 };
@@ -68,6 +68,16 @@ pub(super) struct ItemState {
     failures: u32,
 }
 
+/// How the read of an item has ended.
+#[derive(Clone, Copy)]
+pub(super) struct ReadOutcome {
+    /// The hash of the instances that were read, for a service.
+    pub(super) digest: Option<PushDigest>,
+    /// Whether Nacos announces the changes of the item from now on.
+    pub(super) is_subscribed: bool,
+    pub(super) has_failed: bool,
+}
+
 /// All known items, and the order in which the due items are read.
 #[derive(Default)]
 pub(super) struct ReadQueue {
@@ -111,17 +121,23 @@ impl ReadQueue {
     /// an announced change, it goes before the backlog. An item that is being read is queued when
     /// that read ends.
     pub(super) fn add(&mut self, item: &SourceItem, changed: Option<Tick>) -> &mut ItemState {
-        let state = self.items.entry(item.clone()).or_insert_with(|| {
-            if let SourceItem::Service(key) = item {
-                self.namesakes
-                    .entry((key.group.clone(), key.name.clone()))
-                    .or_default()
-                    .insert(item.clone());
+        let state = match self.items.entry(item.clone()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                if let SourceItem::Service(key) = item {
+                    let names = (key.group.clone(), key.name.clone());
+                    self.namesakes
+                        .entry(names)
+                        .or_default()
+                        .insert(item.clone());
+                }
+                self.unread.insert(item.clone());
+                entry.insert(ItemState::default())
             }
-            self.unread.insert(item.clone());
-            ItemState::default()
-        });
-        if !state.is_running && state.changed.is_none() {
+        };
+
+        let is_already_urgent = state.changed.is_some();
+        if !state.is_running && !is_already_urgent {
             if changed.is_some() {
                 self.backlog.remove(item);
                 self.urgent.push_back(item.clone());
@@ -129,6 +145,7 @@ impl ReadQueue {
                 self.backlog.insert(item.clone());
             }
         }
+
         state.is_due = true;
         state.changed = state.changed.or(changed);
         state
@@ -148,30 +165,39 @@ impl ReadQueue {
                 continue;
             };
             let is_first = !std::mem::replace(&mut state.was_pushed, true);
-            match digest.filter(|_| is_first) {
-                Some(digest) if state.is_running => state.early_push = Some((digest, now)),
-                Some(digest) if state.digest == Some(digest) => {}
-                _ => _ = self.add(&item, Some(now)),
+
+            if is_first && let Some(digest) = digest {
+                if state.is_running {
+                    // The push is compared when the read ends.
+                    state.early_push = Some((digest, now));
+                    continue;
+                }
+                if state.digest == Some(digest) {
+                    continue;
+                }
             }
+            self.add(&item, Some(now));
         }
     }
 
     /// Compares a new listing of both sides with the known items, and queues the items that are
     /// new, changed or gone, or whose last read has failed.
     pub(super) fn listed(&mut self, listing: SourceListing) {
-        for item in self
+        let gone: Vec<SourceItem> = self
             .items
             .keys()
             .filter(|item| !listing.contains_key(item))
             .cloned()
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for item in gone {
             self.add(&item, None).is_obsolete = true;
         }
+
         for (item, summary) in listing {
-            if self.items.get(&item).is_none_or(|known| {
-                known.summary != summary || known.failures > 0 || known.is_obsolete
-            }) {
+            let needs_read = self.items.get(&item).is_none_or(|state| {
+                state.summary != summary || state.failures > 0 || state.is_obsolete
+            });
+            if needs_read {
                 let state = self.add(&item, None);
                 state.summary = summary;
                 state.is_obsolete = false;
@@ -197,60 +223,66 @@ impl ReadQueue {
         Some((item, before))
     }
 
-    /// Records the outcome of a read. `digest` is that of the instances that were read. Queues the
-    /// item again if it has changed meanwhile or has failed for the first time. Otherwise forgets
-    /// an obsolete item, unless it is still subscribed.
+    /// Records the outcome of a read. Queues the item again if it has changed meanwhile or has
+    /// failed for the first time. Otherwise forgets an obsolete item, unless it is still
+    /// subscribed.
     ///
     /// After [`ATTEMPTS`] failures in a row, the item no longer holds up the first copy. It is then
     /// in `failing` until a read succeeds or finds it obsolete.
-    pub(super) fn finish_read(
-        &mut self,
-        item: &SourceItem,
-        digest: Option<PushDigest>,
-        is_subscribed: bool,
-        has_failed: bool,
-    ) {
+    pub(super) fn finish_read(&mut self, item: &SourceItem, outcome: ReadOutcome) {
         let Some(state) = self.items.get_mut(item) else {
             return;
         };
         state.is_running = false;
-        state.is_subscribed = is_subscribed;
-        state.digest = digest;
-        if let Some((_, at)) = state
-            .early_push
-            .take()
-            .filter(|(pushed, _)| Some(*pushed) != digest)
+        state.is_subscribed = outcome.is_subscribed;
+        state.digest = outcome.digest;
+
+        // A push during the read is a change, unless the read has found the same instances.
+        let early_push = state.early_push.take();
+        if let Some((pushed, at)) = early_push
+            && Some(pushed) != outcome.digest
         {
             state.is_due = true;
             state.changed = Some(at);
         }
-        state.failures = if has_failed {
+
+        state.failures = if outcome.has_failed {
             state.failures.saturating_add(1)
         } else {
             0
         };
-        if !(1..ATTEMPTS).contains(&state.failures) {
+        let keeps_failing = state.failures >= ATTEMPTS;
+        if !outcome.has_failed || keeps_failing {
             self.unread.remove(item);
         }
-        if state.failures >= ATTEMPTS && !state.is_obsolete {
-            self.failing.insert(item.clone())
+        if keeps_failing && !state.is_obsolete {
+            self.failing.insert(item.clone());
         } else {
-            self.failing.remove(item)
-        };
+            self.failing.remove(item);
+        }
+
         // The first retry does not wait for the next list, which may be a minute away.
         if state.is_due || state.failures == 1 {
             let changed = state.changed.take();
             self.add(item, changed);
-        } else if state.is_obsolete && !is_subscribed {
-            self.items.remove(item);
-            self.unread.remove(item);
-            if let SourceItem::Service(key) = item
-                && let std::collections::btree_map::Entry::Occupied(mut all) =
-                    self.namesakes.entry((key.group.clone(), key.name.clone()))
-                && all.get_mut().remove(item)
-                && all.get().is_empty()
-            {
-                all.remove();
+        } else if state.is_obsolete && !state.is_subscribed {
+            self.forget(item);
+        }
+    }
+
+    /// Removes an item that neither side has any more.
+    fn forget(&mut self, item: &SourceItem) {
+        self.items.remove(item);
+        self.unread.remove(item);
+
+        let SourceItem::Service(key) = item else {
+            return;
+        };
+        let names = (key.group.clone(), key.name.clone());
+        if let Some(namesakes) = self.namesakes.get_mut(&names) {
+            namesakes.remove(item);
+            if namesakes.is_empty() {
+                self.namesakes.remove(&names);
             }
         }
     }
@@ -277,7 +309,12 @@ mod tests {
                 pushes[..early]
                     .iter()
                     .for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
-                queue.finish_read(&item, same, true, false);
+                let outcome = ReadOutcome {
+                    digest: same,
+                    is_subscribed: true,
+                    has_failed: false,
+                };
+                queue.finish_read(&item, outcome);
                 pushes[early..]
                     .iter()
                     .for_each(|digest| queue.pushed(&names, *digest, Tick::default()));

@@ -273,14 +273,14 @@ mod tests {
                 }
                 "/v1/ns/service/names" => reads::<ServicesByNamespace>(data, "META-INF/services"),
                 "/v3/admin/ns/client/publish/list" => {
-                    reads::<Vec<PublishedService>>(data, "namespaceId")
+                    reads::<Vec<PublishedService>>(data, "namespaceId");
                 }
                 "/v1/ns/catalog/services" | "/v3/admin/ns/service/list" => {
                     reads::<Page<ServiceEntry>>(data, "groupName");
                 }
                 "/v1/ns/catalog/service" => reads::<CatalogService>(data, "clusters"),
                 "/v2/ns/service" | "/v3/admin/ns/service" => {
-                    reads::<AdminService>(data, "protectThreshold")
+                    reads::<AdminService>(data, "protectThreshold");
                 }
                 "/v1/ns/catalog/instances" => reads::<Page<Value>>(data, "list"),
                 "/v1/cs/configs" if is_page => reads::<Page<ConfigEntry>>(data, "tenant"),
@@ -289,11 +289,11 @@ mod tests {
                     reads::<Page<SourceHistoryEntry>>(data, "opType");
                 }
                 "/v1/auth/users" | "/v3/auth/user/list" => {
-                    reads::<Page<UserEntry>>(data, "username")
+                    reads::<Page<UserEntry>>(data, "username");
                 }
                 "/v1/auth/roles" | "/v3/auth/role/list" => reads::<Page<RoleEntry>>(data, "role"),
                 "/v1/auth/permissions" | "/v3/auth/permission/list" => {
-                    reads::<Page<PermissionEntry>>(data, "resource")
+                    reads::<Page<PermissionEntry>>(data, "resource");
                 }
                 "/v2/core/loader/current" | "/v3/admin/core/loader/current" => {
                     let all: BTreeMap<String, ConnectionEntry> =

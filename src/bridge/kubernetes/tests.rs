@@ -18,8 +18,16 @@ fn orders(namespace: &str) -> Arc<ServiceKey> {
 /// a terminating one.
 fn objects(annotation: &str) -> KubernetesObjects {
     let service = json!({
-        "metadata": {"namespace": "shop", "name": "orders", "annotations": {"roster/namespace": annotation}},
-        "spec": {"selector": {"app": "orders"}, "clusterIPs": ["10.96.0.1"], "ports": [{"name": "http", "port": 80}]},
+        "metadata": {
+            "namespace": "shop",
+            "name": "orders",
+            "annotations": {"roster/namespace": annotation},
+        },
+        "spec": {
+            "selector": {"app": "orders"},
+            "clusterIPs": ["10.96.0.1"],
+            "ports": [{"name": "http", "port": 80}],
+        },
     });
     let slice = json!({
         "metadata": {"namespace": "shop", "name": "orders-1", "labels": {SERVICE_NAME: "orders"}},
@@ -31,6 +39,7 @@ fn objects(annotation: &str) -> KubernetesObjects {
             {"addresses": ["10.0.0.3"], "conditions": {"terminating": true}},
         ],
     });
+
     let mut objects = KubernetesObjects::new("shop=prod+test".parse().expect("valid"));
     objects.apply(ObjectChange::Slice(
         from_value(slice).expect("a slice"),
@@ -106,6 +115,7 @@ fn slices_have_one_port_and_family_and_no_address_that_kubernetes_refuses() {
     let instances = addresses.map(|(ip, port)| Instance {
         ip: ip.into(),
         port,
+
         ..Instance::default()
     });
     let (all, faults) = slices(
