@@ -30,46 +30,36 @@ pub struct NodeAuditEntry {
     pub entry: AuditEntry,
 }
 
+/// Decodes the entries of another node. Entries that this version cannot decode are left out.
+fn decode_entries(answer: &AuditAnswer) -> Vec<AuditEntry> {
+    answer
+        .entries
+        .iter()
+        .filter_map(|entry| serde_json::from_slice(entry).ok())
+        .collect()
+}
+
 impl Ops {
     /// Returns the newest audit entries of all nodes that match the filter, up to its limit and the
     /// newest first. Nodes that do not respond are named in the result, and are no error.
     pub async fn audit_trail(&self, filter: AuditFilter) -> Result<AuditReport, OpsError> {
-        let AuditFilter {
-            target,
-            user,
-            operation,
-            within,
-            limit,
-        } = filter.clone();
-        let target = target.into();
-        let user = user.into();
-        let operation = operation.into();
+        let request = AuditRequest {
+            target: filter.target.to_string(),
+            user: filter.user.to_string(),
+            operation: filter.operation.to_string(),
+            within: filter.within,
+            limit: filter.limit as u64,
+        };
+
         let others = self.other_nodes();
-        let remote = others.gather(
-            AuditRequest {
-                target,
-                user,
-                operation,
-                within,
-                limit: limit as u64,
-            },
-            |mut node, request| async move { node.audit(request).await },
-            // Entries that this version cannot decode are left out.
-            |AuditAnswer { entries }| {
-                Some(
-                    entries
-                        .iter()
-                        .filter_map(|entry| serde_json::from_slice(entry).ok())
-                        .collect(),
-                )
-            },
-        );
+        let remote = others.gather_with(request, |answer| Some(decode_entries(&answer)));
         let (own, responses) = tokio::join!(self.local_audit_trail(filter.clone()), remote);
         let Gathered {
             mut entries,
             silent,
             down,
         } = others.merge(own?, responses);
+
         entries.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.at));
         let changes = entries
             .into_iter()

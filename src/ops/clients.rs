@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use roster_auth::Principal;
 use roster_engine::{
-    acl::Visibility,
-    registry::{Client, ClientDetail},
+    acl::{AccessRules, Visibility},
+    registry::{Client, Views},
 };
 use roster_model::{Attributes, ServiceKey};
 use roster_wire::{peer::decode_service, proto::operator as proto};
-use tokio::task::spawn_blocking;
 
-use crate::{Gathered, Ops, OpsError};
+use crate::{Gathered, Ops, OpsError, blocking::run_blocking};
 
 /// Limit for the clients that each node finds, and for the merged result.
 pub const MAX_CLIENTS: usize = 50;
@@ -51,13 +50,69 @@ impl ClientQuery {
     fn matches(&self, client: &Client, attributes: &Attributes) -> bool {
         let ip = client.id.host_port().0;
         let app = attributes.app.to_lowercase();
-        let is_there = self.ip.is_empty() || ip == self.ip;
-        is_there
+        let ip_matches = self.ip.is_empty() || ip == self.ip;
+        ip_matches
             && self
                 .text
                 .to_lowercase()
                 .split_whitespace()
                 .all(|word| ip.starts_with(word) || app.contains(word))
+    }
+
+    /// Describes a client with those of its subscriptions that match and that the caller may see.
+    /// `None` if it has no such subscription.
+    fn match_client(
+        &self,
+        client: &Client,
+        views: &Views,
+        rules: &AccessRules,
+    ) -> Option<ClientMatch> {
+        // Some clients name their application only when they subscribe.
+        let has_app = !client.attributes().app.is_empty();
+        if has_app && !self.matches(client, client.attributes()) {
+            return None;
+        }
+
+        let mut client_match = None;
+        for (service, attributes) in views.client(&client.id)?.subscribes {
+            if !self.matches(client, &attributes) || !rules.shows(&self.visibility, &*service) {
+                continue;
+            }
+
+            let entry = client_match.get_or_insert_with(|| ClientMatch {
+                client: client.id.to_string(),
+                agent: attributes.agent.into(),
+                app: attributes.app.into(),
+                ..ClientMatch::default()
+            });
+            entry.count += 1;
+            if entry.services.len() < MAX_SERVICES {
+                entry.services.push(ServiceKey::clone(&service));
+            }
+        }
+        client_match
+    }
+
+    /// The request that asks another node for its clients. `None` if the caller may see nothing.
+    fn to_request(&self) -> Option<proto::ClientsRequest> {
+        let mut request = proto::ClientsRequest {
+            text: self.text.clone(),
+            ip: self.ip.clone(),
+            ..Default::default()
+        };
+        match &self.visibility {
+            Visibility::Nothing => return None,
+            Visibility::Everything => {}
+            Visibility::User(user) => {
+                request.user = Some(user.to_string());
+                request.external_roles = user
+                    .external_roles()
+                    .into_iter()
+                    .map(String::from)
+                    .collect();
+            }
+        }
+        Some(request)
     }
 }
 
@@ -72,46 +127,30 @@ impl Ops {
         ip: String,
     ) -> Result<Gathered<ClientMatch>, OpsError> {
         let query = ClientQuery {
-            text: text.clone(),
-            ip: ip.clone(),
+            text,
+            ip,
             visibility: principal.visibility(),
         };
+
         let others = self.other_nodes();
         let local = async {
             let _turn = self.scans.turn(principal.party()).await;
             self.local_clients(query.clone()).await
         };
         let remote = async {
-            let user = match &query.visibility {
-                Visibility::Nothing => return Vec::new(),
-                Visibility::User(user) => Some(user),
-                Visibility::Everything => None,
-            };
-            let external_roles = user
-                .iter()
-                .flat_map(|user| user.external_roles())
-                .map(String::from)
-                .collect();
-            let request = proto::ClientsRequest {
-                text,
-                ip,
-                user: user.map(ToString::to_string),
-                external_roles,
-            };
-            others
-                .gather(
-                    request,
-                    |mut node, request| async move { node.clients(request).await },
-                    decode,
-                )
-                .await
+            match query.to_request() {
+                Some(request) => others.gather_with(request, decode_clients).await,
+                None => Vec::new(),
+            }
         };
         let (own, responses) = tokio::join!(local, remote);
-        let mut all = others.merge(own?, responses);
-        all.entries
+
+        let mut clients = others.merge(own?, responses);
+        clients
+            .entries
             .sort_by(|(_, a), (_, b)| (&a.app, &a.client).cmp(&(&b.app, &b.client)));
-        all.entries.truncate(MAX_CLIENTS);
-        Ok(all)
+        clients.entries.truncate(MAX_CLIENTS);
+        Ok(clients)
     }
 
     /// Finds the clients of this node that match the query. Scans all subscribers, so it runs on a
@@ -121,63 +160,34 @@ impl Ops {
         query: ClientQuery,
     ) -> Result<Vec<ClientMatch>, OpsError> {
         let ops = self.clone();
-        let found = spawn_blocking(move || {
+        let scan = run_blocking(move || {
             let views = ops.unfiltered()?;
             let rules = ops.authorizer.rules();
-            let found = views.subscribers().filter_map(|client| {
-                // Some clients name their application only when they subscribe.
-                let may_match = client.attributes().app.is_empty()
-                    || query.matches(&client, client.attributes());
-                if !may_match {
-                    return None;
-                }
-                let ClientDetail { subscribes, .. } = views.client(&client.id)?;
-                let mut subscribes = subscribes.into_iter().filter(|(service, attributes)| {
-                    query.matches(&client, attributes) && rules.shows(&query.visibility, &**service)
-                });
-                let (first, attributes) = subscribes.next()?;
-                let mut services = vec![ServiceKey::clone(&first)];
-                let mut count = 1;
-                for (service, _) in subscribes {
-                    if count < MAX_SERVICES {
-                        services.push(ServiceKey::clone(&service));
-                    }
-                    count += 1;
-                }
-                Some(ClientMatch {
-                    client: client.id.to_string(),
-                    agent: attributes.agent.into(),
-                    app: attributes.app.into(),
-                    services,
-                    count,
-                })
-            });
-            Ok(found.take(MAX_CLIENTS).collect())
+            let matches = views
+                .subscribers()
+                .filter_map(|client| query.match_client(&client, views, &rules));
+            Ok(matches.take(MAX_CLIENTS).collect())
         });
-        found.await.map_err(|_| OpsError::Search)?
+        scan.await.map_err(|_| OpsError::Search)?
     }
 }
 
 /// Decodes the clients that another node found. Invalid service names are left out.
-fn decode(response: proto::ClientsAnswer) -> Option<Vec<ClientMatch>> {
-    let client = |proto::FoundClient {
-                      client,
-                      agent,
-                      app,
-                      services,
-                      count,
-                  }| {
-        let services = services
+fn decode_clients(response: proto::ClientsAnswer) -> Option<Vec<ClientMatch>> {
+    let mut clients = Vec::new();
+    for message in response.clients {
+        let services = message
+            .services
             .iter()
             .filter_map(|service| decode_service(Some(service)).ok())
             .collect();
-        ClientMatch {
-            client,
-            agent,
-            app,
+        clients.push(ClientMatch {
+            client: message.client,
+            agent: message.agent,
+            app: message.app,
             services,
-            count: count as usize,
-        }
-    };
-    Some(response.clients.into_iter().map(client).collect())
+            count: message.count as usize,
+        });
+    }
+    Some(clients)
 }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use roster_engine::membership::Peer;
 use roster_model::limits::OPERATION_TIMEOUT;
 use roster_runtime::metrics::{MachineUsage, resident_bytes};
@@ -58,7 +59,10 @@ impl RebalancePolicy {
         let average = average(counts);
         let limit = (average + (average * self.tolerance).max(self.min_tolerance)).ceil() as u64;
         let fullest = *counts.iter().max()?;
-        (fullest > limit).then(|| limit.max((fullest as f64 * (1.0 - self.step)) as u64))
+        if fullest <= limit {
+            return None;
+        }
+        Some(limit.max((fullest as f64 * (1.0 - self.step)) as u64))
     }
 }
 
@@ -118,11 +122,14 @@ impl Ops {
             self.connections
                 .reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
         }
-        let instances = if request.detailed {
-            self.listed_instances().await
-        } else {
-            None
-        };
+
+        let mut instances = None;
+        let mut encryption = None;
+        if request.detailed {
+            instances = self.listed_instances().await;
+            encryption = Some(self.key_usage());
+        }
+
         let MachineUsage { cpu, load, .. } = self.metrics.usage();
         let cluster = self.cluster();
         let unreachable = cluster
@@ -136,7 +143,7 @@ impl Ops {
             can_rebalance: cluster.phase == Phase::Serving && self.group.is_recovered(),
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
             instances,
-            encryption: request.detailed.then(|| self.key_usage()),
+            encryption,
             resident_bytes: resident_bytes(),
             applied: self.group.status().member.and_then(|member| member.applied),
             unreachable: unreachable.map(|peer| peer.address.to_string()).collect(),
@@ -169,48 +176,14 @@ impl Ops {
     /// What each node says about itself, sorted by address. Nodes that are down or do not respond
     /// are left out.
     pub async fn node_reports(self: &Arc<Self>) -> Vec<NodeReport> {
-        let report = |(address, answer)| {
-            let ConnectionsAnswer {
-                count,
-                cpu,
-                load,
-                release,
-                instances,
-                resident_bytes,
-                applied,
-                unreachable,
-                encryption,
-                ..
-            } = answer;
-            NodeReport {
-                address,
-                connections: count,
-                cpu,
-                load,
-                release,
-                instances,
-                resident_bytes,
-                applied,
-                unreachable,
-                encryption: encryption.map(|KeyUsage { key, old_data }| {
-                    let old_data = old_data
-                        .into_iter()
-                        .map(|(dir, key)| (dir, Some(key).filter(|id| !id.is_empty())));
-                    EncryptionReport {
-                        key,
-                        old_data: old_data.collect(),
-                    }
-                }),
-            }
-        };
         let request = ConnectionsRequest {
             detailed: true,
             ..ConnectionsRequest::default()
         };
-        self.ask_nodes(request)
-            .await
+        let answers = self.ask_nodes(request).await;
+        answers
             .into_iter()
-            .map(report)
+            .map(|(address, answer)| decode_report(address, answer))
             .collect()
     }
 
@@ -222,25 +195,20 @@ impl Ops {
 
     /// Asks all nodes, including this one, for their connections, and has them move surplus clients
     /// if the request has `keep`. Returns the responses that arrive, sorted by address.
-    async fn ask_nodes(
+    fn ask_nodes(
         self: &Arc<Self>,
         request: ConnectionsRequest,
-    ) -> NodeResponses<ConnectionsAnswer> {
-        let own = (
-            self.cluster().address.clone(),
-            self.local_connections(&request).await,
-        );
-        let mut nodes = self
-            .other_nodes()
-            .gather(
-                request,
-                |mut node, request| async move { node.connections(request).await },
-                Some,
-            )
-            .await;
-        nodes.push(own);
-        nodes.sort_by(|a, b| a.0.cmp(&b.0));
-        nodes
+    ) -> BoxFuture<'_, NodeResponses<ConnectionsAnswer>> {
+        Box::pin(async move {
+            let own = (
+                self.cluster().address.clone(),
+                self.local_connections(&request).await,
+            );
+            let mut nodes = self.other_nodes().gather(request).await;
+            nodes.push(own);
+            nodes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+            nodes
+        })
     }
 
     /// The number of connections of each node that is not down. Fails if one of these nodes is
@@ -255,16 +223,15 @@ impl Ops {
         if let Some(node) = silent.into_iter().next() {
             return Err(RebalanceError(node));
         }
-        nodes
-            .into_iter()
-            .map(|(node, answer)| {
-                if answer.can_rebalance {
-                    Ok((node, answer.count))
-                } else {
-                    Err(RebalanceError(node))
-                }
-            })
-            .collect()
+
+        let mut counts = BTreeMap::new();
+        for (node, answer) in nodes {
+            if !answer.can_rebalance {
+                return Err(RebalanceError(node));
+            }
+            counts.insert(node, answer.count);
+        }
+        Ok(counts)
     }
 
     /// Runs one round of rebalancing: nodes with too many connections ask clients to reconnect
@@ -281,23 +248,24 @@ impl Ops {
             *progress = RebalanceProgress::default();
             return false;
         };
+
         if !progress.is_promising(&counts) {
+            // Log only when rebalancing stops, not in each later round.
             if progress.futile_rounds == FUTILE_ROUNDS {
-                tracing::info!(connections = ?nodes, "stopped rebalancing: the clients do not move to other nodes");
+                tracing::info!(
+                    connections = ?nodes,
+                    "stopped rebalancing: the clients do not move to other nodes"
+                );
             }
             return false;
         }
-        // SDKs look up a target in their list by its host alone. Without a target they take the
-        // next server.
-        let hosts: BTreeSet<_> = nodes
-            .keys()
-            .filter_map(|node| Some(node.rsplit_once(':')?.0))
-            .collect();
-        let targets = nodes
-            .iter()
-            .filter(|(_, count)| hosts.len() == nodes.len() && (**count as f64) < average(&counts));
-        let targets = targets.map(|(node, _)| node.to_string()).collect();
-        tracing::info!(connections = ?nodes, keep, "rebalancing: asking clients to connect to other nodes");
+
+        let targets = choose_targets(nodes, average(&counts));
+        tracing::info!(
+            connections = ?nodes,
+            keep,
+            "rebalancing: asking clients to connect to other nodes"
+        );
         self.ask_nodes(ConnectionsRequest {
             keep: Some(keep),
             targets,
@@ -331,20 +299,23 @@ impl Ops {
     /// some clients have moved.
     pub async fn rebalance(self: &Arc<Self>) -> Result<RebalanceReport, RebalanceError> {
         let before = self.movable_counts().await?;
+
         let began = Instant::now();
         let mut after = before.clone();
         let mut progress = RebalanceProgress::default();
-        while began.elapsed() + 2 * ROUND < OPERATION_TIMEOUT
-            && self
+        while began.elapsed() + 2 * ROUND < OPERATION_TIMEOUT {
+            let is_moving = self
                 .move_surplus(&after, RebalancePolicy::MANUAL, &mut progress)
-                .await
-        {
+                .await;
+            if !is_moving {
+                break;
+            }
             sleep(ROUND).await;
             after = self.movable_counts().await?;
         }
-        let balanced = RebalancePolicy::MANUAL
-            .keep(&Vec::from_iter(after.values().copied()))
-            .is_none();
+
+        let counts: Vec<u64> = after.values().copied().collect();
+        let balanced = RebalancePolicy::MANUAL.keep(&counts).is_none();
         Ok(RebalanceReport {
             balanced,
             before,
@@ -370,6 +341,56 @@ impl Ops {
             }
         }
     }
+}
+
+/// Converts the detailed answer of the node at `address` into its report.
+fn decode_report(address: CompactString, answer: ConnectionsAnswer) -> NodeReport {
+    NodeReport {
+        address,
+        connections: answer.count,
+        cpu: answer.cpu,
+        load: answer.load,
+        release: answer.release,
+        instances: answer.instances,
+        resident_bytes: answer.resident_bytes,
+        applied: answer.applied,
+        unreachable: answer.unreachable,
+        encryption: answer.encryption.map(decode_key_usage),
+    }
+}
+
+/// Converts the keys that a node uses. In the message, an empty id stands for unencrypted data.
+fn decode_key_usage(usage: KeyUsage) -> EncryptionReport {
+    let mut old_data = BTreeMap::new();
+    for (dir, id) in usage.old_data {
+        let key = if id.is_empty() { None } else { Some(id) };
+        old_data.insert(dir, key);
+    }
+    EncryptionReport {
+        key: usage.key,
+        old_data,
+    }
+}
+
+/// The nodes to which clients are sent: those with fewer connections than the average.
+fn choose_targets(nodes: &BTreeMap<CompactString, u64>, average: f64) -> Vec<String> {
+    // SDKs look up a target in their list by its host alone, so that works only if each node has
+    // its own host. Without a target they take the next server.
+    let mut hosts = BTreeSet::new();
+    for node in nodes.keys() {
+        if let Some((host, _port)) = node.rsplit_once(':') {
+            hosts.insert(host);
+        }
+    }
+    if hosts.len() != nodes.len() {
+        return Vec::new();
+    }
+
+    nodes
+        .iter()
+        .filter(|(_, count)| (**count as f64) < average)
+        .map(|(node, _)| node.to_string())
+        .collect()
 }
 
 /// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all its

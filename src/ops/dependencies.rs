@@ -7,15 +7,14 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
-use roster_engine::registry::Views;
+use roster_engine::registry::{Subscription, Views};
 use roster_model::ServiceKey;
 use roster_wire::{
     peer::{decode_service, encode_service},
     proto::operator as proto,
 };
-use tokio::task::spawn_blocking;
 
-use crate::{Ops, OpsError};
+use crate::{Ops, OpsError, blocking::run_blocking};
 
 /// The most callers, and the most callees, that a node names for a service.
 const MAX_NAMED: usize = 200;
@@ -56,22 +55,14 @@ impl DependencyCounts {
 
     /// Adds the counts that one node reported, except those of services that the principal may not
     /// read.
-    fn merge(&mut self, all: &[proto::Dependency], principal: &Principal) {
-        for proto::Dependency {
-            service,
-            app,
-            clients,
-        } in all
-        {
-            match service
-                .as_ref()
-                .map(|service| decode_service(Some(service)))
+    fn merge(&mut self, counts: &[proto::Dependency], principal: &Principal) {
+        for dependency in counts {
+            if dependency.service.is_none() {
+                self.add(None, &dependency.app, dependency.clients);
+            } else if let Ok(service) = decode_service(dependency.service.as_ref())
+                && principal.may_read(&service)
             {
-                None => self.add(None, app, *clients),
-                Some(Ok(service)) if principal.may_read(&service) => {
-                    self.add(Some(Arc::new(service)), "", *clients)
-                }
-                Some(_) => {}
+                self.add(Some(Arc::new(service)), "", dependency.clients);
             }
         }
     }
@@ -79,10 +70,10 @@ impl DependencyCounts {
     /// The first [`MAX_NAMED`] dependencies: services before applications, each with the most
     /// connections first.
     fn sorted(self) -> impl Iterator<Item = Dependency> {
-        let mut all = Vec::from_iter(self.0);
-        all.sort_by_key(|((service, _), clients)| (service.is_none(), Reverse(*clients)));
-        let all = all.into_iter().take(MAX_NAMED);
-        all.map(|((service, app), clients)| Dependency {
+        let mut counts = Vec::from_iter(self.0);
+        counts.sort_by_key(|((service, _), clients)| (service.is_none(), Reverse(*clients)));
+        let counts = counts.into_iter().take(MAX_NAMED);
+        counts.map(|((service, app), clients)| Dependency {
             service: service.map(Arc::unwrap_or_clone),
             app,
             clients,
@@ -92,58 +83,84 @@ impl DependencyCounts {
     /// Converts the counts for a response to another node. Only the first `MAX_NAMED` dependencies
     /// are kept.
     fn encode(self) -> Vec<proto::Dependency> {
-        let encode = |Dependency {
-                          service,
-                          app,
-                          clients,
-                      }| {
-            let service = service.as_ref().map(encode_service);
-            proto::Dependency {
-                service,
-                app: app.into(),
-                clients,
-            }
-        };
-        self.sorted().map(encode).collect()
+        self.sorted()
+            .map(|dependency| proto::Dependency {
+                service: dependency.service.as_ref().map(encode_service),
+                app: dependency.app.into(),
+                clients: dependency.clients,
+            })
+            .collect()
+    }
+}
+
+/// Names a caller that registers no service: by its application, or else by its IP address.
+fn caller_name(subscription: &Subscription) -> &str {
+    let (ip, _) = subscription.client.id.host_port();
+    match subscription.attributes().app.as_str() {
+        // Java clients without a name call themselves "unknown" or "-".
+        "" | "-" | "unknown" => ip,
+        app => app,
+    }
+}
+
+/// Sums up what all nodes answered about the requested service with this index.
+fn merge_answers(
+    answers: &[(CompactString, proto::DependenciesAnswer)],
+    index: usize,
+    principal: &Principal,
+) -> Dependencies {
+    let mut subscribers = 0;
+    let mut callers = DependencyCounts::default();
+    let mut callees = DependencyCounts::default();
+    for (_, answer) in answers {
+        if let Some(counts) = answer.services.get(index) {
+            subscribers += counts.subscribers;
+            callers.merge(&counts.callers, principal);
+            callees.merge(&counts.callees, principal);
+        }
+    }
+
+    Dependencies {
+        subscribers,
+        callers: callers.sorted().collect(),
+        callees: callees.sorted().collect(),
     }
 }
 
 /// Counts the callers of a service, and optionally its callees, among the clients of this node.
 /// Many clients subscribe to their own service, which is no dependency.
-fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::ServiceDependencies {
+fn count_dependencies(
+    views: &Views,
+    key: &ServiceKey,
+    with_callees: bool,
+) -> proto::ServiceDependencies {
     let Some(view) = views.find(key).map(|service| service.view()) else {
         return Default::default();
     };
+
+    // The callers are the services that the subscribers register.
     let mut callers = DependencyCounts::default();
-    let mut callees = DependencyCounts::default();
     for subscription in view.subscribers.values() {
         let published = views.published_by(&subscription.client);
         if published.is_empty() {
-            let app = &subscription.attributes().app;
-            let (ip, _) = subscription.client.id.host_port();
-            // Java clients without a name call themselves "unknown" or "-".
-            callers.add(
-                None,
-                if ["", "-", "unknown"].contains(&app.as_str()) {
-                    ip
-                } else {
-                    app
-                },
-                1,
-            );
+            callers.add(None, caller_name(subscription), 1);
         }
-        for one in published.iter().filter(|one| *one.key != *key) {
-            callers.add(Some(one.key.clone()), "", 1);
+        for service in published.iter().filter(|service| *service.key != *key) {
+            callers.add(Some(service.key.clone()), "", 1);
         }
     }
+
+    // The callees are the services that the providers subscribe to.
+    let mut callees = DependencyCounts::default();
     if with_callees {
         for publisher in view.publications.values() {
             let subscribed = views.subscribed_by(&publisher.client);
-            for one in subscribed.iter().filter(|one| *one.key != *key) {
-                callees.add(Some(one.key.clone()), "", 1);
+            for service in subscribed.iter().filter(|service| *service.key != *key) {
+                callees.add(Some(service.key.clone()), "", 1);
             }
         }
     }
+
     let subscribers = view.subscribers.len() as u64;
     proto::ServiceDependencies {
         subscribers,
@@ -160,10 +177,10 @@ impl Ops {
         principal: &Principal,
         service: Authorized<ServiceKey>,
     ) -> Result<(Dependencies, Vec<CompactString>), OpsError> {
-        let (mut all, silent) = self
+        let (mut dependencies, silent) = self
             .gather_dependencies(principal, vec![service.into_inner()], true)
             .await?;
-        Ok((all.pop().unwrap_or_default(), silent))
+        Ok((dependencies.pop().unwrap_or_default(), silent))
     }
 
     /// Sums up the dependencies of each service over all nodes, in the order of `services`, and
@@ -178,40 +195,22 @@ impl Ops {
         if services.is_empty() {
             return Ok(Default::default());
         }
+
         let request = proto::DependenciesRequest {
             services: services.iter().map(encode_service).collect(),
             callees,
         };
         let others = self.other_nodes();
-        let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
-            node.dependencies(request).await
-        };
-        let remote = others.gather(request.clone(), call, |answer| Some(vec![answer]));
+        let remote = others.gather_with(request.clone(), |answer| Some(vec![answer]));
         let local = async {
             let _turn = self.scans.turn(principal.party()).await;
             self.local_dependencies(request.clone()).await
         };
         let (own, responses) = tokio::join!(local, remote);
+
         let answers = others.merge(vec![own?], responses);
-        let merged = (0..services.len()).map(|place| {
-            let mut subscribers = 0;
-            let mut callers = DependencyCounts::default();
-            let mut callees = DependencyCounts::default();
-            for part in answers
-                .entries
-                .iter()
-                .filter_map(|(_, answer)| answer.services.get(place))
-            {
-                subscribers += part.subscribers;
-                callers.merge(&part.callers, principal);
-                callees.merge(&part.callees, principal);
-            }
-            Dependencies {
-                subscribers,
-                callers: callers.sorted().collect(),
-                callees: callees.sorted().collect(),
-            }
-        });
+        let merged =
+            (0..services.len()).map(|index| merge_answers(&answers.entries, index, principal));
         Ok((merged.collect(), answers.silent))
     }
 
@@ -222,15 +221,17 @@ impl Ops {
         proto::DependenciesRequest { services, callees }: proto::DependenciesRequest,
     ) -> Result<proto::DependenciesAnswer, OpsError> {
         let ops = self.clone();
-        let found = spawn_blocking(move || {
+        let scan = run_blocking(move || {
             let views = ops.unfiltered()?;
             let keys = services
                 .iter()
                 .map(|service| decode_service(Some(service)).unwrap_or_default());
             Ok(proto::DependenciesAnswer {
-                services: keys.map(|key| of_service(views, &key, callees)).collect(),
+                services: keys
+                    .map(|key| count_dependencies(views, &key, callees))
+                    .collect(),
             })
         });
-        found.await.map_err(|_| OpsError::Search)?
+        scan.await.map_err(|_| OpsError::Search)?
     }
 }

@@ -4,7 +4,7 @@
 //! asks the others. Programs that read lists over HTTP or DNS acknowledge nothing. They may use a
 //! list for a fixed time.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
@@ -20,7 +20,10 @@ use roster_wire::{
 };
 use tokio::time::Instant;
 
-use crate::{Ops, OpsError};
+use crate::{
+    Ops, OpsError,
+    scatter_gather::{NodeResponses, OtherNodes},
+};
 
 /// How long a node waits for its subscribers before it answers what is left. Shorter than the
 /// timeout between nodes.
@@ -80,6 +83,20 @@ pub struct DrainReport {
     pub down_nodes: Vec<CompactString>,
 }
 
+impl DrainReport {
+    /// Adds the clients of one node that may still use the instance.
+    fn add_progress(&mut self, node: &CompactString, progress: DrainAnswer) {
+        self.drained &= is_complete(&progress);
+        self.waiting_count += progress.count;
+        self.readers_millis = self.readers_millis.max(progress.readers);
+
+        let room = MAX_LISTED - self.waiting.len();
+        for client in progress.waiting.into_iter().take(room) {
+            self.waiting.push((node.clone(), client));
+        }
+    }
+}
+
 /// Whether a node's answer says that it has applied the drain, that all its subscribers have
 /// acknowledged a list without the instance, and that the lists read over HTTP or DNS have expired.
 fn is_complete(progress: &DrainAnswer) -> bool {
@@ -108,30 +125,30 @@ impl Ops {
         propose: Proposer<'_>,
     ) -> Result<DrainReport, OpsError> {
         let start = Instant::now();
+        let deadline = start + timeout;
+
         let mut drains = Vec::new();
         for (address, published) in self.addresses_at(service, ip, *port)? {
-            drains.push(
-                self.begin_drain(propose, service, address, published)
-                    .await?,
-            );
+            let drain = self
+                .begin_drain(propose, service, address, published)
+                .await?;
+            drains.push(drain);
         }
-        let mut result = self
-            .wait_for_all(propose, &mut drains, start + timeout)
-            .await?;
+        let mut report = self.wait_for_all(propose, &mut drains, deadline).await?;
+
         // A registration during the grace period begins a new drain, which needs its own grace
         // period.
-        let mut before = Vec::new();
-        while result.drained && drains != before {
-            before.clone_from(&drains);
+        let mut drains_before_grace = Vec::new();
+        while report.drained && drains != drains_before_grace {
+            drains_before_grace.clone_from(&drains);
             tokio::time::sleep(grace).await;
-            result = self
-                .wait_for_all(propose, &mut drains, start + timeout)
-                .await?;
+            report = self.wait_for_all(propose, &mut drains, deadline).await?;
         }
+
         Ok(DrainReport {
             instances: drains.len(),
             elapsed: start.elapsed(),
-            ..result
+            ..report
         })
     }
 
@@ -142,11 +159,11 @@ impl Ops {
         target: &DrainTarget<'_>,
         propose: Proposer<'_>,
     ) -> Result<usize, OpsError> {
-        let all = self.addresses_at(&target.service, target.ip, target.port)?;
-        for (address, _) in &all {
+        let addresses = self.addresses_at(&target.service, target.ip, target.port)?;
+        for (address, _) in &addresses {
             propose(proposal(&target.service, address, None)).await?;
         }
-        Ok(all.len())
+        Ok(addresses.len())
     }
 
     /// The address of each registered instance of a service with this IP and port, one for each
@@ -161,21 +178,20 @@ impl Ops {
         let Some((_, view)) = self.service(service)? else {
             return Ok(Vec::new());
         };
-        let published = view.publications.values().flat_map(|publisher| {
-            let at = publisher.publication.published;
-            publisher
-                .instances()
-                .iter()
-                .map(move |instance| (instance, at))
-        });
-        let mut all: Vec<(Address, HybridTime)> = published
-            .filter(|(instance, _)| instance.ip == ip && instance.port == port)
-            .map(|(instance, at)| (address(instance), at))
-            .collect();
-        // The newest of each address comes first.
-        all.sort_by(|a, b| b.cmp(a));
-        all.dedup_by(|a, b| a.0 == b.0);
-        Ok(all)
+
+        let mut addresses = Vec::new();
+        for publisher in view.publications.values() {
+            for instance in publisher.instances() {
+                if instance.ip == ip && instance.port == port {
+                    addresses.push((address(instance), publisher.publication.published));
+                }
+            }
+        }
+
+        // Keep only the newest registration of each address, which is sorted first.
+        addresses.sort_unstable_by(|a, b| b.cmp(a));
+        addresses.dedup_by(|a, b| a.0 == b.0);
+        Ok(addresses)
     }
 
     /// Hides the instance through Raft, unless an earlier drain already covers its registration at
@@ -187,18 +203,21 @@ impl Ops {
         address: Address,
         published: HybridTime,
     ) -> Result<ActiveDrain, OpsError> {
-        let known = self
+        let earlier_drain = self
             .service(service)?
             .and_then(|(_, view)| view.drained(&address));
-        if let Some(known) = known.filter(|known| known.at >= published) {
+        if let Some(earlier) = earlier_drain
+            && earlier.at >= published
+        {
             // The instance is hidden already. A new drain time would restart the wait for HTTP and
             // DNS readers.
             return Ok(ActiveDrain {
                 service: service.clone(),
                 address,
-                at: known.at,
+                at: earlier.at,
             });
         }
+
         let at = drain_time(self.connections.runtime().time(), published);
         propose(proposal(service, &address, Some(at))).await?;
         Ok(ActiveDrain {
@@ -215,111 +234,109 @@ impl Ops {
         drain: &ActiveDrain,
         at: HybridTime,
     ) -> Result<Option<HybridTime>, NodeError> {
-        let all = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
-        Ok(all.into_iter().find_map(|(address, published)| {
-            (address == drain.address && published > at).then_some(published)
-        }))
+        let addresses = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
+        for (address, published) in addresses {
+            if address == drain.address && published > at {
+                return Ok(Some(published));
+            }
+        }
+        Ok(None)
     }
 
-    /// Waits for one drain after the other, at most until `end`. Returns the report of the first
-    /// that is incomplete, or else that of the last.
+    /// Waits for one drain after the other, at most until `deadline`. Returns the report of the
+    /// first that is incomplete, or else that of the last.
     async fn wait_for_all(
         &self,
         propose: Proposer<'_>,
         drains: &mut [ActiveDrain],
-        end: Instant,
+        deadline: Instant,
     ) -> Result<DrainReport, OpsError> {
-        let mut result = DrainReport {
+        let mut report = DrainReport {
             drained: true,
             ..DrainReport::default()
         };
         for drain in drains {
-            result = self.wait(propose, drain, end).await?;
-            if !result.drained {
+            report = self.wait_until_drained(propose, drain, deadline).await?;
+            if !report.drained {
                 break;
             }
         }
-        Ok(result)
+        Ok(report)
     }
 
-    /// Polls all nodes until no client uses the instance any more. At `end` it gives up, and the
-    /// report names who still may. If the instance is registered again meanwhile, it is drained
+    /// Polls all nodes until no client uses the instance any more. At `deadline` it gives up, and
+    /// the report names who still may. If the instance is registered again meanwhile, it is drained
     /// again, and `drain` is updated.
-    async fn wait(
+    async fn wait_until_drained(
         &self,
         propose: Proposer<'_>,
         drain: &mut ActiveDrain,
-        end: Instant,
+        deadline: Instant,
     ) -> Result<DrainReport, OpsError> {
         loop {
-            let others = self.other_nodes();
-            let Address { ip, port, cluster } = &drain.address;
-            let service = Some(encode_service(&drain.service));
-            let ip = ip.to_string();
-            let cluster = cluster.to_string();
             let request = DrainRequest {
-                service,
-                ip,
-                port: u32::from(*port),
-                cluster,
+                service: Some(encode_service(&drain.service)),
+                ip: drain.address.ip.to_string(),
+                port: u32::from(drain.address.port),
+                cluster: drain.address.cluster.to_string(),
                 at: drain.at.0,
             };
-            let remote = others.gather(
-                request,
-                |mut node, request| async move { node.drain(request).await },
-                Some,
-            );
-            let (own, answers) = tokio::join!(self.local_drain_progress(drain), remote);
-            let own = (self.cluster().address.clone(), own?);
-            let mut result = DrainReport {
-                down_nodes: others.down(),
-                ..DrainReport::default()
-            };
-            let answered = |peer: &CompactString| {
-                answers
-                    .iter()
-                    .any(|(node, progress)| node == peer && progress.known)
-            };
-            result.silent_nodes = others
-                .silent(&answered)
-                .into_iter()
-                .chain(self.recently_down())
-                .collect();
-            // A node may have gone down while it was asked.
-            result.silent_nodes.sort();
-            result.silent_nodes.dedup();
-            result
-                .down_nodes
-                .retain(|node| !result.silent_nodes.contains(node));
-            let mut complete = result.silent_nodes.is_empty();
-            for (node, progress) in std::iter::once(own).chain(answers) {
-                complete &= is_complete(&progress);
-                result.waiting_count += progress.count;
-                result.readers_millis = result.readers_millis.max(progress.readers);
-                let room = MAX_LISTED - result.waiting.len();
-                let named = progress.waiting.into_iter().take(room);
-                result
-                    .waiting
-                    .extend(named.map(|waiting| (node.clone(), waiting)));
+            let others = self.other_nodes();
+            let (own, answers) =
+                tokio::join!(self.local_drain_progress(drain), others.gather(request));
+
+            let report = self.merge_drain_progress(&others, own?, answers);
+            if report.drained || Instant::now() >= deadline {
+                return Ok(report);
             }
-            if complete || Instant::now() >= end {
-                return Ok(DrainReport {
-                    drained: complete,
-                    ..result
-                });
-            }
-            // The nodes that have nothing to wait for answer at once.
-            if !result.silent_nodes.is_empty() {
+
+            // Nodes that have nothing to wait for answer at once, so the loop could spin.
+            if !report.silent_nodes.is_empty() {
                 tokio::time::sleep(MAX_PAUSE).await;
             }
-            // Its client may have registered again, or this node had not heard of the last
-            // registration yet.
+
+            // The instance's client may have registered again, or this node had not heard of the
+            // last registration yet.
             if let Some(published) = self.registered_after(drain, drain.at)? {
                 *drain = self
                     .begin_drain(propose, &drain.service, drain.address.clone(), published)
                     .await?;
             }
         }
+    }
+
+    /// Builds the report of one round from the answers of this node and of the others.
+    fn merge_drain_progress(
+        &self,
+        others: &OtherNodes,
+        own: DrainAnswer,
+        answers: NodeResponses<DrainAnswer>,
+    ) -> DrainReport {
+        // A node that has not applied the drain yet counts as silent.
+        let mut silent_nodes = others.silent(&|peer| {
+            answers
+                .iter()
+                .any(|(node, progress)| node == peer && progress.known)
+        });
+        silent_nodes.extend(self.recently_down());
+
+        // Name each node once, also if it went down while it was asked.
+        silent_nodes.sort_unstable();
+        silent_nodes.dedup();
+        let mut down_nodes = others.down();
+        down_nodes.retain(|node| !silent_nodes.contains(node));
+
+        let mut report = DrainReport {
+            drained: silent_nodes.is_empty(),
+            silent_nodes,
+            down_nodes,
+            ..DrainReport::default()
+        };
+        report.add_progress(&self.cluster().address, own);
+        for (node, progress) in answers {
+            report.add_progress(&node, progress);
+        }
+        report
     }
 
     /// The addresses of the nodes that are down and were last heard within `FAILOVER_MILLIS`. A
@@ -334,20 +351,22 @@ impl Ops {
 
     /// Reports which clients of this node may still use the drained instance. Returns as soon as
     /// none does, and at the latest after [`ROUND`].
-    pub(super) async fn local_drain_progress(
-        &self,
-        drain: &ActiveDrain,
-    ) -> Result<DrainAnswer, NodeError> {
-        let end = Instant::now() + ROUND;
-        let mut pause = FIRST_PAUSE;
-        loop {
-            let progress = self.drain_progress_now(drain)?;
-            if is_complete(&progress) || Instant::now() + pause >= end {
-                return Ok(progress);
+    pub(super) fn local_drain_progress<'a>(
+        &'a self,
+        drain: &'a ActiveDrain,
+    ) -> BoxFuture<'a, Result<DrainAnswer, NodeError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + ROUND;
+            let mut pause = FIRST_PAUSE;
+            loop {
+                let progress = self.drain_progress_now(drain)?;
+                if is_complete(&progress) || Instant::now() + pause >= deadline {
+                    return Ok(progress);
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(MAX_PAUSE);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
-        }
+        })
     }
 
     /// Counts the Nacos and xDS clients of this node that have not acknowledged a list without the
@@ -368,37 +387,40 @@ impl Ops {
         if self.registered_after(drain, drained.at)?.is_some() {
             return Ok(DrainAnswer::default());
         }
+
         let now = self.connections.runtime().clock().tick();
         let mut progress = DrainAnswer {
             known: true,
             readers: drained.read_until.since(now),
             ..DrainAnswer::default()
         };
-        let discovering = self
+
+        // Clients over xDS.
+        let xds_clients = self
             .connections
             .discovery_readers()
             .unacked(&service.key, drained.before);
-        progress.count = discovering.len() as u64;
-        let of_xds = |client: Arc<str>| Waiting {
-            client: client.to_string(),
-            agent: "xDS".into(),
-            ..Waiting::default()
-        };
-        progress
-            .waiting
-            .extend(discovering.into_iter().take(MAX_LISTED).map(of_xds));
+        progress.count = xds_clients.len() as u64;
+        for client in xds_clients.iter().take(MAX_LISTED) {
+            progress.waiting.push(Waiting {
+                client: client.to_string(),
+                agent: "xDS".into(),
+                ..Waiting::default()
+            });
+        }
+
+        // Subscribers over the Nacos protocol.
         self.each_unacked(
             &drain.service,
             drained.before,
             &mut |subscription, millis| {
                 progress.count += 1;
                 if progress.waiting.len() < MAX_LISTED {
-                    let client = subscription.client.id.to_string();
-                    let of = subscription.attributes();
+                    let attributes = subscription.attributes();
                     progress.waiting.push(Waiting {
-                        client,
-                        agent: of.agent.to_string(),
-                        app: of.app.to_string(),
+                        client: subscription.client.id.to_string(),
+                        agent: attributes.agent.to_string(),
+                        app: attributes.app.to_string(),
                         millis,
                     });
                 }

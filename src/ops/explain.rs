@@ -7,6 +7,7 @@ use std::{
 };
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use roster_auth::{Authorized, Principal};
 use roster_engine::{
     acl::OperationId,
@@ -15,7 +16,7 @@ use roster_engine::{
     timeline::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
 };
 use roster_model::{
-    Address, ClientId, EventKind, Language, Millis, NodeId, Origin, PublicationId, ServiceKey,
+    Address, EventKind, HybridTime, Language, Millis, NodeId, Origin, PublicationId, ServiceKey,
 };
 use roster_wire::{
     peer::{decode_node, encode_service},
@@ -26,6 +27,7 @@ use roster_wire::{
 use crate::{
     Ops, OpsError,
     recorder::{EventFilter, FoundEvents},
+    scatter_gather::{NodeResponses, OtherNodes},
 };
 
 /// Limit for the events of one node, and for the instances in a response.
@@ -69,133 +71,164 @@ pub struct ExplainReport {
 
 /// Decodes another node's answer into the id of that node and its events. None if the answer names
 /// no node.
-fn decode_events(
-    ExplainAnswer {
-        events,
-        begins,
-        cut,
-        node,
-    }: ExplainAnswer,
-) -> Option<(NodeId, FoundEvents)> {
+fn decode_events(answer: ExplainAnswer) -> Option<(NodeId, FoundEvents)> {
+    let node = decode_node(answer.node?);
+
     // Events that this version does not know are left out.
-    let events = events
-        .iter()
-        .filter_map(|event| decode(event).ok())
+    let events = answer
+        .events
+        .into_iter()
+        .filter_map(|event| decode(&event).ok())
         .collect();
-    Some((
-        decode_node(node?),
-        FoundEvents {
-            events,
-            begins,
-            is_cut: cut,
-        },
-    ))
+    let recorded = FoundEvents {
+        events,
+        begins: answer.begins,
+        is_cut: answer.cut,
+    };
+    Some((node, recorded))
+}
+
+/// The events of all nodes that responded.
+struct ClusterEvents {
+    timeline: Timeline,
+    /// The hybrid time from which on all these nodes have events.
+    begins: Millis,
+    /// Whether a node has more events than the limit.
+    is_cut: bool,
 }
 
 impl Ops {
     /// Answers `roster explain`: merges the recorded events of all nodes, and for a service or an
     /// IP adds the current instances and a summary. Services that the principal may not read are
     /// left out. Fails if this node's flight recorder is off.
-    pub async fn explain(
-        self: &Arc<Self>,
+    pub fn explain<'a>(
+        self: &'a Arc<Self>,
+        principal: &'a Principal,
+        query: ExplainQuery,
+    ) -> BoxFuture<'a, Result<ExplainReport, OpsError>> {
+        Box::pin(async move {
+            let runtime = self.connections.runtime();
+            let hybrid_now = runtime.time();
+            let now = runtime.clock().now().wall;
+            // After a restart the time of events is ahead of the clock for a while.
+            let ahead = hybrid_now.saturating_sub(now);
+
+            let filter = EventFilter {
+                service: query.service.map(Authorized::into_inner),
+                ip: query.ip,
+                port: query.port,
+                since: hybrid_now.saturating_sub(query.within),
+                limit: query.limit.min(MAX_EVENTS),
+            };
+            let others = self.other_nodes();
+            let responses = self.gather_events(&others, principal, &filter).await?;
+            let silent = others.silent(&|peer| responses.iter().any(|(node, _)| node == peer));
+
+            let events = self.merge_events(responses, principal, &filter);
+            let begins = events.begins.saturating_sub(ahead);
+            let mut timeline = events.timeline;
+            timeline.language = query.language;
+
+            // Only a question about a service or an IP gets current instances and a summary.
+            let mut instances = BTreeMap::new();
+            let mut summary = Vec::new();
+            if filter.service.is_some() || filter.ip.is_some() {
+                timeline.begin_with_services();
+                let leased = self.still_leased(&timeline);
+                instances = self
+                    .registered_instances(principal, &filter, &leased, ahead)
+                    .await?;
+                let scope = ExplainScope {
+                    service: filter.service,
+                    ip: filter.ip.map(Into::into),
+                    port: filter.port,
+                    begins,
+                };
+                summary = answer(&scope, &timeline, &instances);
+            }
+
+            Ok(ExplainReport {
+                answer: summary,
+                instances,
+                timeline,
+                begins,
+                now,
+                is_cut: events.is_cut,
+                silent,
+                down: others.down(),
+            })
+        })
+    }
+
+    /// Reads the matching events from the flight recorders of all nodes, including this one.
+    async fn gather_events(
+        &self,
+        others: &OtherNodes,
         principal: &Principal,
-        ExplainQuery {
-            service,
-            ip,
-            port,
-            within,
-            limit,
-            language,
-        }: ExplainQuery,
-    ) -> Result<ExplainReport, OpsError> {
-        let is_about_all = service.is_none() && ip.is_none();
-        let time = self.connections.runtime().time();
-        let now = self.connections.runtime().clock().now().wall;
-        // After a restart the time of events is ahead of the clock for a while.
-        let ahead = time.saturating_sub(now);
-        let since = time.saturating_sub(within);
-        let service = service.map(Authorized::into_inner);
-        let limit = limit.min(MAX_EVENTS);
+        filter: &EventFilter,
+    ) -> Result<NodeResponses<(NodeId, FoundEvents)>, OpsError> {
         let request = ExplainRequest {
-            service: service.as_ref().map(encode_service),
-            ip: ip.clone(),
-            port: port.map(Into::into),
-            since,
-            most: limit as u64,
+            service: filter.service.as_ref().map(encode_service),
+            ip: filter.ip.clone(),
+            port: filter.port.map(Into::into),
+            since: filter.since,
+            most: filter.limit as u64,
         };
-        let filter = EventFilter {
-            service,
-            ip,
-            port,
-            since,
-            limit,
-        };
-        let others = self.other_nodes();
         let local = async {
             let _turn = self.scans.turn(principal.party()).await;
             self.local_events(filter.clone()).await
         };
-        let remote = others.gather(
-            request,
-            |mut node, request| async move { node.explain(request).await },
-            decode_events,
-        );
-        let (own, mut all) = tokio::join!(local, remote);
+        let (own, mut responses) = tokio::join!(local, others.gather_with(request, decode_events));
+
         let cluster = self.cluster();
-        all.push((cluster.address.clone(), (cluster.this.node, own?)));
-        let silent = others.silent(&|peer| all.iter().any(|(node, _)| node == peer));
-        let mut begins = since;
+        responses.push((cluster.address.clone(), (cluster.this.node, own?)));
+        Ok(responses)
+    }
+
+    /// Merges the events of all nodes into one timeline, without the services that the principal
+    /// may not read.
+    fn merge_events(
+        &self,
+        responses: NodeResponses<(NodeId, FoundEvents)>,
+        principal: &Principal,
+        filter: &EventFilter,
+    ) -> ClusterEvents {
+        let mut begins = filter.since;
         let mut is_cut = false;
         let mut sources = Vec::new();
-        for (address, (node, found)) in all {
-            begins = begins.max(found.begins);
-            is_cut |= found.is_cut;
+        for (address, (node, recorded)) in responses {
+            begins = begins.max(recorded.begins);
+            is_cut |= recorded.is_cut;
             sources.push(NodeEvents {
                 node,
                 address,
-                events: found.events,
+                events: recorded.events,
             });
         }
-        let names = cluster
+
+        let cluster = self.cluster();
+        let node_names = cluster
             .peers
             .iter()
             .filter_map(|peer| Some((peer.id()?, peer.address.clone())));
-        let mut timeline = Timeline::new(sources, names);
-        let begins = begins.saturating_sub(ahead);
-        timeline.language = language;
+        let mut timeline = Timeline::new(sources, node_names);
         timeline.retain(|service| principal.may_read(service));
+
         // `is_cut` must not reveal that services which the principal may not read have events at
         // this address.
-        is_cut &= filter.ip.is_none()
-            || timeline
-                .moments
-                .iter()
-                .any(|moment| moment.service.is_some());
-        let mut instances = BTreeMap::new();
-        let mut sentences = Vec::new();
-        if !is_about_all {
-            timeline.begin_with_services();
-            instances = self
-                .registered_instances(principal, &filter, &self.still_leased(&timeline), ahead)
-                .await?;
-            let asked = ExplainScope {
-                service: filter.service,
-                ip: filter.ip.map(Into::into),
-                port,
-                begins,
-            };
-            sentences = answer(&asked, &timeline, &instances);
+        let shows_a_service = timeline
+            .moments
+            .iter()
+            .any(|moment| moment.service.is_some());
+        if filter.ip.is_some() && !shows_a_service {
+            is_cut = false;
         }
-        Ok(ExplainReport {
-            answer: sentences,
-            instances,
+
+        ClusterEvents {
             timeline,
             begins,
-            now,
             is_cut,
-            silent,
-            down: others.down(),
-        })
+        }
     }
 
     /// Reads the matching events from this node's flight recorder. Fails if that is off.
@@ -212,107 +245,123 @@ impl Ops {
     /// The publications that got a lease in the timeline, and still have it. The engine must be
     /// asked, because a lease ends without an event if the lost node returns.
     fn still_leased(&self, timeline: &Timeline) -> BTreeSet<PublicationId> {
-        let holds = timeline
-            .moments
-            .iter()
-            .filter_map(|moment| match &moment.kind {
-                EventKind::Held { client, .. } => Some(PublicationId {
+        let mut leased = BTreeSet::new();
+        for moment in &timeline.moments {
+            if let EventKind::Held { client, .. } = &moment.kind
+                && let Some(service) = &moment.service
+            {
+                leased.insert(PublicationId {
                     client: client.clone(),
-                    service: moment.service.clone()?,
-                }),
-                _ => None,
-            });
-        let mut held: BTreeSet<_> = holds.collect();
-        held.retain(|id| {
+                    service: service.clone(),
+                });
+            }
+        }
+
+        leased.retain(|id| {
             let reply = self.connections.runtime().handle(Input::State(id.clone()));
             matches!(reply, Ok(Reply::State(Some(state))) if state.lease.is_some())
         });
-        held
+        leased
     }
 
     /// The current state of the registered instances that match the filter and that the principal
-    /// may read. `held` has the publications under a lease, and `ahead` is the lead of the hybrid
+    /// may read. `leased` has the publications under a lease, and `ahead` is the lead of the hybrid
     /// clock over the wall clock.
     async fn registered_instances(
         self: &Arc<Self>,
         principal: &Principal,
         filter: &EventFilter,
-        held: &BTreeSet<PublicationId>,
+        leased: &BTreeSet<PublicationId>,
         ahead: Millis,
     ) -> Result<BTreeMap<InstanceKey, InstanceState>, OpsError> {
+        // Fail while this node does not have all data.
         self.unfiltered()?;
-        let services = match (&filter.service, &filter.ip) {
-            (Some(service), _) => vec![Arc::new(service.clone())],
-            (None, ip) => {
-                let start = format!("{}:", ip.as_deref().unwrap_or_default());
-                self.with_index(principal, true, move |search, _| search.all(&start))
-                    .await?
-            }
+
+        let services = if let Some(service) = &filter.service {
+            vec![Arc::new(service.clone())]
+        } else {
+            let address_prefix = format!("{}:", filter.ip.as_deref().unwrap_or_default());
+            self.with_index(principal, true, move |search, _| {
+                search.all(&address_prefix)
+            })
+            .await?
         };
-        let mut all = BTreeMap::new();
+
         let origins = self.bridges.origins();
-        for key in services
-            .iter()
-            .filter_map(|key| principal.filter(OperationId::Explain, &**key))
-        {
-            if let Some((service, view)) = self.service(&key)? {
-                let is_held = |client: &ClientId| {
-                    held.contains(&PublicationId {
-                        client: client.clone(),
-                        service: service.key.clone(),
-                    })
+        let mut instances = BTreeMap::new();
+        for key in &services {
+            let Some(readable) = principal.filter(OperationId::Explain, &**key) else {
+                continue;
+            };
+            let Some((_, view)) = self.service(&readable)? else {
+                continue;
+            };
+
+            for (address, registered) in registration_times(&view, filter) {
+                let since = match registered.millis() {
+                    // The time of the registration is unknown.
+                    0 => None,
+                    millis => Some(millis.saturating_sub(ahead)),
                 };
-                all.extend(
-                    instance_states(&view, &origins, filter, &is_held, ahead)
-                        .map(|(address, shown)| ((service.key.clone(), address), shown)),
-                );
+                if let Some(state) = instance_state(key, &view, &address, since, &origins, leased) {
+                    instances.insert((key.clone(), address), state);
+                }
             }
         }
-        Ok(all)
+        Ok(instances)
     }
 }
 
-/// The current state of each instance of one service that matches the filter's IP and port.
-/// Registration times are converted to wall time by subtracting `ahead`, the lead of the hybrid
-/// clock.
-fn instance_states<'a>(
-    view: &'a ServiceView,
-    origins: &'a [Origin],
-    filter: &EventFilter,
-    is_held: &'a dyn Fn(&ClientId) -> bool,
-    ahead: Millis,
-) -> impl Iterator<Item = (Address, InstanceState)> + 'a {
-    let mut since = BTreeMap::new();
+/// The time of the newest registration of each instance that matches the filter's IP and port.
+fn registration_times(view: &ServiceView, filter: &EventFilter) -> BTreeMap<Address, HybridTime> {
+    let mut times = BTreeMap::new();
     for publisher in view.publications.values() {
+        let published = publisher.publication.published;
         for instance in publisher.instances() {
-            let is_there = filter.ip.as_ref().is_none_or(|ip| instance.ip == *ip);
-            if is_there && filter.port.is_none_or(|port| instance.port == port) {
-                let newest = since
-                    .entry(address(instance))
-                    .or_insert(publisher.publication.published);
-                *newest = publisher.publication.published.max(*newest);
+            let ip_matches = filter.ip.as_ref().is_none_or(|ip| instance.ip == *ip);
+            let port_matches = filter.port.is_none_or(|port| instance.port == port);
+            if ip_matches && port_matches {
+                let newest = times.entry(address(instance)).or_insert(published);
+                *newest = published.max(*newest);
             }
         }
     }
-    since.into_iter().filter_map(move |(address, since)| {
-        let (client, instance) = view.instance(&address)?;
-        let since = (since.millis() > 0).then(|| since.millis().saturating_sub(ahead));
-        let shown = InstanceState {
-            since,
-            healthy: instance.healthy,
-            is_held: is_held(&client),
-            enabled: instance.enabled,
-            weight: instance.weight,
-            origin: client.origin().map(Into::into),
-            stale_since: origins
-                .iter()
-                .find(|origin| client.origin() == Some(&origin.name))
-                .and_then(|origin| origin.stale_since),
-            reserve: view
-                .standby_site()
-                .filter(|_| instance.enabled && !view.serves(&instance))
-                .map(Into::into),
-        };
-        Some((address, shown))
+    times
+}
+
+/// The current state of the instance at `address`, which was registered at the wall time `since`.
+fn instance_state(
+    service: &Arc<ServiceKey>,
+    view: &ServiceView,
+    address: &Address,
+    since: Option<Millis>,
+    origins: &[Origin],
+    leased: &BTreeSet<PublicationId>,
+) -> Option<InstanceState> {
+    let (client, instance) = view.instance(address)?;
+    let origin = origins
+        .iter()
+        .find(|origin| client.origin() == Some(&origin.name));
+    let publication = PublicationId {
+        client: client.clone(),
+        service: service.clone(),
+    };
+
+    // The site that callers get instead of this instance.
+    let standby_site = if instance.enabled && !view.serves(&instance) {
+        view.standby_site()
+    } else {
+        None
+    };
+
+    Some(InstanceState {
+        since,
+        healthy: instance.healthy,
+        is_held: leased.contains(&publication),
+        enabled: instance.enabled,
+        weight: instance.weight,
+        origin: client.origin().map(Into::into),
+        stale_since: origin.and_then(|origin| origin.stale_since),
+        reserve: standby_site.map(Into::into),
     })
 }

@@ -23,10 +23,11 @@
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an
 //!   authorization proof.
 //!
-//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and
-//! `operator_service.rs` answers there.
+//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes through
+//! `operator_client.rs`, and `operator_service.rs` answers there.
 
 pub mod audit;
+mod blocking;
 pub mod clients;
 pub mod configs;
 pub mod connections;
@@ -38,6 +39,7 @@ pub mod explain;
 pub mod losses;
 pub mod name_patterns;
 mod namespaces;
+mod operator_client;
 mod operator_service;
 pub mod origins;
 pub mod reads;

@@ -16,31 +16,28 @@ impl Ops {
         &self,
         principal: &Principal,
     ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {
-        let rules = self.authorizer.rules();
-        let permissions = principal
-            .session()
-            .into_iter()
-            .flat_map(|session| rules.permissions_of(&session.user));
-        let granted = permissions.filter_map(|one| one.resource.namespace());
+        // Namespaces that clients use or may use, whether or not somebody created them.
         let mut ids = self.unfiltered()?.first_namespaces();
-        ids.extend(
-            self.all_configs()?
-                .namespaces()
-                .cloned()
-                .chain(granted.chain([DEFAULT_NAMESPACE]).map(Into::into)),
-        );
-        let mut all: BTreeMap<_, _> = ids.into_iter().map(|id| (id, None)).collect();
-        all.extend(
-            self.created_namespaces()?
-                .into_iter()
-                .map(|one| (one.id.clone(), Some(one))),
-        );
-        let kinds = [ResourceKind::Services, ResourceKind::Configs];
-        all.retain(|id, _| {
-            kinds
-                .iter()
-                .any(|kind| principal.reads_some(*kind, Some(id)))
+        ids.extend(self.all_configs()?.namespaces().cloned());
+        ids.push(DEFAULT_NAMESPACE.into());
+        if let Some(session) = principal.session() {
+            for permission in self.authorizer.rules().permissions_of(&session.user) {
+                ids.extend(permission.resource.namespace().map(CompactString::from));
+            }
+        }
+
+        let mut namespaces = BTreeMap::new();
+        for id in ids {
+            namespaces.insert(id, None);
+        }
+        for namespace in self.created_namespaces()? {
+            namespaces.insert(namespace.id.clone(), Some(namespace));
+        }
+
+        namespaces.retain(|id, _| {
+            principal.reads_some(ResourceKind::Services, Some(id))
+                || principal.reads_some(ResourceKind::Configs, Some(id))
         });
-        Ok(all)
+        Ok(namespaces)
     }
 }

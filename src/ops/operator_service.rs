@@ -34,14 +34,40 @@ const ANSWER_BYTES: usize = MESSAGE_BYTES / 4;
 
 /// Takes entries from the start of a list while they fit into `ANSWER_BYTES` together, so that the
 /// response to another node stays within the message limit. `bytes` gives the size of an entry.
-fn fitting<T>(all: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
-    let mut room = ANSWER_BYTES;
-    let fits = |one: &T| {
-        let left = room.checked_sub(bytes(one));
-        room = left.unwrap_or(0);
-        left.is_some()
-    };
-    all.take_while(fits).collect()
+fn fitting<T>(entries: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut total_bytes = 0;
+    let mut taken = Vec::new();
+    for entry in entries {
+        total_bytes += bytes(&entry);
+        if total_bytes > ANSWER_BYTES {
+            break;
+        }
+        taken.push(entry);
+    }
+    taken
+}
+
+fn decode_port(port: u32) -> Result<u16, Status> {
+    u16::try_from(port).map_err(|_| invalid_message(MessageError::Range("a port")))
+}
+
+fn encode_client(client: ClientMatch) -> proto::FoundClient {
+    proto::FoundClient {
+        client: client.client,
+        agent: client.agent,
+        app: client.app,
+        services: client.services.iter().map(encode_service).collect(),
+        count: client.count as u64,
+    }
+}
+
+fn encode_finding(finding: Finding) -> proto::Finding {
+    proto::Finding {
+        serious: finding.serious,
+        kind: finding.kind,
+        problem: finding.problem,
+        advice: finding.advice,
+    }
 }
 
 fn unavailable(error: impl Display) -> Status {
@@ -83,14 +109,15 @@ impl Operator for OperatorService {
     ) -> Result<Response<proto::SubscribersAnswer>, Status> {
         let proto::SubscribersRequest { service, patterns } = request.into_inner();
         let service = decode_service(service.as_ref()).map_err(invalid_message)?;
-        let found = self.0.local_subscribers(
+        let summaries = self.0.local_subscribers(
             &self.0.authorizer.node(),
             &SubscriberQuery { service, patterns },
         );
-        let found = found.map_err(unavailable)?;
-        let total = found.len();
+        let summaries = summaries.map_err(unavailable)?;
+
+        let total = summaries.len();
         let subscribers = fitting(
-            found.into_iter().map(SubscriberSummary::encode),
+            summaries.into_iter().map(SubscriberSummary::encode),
             prost::Message::encoded_len,
         );
         let cut = subscribers.len() < total;
@@ -103,29 +130,18 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::DrainRequest>,
     ) -> Result<Response<proto::DrainAnswer>, Status> {
-        let proto::DrainRequest {
-            service,
-            ip,
-            port,
-            cluster,
-            at,
-        } = request.into_inner();
-        let service = self.service(service.as_ref())?;
-        let port =
-            u16::try_from(port).map_err(|_| invalid_message(MessageError::Range("a port")))?;
-        let address = Address {
-            ip: ip.into(),
-            port,
-            cluster: cluster.into(),
+        let request = request.into_inner();
+        let drain = ActiveDrain {
+            service: self.service(request.service.as_ref())?,
+            address: Address {
+                ip: request.ip.into(),
+                port: decode_port(request.port)?,
+                cluster: request.cluster.into(),
+            },
+            at: HybridTime(request.at),
         };
-        let progress = self
-            .0
-            .local_drain_progress(&ActiveDrain {
-                service,
-                address,
-                at: HybridTime(at),
-            })
-            .await;
+
+        let progress = self.0.local_drain_progress(&drain).await;
         progress.map(Response::new).map_err(unavailable)
     }
 
@@ -134,37 +150,24 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ExplainRequest>,
     ) -> Result<Response<proto::ExplainAnswer>, Status> {
-        let proto::ExplainRequest {
+        let request = request.into_inner();
+        let service = match &request.service {
+            Some(service) => Some(decode_service(Some(service)).map_err(invalid_message)?),
+            None => None,
+        };
+        let filter = EventFilter {
             service,
-            ip,
-            port,
-            since,
-            most,
-        } = request.into_inner();
-        let service = service
-            .map(|service| decode_service(Some(&service)))
-            .transpose()
-            .map_err(invalid_message)?;
-        let port = port
-            .map(u16::try_from)
-            .transpose()
-            .map_err(|_| invalid_message(MessageError::Range("a port")))?;
-        let limit = usize::try_from(most).unwrap_or(usize::MAX).min(MAX_EVENTS);
-        let found = self
-            .0
-            .local_events(EventFilter {
-                service,
-                ip,
-                port,
-                since,
-                limit,
-            })
-            .await;
-        let found = found.map_err(unavailable)?;
+            ip: request.ip,
+            port: request.port.map(decode_port).transpose()?,
+            since: request.since,
+            limit: request.most.min(MAX_EVENTS as u64) as usize,
+        };
+
+        let recorded = self.0.local_events(filter).await.map_err(unavailable)?;
         Ok(Response::new(proto::ExplainAnswer {
-            events: found.events.iter().map(encode).collect(),
-            begins: found.begins,
-            cut: found.is_cut,
+            events: recorded.events.iter().map(encode).collect(),
+            begins: recorded.begins,
+            cut: recorded.is_cut,
             node: Some(encode_node(self.0.cluster().this.node)),
         }))
     }
@@ -198,44 +201,21 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ClientsRequest>,
     ) -> Result<Response<proto::ClientsAnswer>, Status> {
-        let proto::ClientsRequest {
-            text,
-            ip,
-            user,
-            external_roles,
-        } = request.into_inner();
-        let roles = external_roles.into_iter().map(Into::into).collect();
-        let visibility = user.map_or(Visibility::Everything, |user| {
-            Visibility::User(Account::new(user.into(), roles))
-        });
-        let found = self
-            .0
-            .local_clients(ClientQuery {
-                text,
-                ip,
-                visibility,
-            })
-            .await;
-        let clients = found.map_err(unavailable)?.into_iter().map(
-            |ClientMatch {
-                 client,
-                 agent,
-                 app,
-                 services,
-                 count,
-             }| {
-                let services = services.iter().map(encode_service).collect();
-                proto::FoundClient {
-                    client,
-                    agent,
-                    app,
-                    services,
-                    count: count as u64,
-                }
-            },
-        );
+        let request = request.into_inner();
+        let roles = request.external_roles.into_iter().map(Into::into).collect();
+        let visibility = match request.user {
+            Some(user) => Visibility::User(Account::new(user.into(), roles)),
+            None => Visibility::Everything,
+        };
+        let query = ClientQuery {
+            text: request.text,
+            ip: request.ip,
+            visibility,
+        };
+
+        let clients = self.0.local_clients(query).await.map_err(unavailable)?;
         Ok(Response::new(proto::ClientsAnswer {
-            clients: clients.collect(),
+            clients: clients.into_iter().map(encode_client).collect(),
         }))
     }
 
@@ -266,9 +246,9 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ConfigListenersRequest>,
     ) -> Result<Response<proto::ConfigListenersAnswer>, Status> {
-        let all = self.0.local_listeners(request.into_inner());
-        let total = all.len();
-        let listeners = fitting(all.into_iter(), prost::Message::encoded_len);
+        let listeners = self.0.local_listeners(request.into_inner());
+        let total = listeners.len();
+        let listeners = fitting(listeners.into_iter(), prost::Message::encoded_len);
         Ok(Response::new(proto::ConfigListenersAnswer {
             cut: listeners.len() < total,
             listeners,
@@ -280,26 +260,21 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::AuditRequest>,
     ) -> Result<Response<proto::AuditAnswer>, Status> {
-        let proto::AuditRequest {
-            target,
-            user,
-            operation,
-            within,
-            limit,
-        } = request.into_inner();
+        let request = request.into_inner();
         let filter = AuditFilter {
-            target: target.into(),
-            user: user.into(),
-            operation: operation.into(),
-            within,
-            limit: usize::try_from(limit).unwrap_or(usize::MAX),
+            target: request.target.into(),
+            user: request.user.into(),
+            operation: request.operation.into(),
+            within: request.within,
+            limit: usize::try_from(request.limit).unwrap_or(usize::MAX),
         };
-        let found = self
+
+        let trail = self
             .0
             .local_audit_trail(filter)
             .await
             .map_err(unavailable)?;
-        let entries = found
+        let entries = trail
             .iter()
             .filter_map(|entry| serde_json::to_vec(entry).ok().map(Bytes::from));
         Ok(Response::new(proto::AuditAnswer {
@@ -313,24 +288,13 @@ impl Operator for OperatorService {
         request: Request<proto::ExamineRequest>,
     ) -> Result<Response<proto::ExamineAnswer>, Status> {
         let language = Language::accepted(&request.into_inner().language);
-        let found = self
+        let findings = self
             .0
             .local_findings(language, true)
             .await
             .map_err(unavailable)?;
-        let finding = |Finding {
-                           serious,
-                           kind,
-                           problem,
-                           advice,
-                       }| proto::Finding {
-            serious,
-            kind,
-            problem,
-            advice,
-        };
         Ok(Response::new(proto::ExamineAnswer {
-            findings: found.into_iter().map(finding).collect(),
+            findings: findings.into_iter().map(encode_finding).collect(),
             auth: self.0.authorizer.mode().to_string(),
         }))
     }

@@ -46,13 +46,16 @@ impl Ops {
             )));
         }
         self.group.catch_up().await?;
+
+        // The values of one stage are restored concurrently, and the stages one after the other.
         values.sort_by_key(restore_stage);
-        let mut results = Vec::new();
-        for stage in values
-            .chunk_by(|one, next| restore_stage(one) == restore_stage(next))
+        let stages: Vec<Vec<CommittedValue>> = values
+            .chunk_by(|value, next| restore_stage(value) == restore_stage(next))
             .map(<[_]>::to_vec)
-            .collect::<Vec<_>>()
-        {
+            .collect();
+
+        let mut results = Vec::new();
+        for stage in stages {
             let mut restoring = stream::iter(stage)
                 .map(|value| self.restore_value(sender, value, apply))
                 .buffered(AT_ONCE);
@@ -74,7 +77,7 @@ impl Ops {
         let key = value.key();
         let action = match self.group.state()?.get(&key) {
             None => RestoreAction::Create,
-            Some(known) if is_same(&known, &value) => RestoreAction::Keep,
+            Some(stored) if is_same(&stored, &value) => RestoreAction::Keep,
             Some(_) => RestoreAction::Replace,
         };
         let mut result = RestoredValue {
@@ -85,6 +88,7 @@ impl Ops {
         if !apply || action == RestoreAction::Keep {
             return Ok(result);
         }
+
         if let CommittedValue::Config(config) = &mut value {
             config.changed = sender.by.clone();
         }
@@ -93,23 +97,22 @@ impl Ops {
             CommittedValue::Service { service, .. } => self
                 .unfiltered()?
                 .find(service)
-                .is_some_and(|found| found.view().listed),
+                .is_some_and(|service| service.view().listed),
             _ => action == RestoreAction::Replace,
         };
         let proposal =
             proposal_for(value, exists).expect("each value of a namespace has a proposal");
-        result.error = match sender
+
+        let outcome = sender
             .principal
             .propose(&self.group, proposal, &sender.agent)
-            .await
-        {
-            // An override for a service without instances is accepted, but not stored.
-            Ok(_) => self
-                .group
-                .state()?
-                .get(&key)
-                .is_none()
-                .then(|| "its service has no instances".into()),
+            .await;
+        result.error = match outcome {
+            Ok(_) => match self.group.state()?.get(&key) {
+                Some(_) => None,
+                // An override for a service without instances is accepted, but not stored.
+                None => Some("its service has no instances".into()),
+            },
             Err(GroupError::Rejected(refusal)) => Some(refusal.to_string()),
             Err(error) => return Err(error),
         };
@@ -156,14 +159,11 @@ fn name_of(value: &CommittedValue) -> String {
             format!("override {} of {}", address.host_port(), service.grouped())
         }
         CommittedValue::Instance { service, instance } => {
-            format!(
-                "instance {} of {}",
-                HostPort {
-                    host: instance.ip.clone(),
-                    port: instance.port
-                },
-                service.grouped()
-            )
+            let address = HostPort {
+                host: instance.ip.clone(),
+                port: instance.port,
+            };
+            format!("instance {address} of {}", service.grouped())
         }
         other => format!("namespace {}", other.namespace().unwrap_or_default()),
     }

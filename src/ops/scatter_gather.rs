@@ -5,18 +5,21 @@
 //! down. Each has [`FORWARD_DEADLINE`] to respond. If a node does not respond in time, its data is
 //! missing in the result, and the log says so. A node that is asked does not ask further nodes.
 
-use std::{any::Any, sync::Arc};
+use std::sync::Arc;
 
+use bytes::Bytes;
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use roster_cluster::peer::{FORWARD_DEADLINE, MESSAGE_BYTES, PeerDialer, Peers};
+use prost::Message;
+use roster_cluster::peer::{FORWARD_DEADLINE, PeerDialer, Peers};
 use roster_engine::membership::{Cluster, Peer};
-use roster_net::grpc::operator_client::OperatorClient;
 use roster_wire::peer::MemberState;
 use tokio::{task::JoinSet, time::timeout};
-use tonic::{Response, Status, transport::Channel};
 
-use crate::{Gathered, Ops};
+use crate::{
+    Gathered, Ops,
+    operator_client::{self, OperatorRequest},
+};
 
 /// The other nodes of the cluster, as this node saw them when the operation began.
 pub(super) struct OtherNodes {
@@ -26,9 +29,6 @@ pub(super) struct OtherNodes {
 
 /// The responses of nodes, each with the main address of its node.
 pub(super) type NodeResponses<T> = Vec<(CompactString, T)>;
-
-/// A call whose response type is erased, so that spawning and joining are compiled only once.
-type ErasedCall = BoxFuture<'static, Result<Box<dyn Any + Send>, Status>>;
 
 impl Ops {
     /// Takes a snapshot of the other members, to send them a request and to tell later who did not
@@ -86,66 +86,61 @@ impl OtherNodes {
         }
     }
 
-    /// Sends a request to all other nodes that are not down, concurrently, and returns the decoded
-    /// responses. Nodes that fail or time out are left out, and so are responses for which `decode`
-    /// returns `None`.
-    pub(super) async fn gather<R: Clone + Sync, A: Send + 'static, F, T>(
+    /// Sends a request to all other nodes that are not down, concurrently, and returns their
+    /// answers. Nodes that fail or time out are left out.
+    pub(super) async fn gather<R: OperatorRequest>(&self, request: R) -> NodeResponses<R::Answer> {
+        self.gather_with(request, Some).await
+    }
+
+    /// Like [`Self::gather`], but converts each answer. A node is also left out if `convert`
+    /// returns `None` for its answer.
+    pub(super) async fn gather_with<R: OperatorRequest, T>(
         &self,
         request: R,
-        call: fn(OperatorClient<Channel>, R) -> F,
-        decode: fn(A) -> Option<T>,
-    ) -> NodeResponses<T>
-    where
-        F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
-    {
-        let erased = |client| -> ErasedCall {
-            let response = call(client, request.clone());
-            Box::pin(async { Ok(Box::new(response.await?.into_inner()) as Box<dyn Any + Send>) })
-        };
+        convert: fn(R::Answer) -> Option<T>,
+    ) -> NodeResponses<T> {
+        let encoded_answers = self.scatter(R::PATH, request.encode_to_vec().into()).await;
+
         let mut responses = Vec::new();
-        for (node, response) in self.scatter(&erased).await {
-            if let Some(response) =
-                decode(*response.downcast().expect("the type that `call` returns"))
-            {
-                responses.push((node, response));
+        for (node, encoded) in encoded_answers {
+            match R::Answer::decode(encoded).map(convert) {
+                Ok(Some(response)) => responses.push((node, response)),
+                Ok(None) => {}
+                Err(error) => log_missing_answer(&node, &error.to_string()),
             }
         }
         responses
     }
 
-    /// Runs `call` against all nodes that are not down, concurrently. Failures and timeouts are
-    /// logged and left out.
-    async fn scatter(
-        &self,
-        call: &(dyn Fn(OperatorClient<Channel>) -> ErasedCall + Sync),
-    ) -> NodeResponses<Box<dyn Any + Send>> {
-        let mut calls = JoinSet::new();
-        for peer in self.alive() {
-            let Ok(channel) = self.peers.channel(&peer.listed_address) else {
-                continue;
-            };
-            let response =
-                call(OperatorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES));
-            let address = peer.address.clone();
-            calls.spawn(async move {
-                let late = |_| Err(Status::deadline_exceeded("no answer in time"));
-                (
-                    address,
-                    timeout(FORWARD_DEADLINE, response)
-                        .await
-                        .unwrap_or_else(late),
-                )
-            });
-        }
-        let mut responses = Vec::new();
-        for (member, response) in calls.join_all().await {
-            match response {
-                Ok(response) => responses.push((member, response)),
-                Err(status) => {
-                    tracing::warn!(%member, error = status.message(), "a node does not respond; its data is missing in the response");
+    /// Calls the method at `path` on all nodes that are not down, concurrently. Failures and
+    /// timeouts are logged and left out.
+    ///
+    /// The future is boxed, so that crates which await an operation do not compile tonic's client.
+    fn scatter(&self, path: &'static str, request: Bytes) -> BoxFuture<'_, NodeResponses<Bytes>> {
+        Box::pin(async move {
+            let mut calls = JoinSet::new();
+            for peer in self.alive() {
+                let Ok(channel) = self.peers.channel(&peer.listed_address) else {
+                    continue;
+                };
+                let call = operator_client::call(channel, path, request.clone());
+                let node = peer.address.clone();
+                calls.spawn(async move { (node, timeout(FORWARD_DEADLINE, call).await) });
+            }
+
+            let mut answers = Vec::new();
+            for (node, outcome) in calls.join_all().await {
+                match outcome {
+                    Ok(Ok(answer)) => answers.push((node, answer)),
+                    Ok(Err(status)) => log_missing_answer(&node, status.message()),
+                    Err(_elapsed) => log_missing_answer(&node, "no answer in time"),
                 }
             }
-        }
-        responses
+            answers
+        })
     }
+}
+
+fn log_missing_answer(member: &str, error: &str) {
+    tracing::warn!(%member, error, "a node does not respond; its data is missing in the response");
 }

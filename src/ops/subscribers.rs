@@ -6,7 +6,7 @@ use roster_auth::{AuthError, Authorized, Principal};
 use roster_engine::{
     acl::OperationId,
     node::{Input, NodeError, Reply},
-    registry::{ServiceView, Subscription},
+    registry::Subscription,
 };
 use roster_model::{HybridTime, Millis, ServiceKey};
 use roster_wire::{
@@ -136,71 +136,55 @@ impl Ops {
     pub fn local_subscribers(
         &self,
         principal: &Principal,
-        wanted: &SubscriberQuery,
+        query: &SubscriberQuery,
     ) -> Result<Vec<SubscriberSummary>, AuthError> {
-        let mut all = Vec::new();
-        let mut add = |service: &ServiceKey, view: &ServiceView| {
-            let subscriptions = view.subscriptions().into_iter();
-            all.extend(
-                subscriptions
-                    .map(|subscription| SubscriberSummary::new(service.clone(), subscription)),
-            );
-        };
-        let ServiceKey {
-            namespace,
-            group,
-            name,
-        } = &wanted.service;
-        if wanted.patterns {
-            let wanted = |view: &ServiceView| !view.subscribers.is_empty();
-            let within = principal.authorize(
-                OperationId::ListSubscribers,
-                AllServices(Some(namespace.clone())),
-            )?;
-            let search = NamePatterns {
-                within,
-                wanted,
-                group,
-                name,
+        let mut services = Vec::new();
+        if query.patterns {
+            let namespace = AllServices(Some(query.service.namespace.clone()));
+            let patterns = NamePatterns {
+                within: principal.authorize(OperationId::ListSubscribers, namespace)?,
+                wanted: |view| !view.subscribers.is_empty(),
+                group: &query.service.group,
+                name: &query.service.name,
             };
-            for (service, view) in self.matching_services(&search)? {
-                add(&service.key, &view);
-            }
-        } else if let Some((service, view)) =
-            self.service(&principal.authorize(OperationId::ListSubscribers, &wanted.service)?)?
-        {
-            add(&service.key, &view);
+            services.extend(self.matching_services(&patterns)?);
+        } else {
+            let key = principal.authorize(OperationId::ListSubscribers, &query.service)?;
+            services.extend(self.service(&key)?);
         }
-        Ok(all)
+
+        let mut subscribers = Vec::new();
+        for (service, view) in services {
+            for subscription in view.subscriptions() {
+                let key = ServiceKey::clone(&service.key);
+                subscribers.push(SubscriberSummary::new(key, subscription));
+            }
+        }
+        Ok(subscribers)
     }
 
     /// Asks the other nodes for their subscribers of the wanted services, without a permission
     /// check. Missing or truncated responses are only logged.
-    pub async fn remote_subscribers(&self, wanted: &SubscriberQuery) -> Vec<SubscriberSummary> {
+    pub async fn remote_subscribers(&self, query: &SubscriberQuery) -> Vec<SubscriberSummary> {
         let request = proto::SubscribersRequest {
-            service: Some(encode_service(&wanted.service)),
-            patterns: wanted.patterns,
+            service: Some(encode_service(&query.service)),
+            patterns: query.patterns,
         };
-        let others = self.other_nodes();
-        let mut all = Vec::new();
-        let responses = others.gather(
-            request,
-            |mut node, request| async move { node.subscribers(request).await },
-            Some,
-        );
-        for (member, response) in responses.await {
+
+        let mut subscribers = Vec::new();
+        for (member, response) in self.other_nodes().gather(request).await {
             if response.cut {
-                tracing::warn!(%member, "a node has too many subscribers for one response; some are missing");
+                tracing::warn!(
+                    %member,
+                    "a node has too many subscribers for one response; some are missing"
+                );
             }
             // Subscribers that this version cannot decode are left out.
-            all.extend(
-                response
-                    .subscribers
-                    .into_iter()
-                    .filter_map(|message| SubscriberSummary::decode(message).ok()),
-            );
+            for message in response.subscribers {
+                subscribers.extend(SubscriberSummary::decode(message).ok());
+            }
         }
-        all
+        subscribers
     }
 
     /// Reports which subscribers of a service, on all nodes, have acknowledged its newest list.
@@ -215,22 +199,17 @@ impl Ops {
             mut count,
             mut late,
         } = self.local_push_status(service)?;
+
         let request = proto::ReadersRequest {
             service: Some(encode_service(service)),
         };
         let mut lists = Vec::new();
-        for (node, status) in others
-            .gather(
-                request,
-                |mut node, request| async move { node.readers(request).await },
-                Some,
-            )
-            .await
-        {
+        for (node, status) in others.gather(request).await {
             count += status.count;
             late += status.late;
             lists.push((node, status.readers));
         }
+
         let mut listed = others.merge(readers, lists);
         listed
             .entries
@@ -252,31 +231,32 @@ impl Ops {
         let Some((_, view)) = self.service(service)? else {
             return Ok(ReadersAnswer::default());
         };
-        let mut named = Vec::new();
+
+        // The late subscribers have acknowledged at most the revision before the newest.
+        let previous_revision = HybridTime(view.revision.0.saturating_sub(1));
+        let mut readers = Vec::new();
         let mut late = 0;
-        self.each_unacked(
-            service,
-            HybridTime(view.revision.0.saturating_sub(1)),
-            &mut |subscription, millis| {
-                late += 1;
-                if named.len() < MAX_LISTED {
-                    named.push(reader(subscription, Some(millis)));
-                }
-            },
-        )?;
+        self.each_unacked(service, previous_revision, &mut |subscription, millis| {
+            late += 1;
+            if readers.len() < MAX_LISTED {
+                readers.push(reader(subscription, Some(millis)));
+            }
+        })?;
+
+        // Fill the rest of the list with subscribers that are up to date.
         for subscription in view.subscribers.values() {
-            if named.len() >= MAX_LISTED {
+            if readers.len() >= MAX_LISTED {
                 break;
             }
-            if !named
-                .iter()
-                .any(|known| known.client == subscription.client.id.as_str())
-            {
-                named.push(reader(subscription, None));
+            let client = subscription.client.id.as_str();
+            let is_listed = readers.iter().any(|listed| listed.client == client);
+            if !is_listed {
+                readers.push(reader(subscription, None));
             }
         }
+
         Ok(ReadersAnswer {
-            readers: named,
+            readers,
             count: view.subscribers.len() as u64,
             late,
         })
@@ -292,19 +272,23 @@ impl Ops {
     ) -> Result<(), NodeError> {
         let runtime = self.connections.runtime();
         let now = runtime.clock().tick();
+
+        // The engine answers in batches, so that its lock is held only briefly.
         let mut after = None;
         loop {
-            let asked = Input::FindUnacked {
+            let input = Input::FindUnacked {
                 service: ServiceKey::clone(service),
                 before,
                 after,
             };
-            let Reply::Unacked(some, next) = runtime.handle(asked)? else {
+            let Reply::Unacked(batch, next) = runtime.handle(input)? else {
                 unreachable!("the reply to `FindUnacked`")
             };
-            for (subscription, since) in &some {
-                visit(subscription, since.map_or(0, |since| now.since(since)));
+            for (subscription, since) in &batch {
+                let waited = now.since(since.unwrap_or(now));
+                visit(subscription, waited);
             }
+
             after = next;
             if after.is_none() {
                 return Ok(());

@@ -219,13 +219,15 @@ impl Watches {
     pub async fn begin(
         &self,
         scope: WatchScope,
-        known: WatchStart,
+        start: WatchStart,
         principal: Principal,
     ) -> Result<Watch, WatchError> {
         let permit = self
             .free
             .take(principal.party(), 1)
             .ok_or(WatchError::TooMany)?;
+
+        // A snapshot of incomplete data would tell the client that services are gone.
         let runtime = self.connections.runtime().clone();
         let mut cluster = runtime.cluster_changes();
         cluster
@@ -233,15 +235,18 @@ impl Watches {
             .await
             .map_err(|_| WatchError::Stopping)?;
         self.group.recovered().await;
+
+        // Listen for changes before the first read, so that none is missed.
         let open = StreamGuard::new(names::WATCHES, permit, &runtime);
         let mut changes = self.connections.service_watches().begin();
         match scope.one() {
             Some(service) => changes.add(Arc::new(service)),
             None => changes.add_everything(),
         }
+
         let rules = self.authorizer.rules();
         let views = runtime.reader().views();
-        let (watcher, reason) = match known {
+        let (watcher, reason) = match start {
             WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
             WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
             WatchStart::State(revision) => {
@@ -249,6 +254,7 @@ impl Watches {
                 (Watcher::resume(scope, state, views), FORGOTTEN)
             }
         };
+
         Ok(Watch {
             authorizer: self.authorizer.clone(),
             rules,
@@ -288,27 +294,41 @@ impl Watch {
             yield_now().await;
             if let Some(update) = self.next_buffered() {
                 return Some(update);
-            } else if self.runtime.cluster().phase == Phase::Leaving {
+            }
+            if self.runtime.cluster().phase == Phase::Leaving {
                 return None;
-            } else if self.state.is_some() {
+            }
+
+            let is_caught_up = self.state.is_some();
+            if is_caught_up {
+                // A batch of changes ends with its revision.
                 if self.sent_state.is_none() {
                     return self.revision();
-                } else if !self.wait(keep_alive).await {
+                }
+
+                let has_changed = self.wait(keep_alive).await;
+                if !has_changed {
+                    // A keep-alive is due, unless a last read finds something to send.
                     self.read();
                     if self.events.is_empty() {
-                        // Other services may have changed, so the same services can have another
-                        // revision.
-                        return if self.sent_state == self.state {
-                            Some(WatchMessage::KeepAlive)
-                        } else {
-                            self.revision()
-                        };
+                        return self.keep_alive_message();
                     }
                     continue;
                 }
             }
+
             sleep_until(self.quiet_until).await;
             self.read();
+        }
+    }
+
+    /// The message for a client whose services did not change. Other services may have changed, so
+    /// the same services can have a new revision, which is sent then.
+    fn keep_alive_message(&mut self) -> Option<WatchMessage> {
+        if self.sent_state == self.state {
+            Some(WatchMessage::KeepAlive)
+        } else {
+            self.revision()
         }
     }
 
@@ -341,13 +361,15 @@ impl Watch {
     /// user's permissions changed.
     fn read(&mut self) {
         let rules = self.authorizer.rules();
-        if matches!(self.principal.visibility(), Visibility::User(user) if !rules.has_same(&self.rules, &user))
+        if let Visibility::User(user) = self.principal.visibility()
+            && !rules.has_same(&self.rules, &user)
         {
             // The user may now read other services than before.
             self.watcher = Watcher::new(self.watcher.scope().clone());
             self.reason = "the permissions of the user changed";
         }
         self.rules = rules;
+
         let WatchUpdate { events, state } = self.watcher.next(self.runtime.reader().views());
         if state.is_some() || events.is_empty() {
             self.quiet_until = Instant::now() + PAUSE;
@@ -363,68 +385,77 @@ impl Watch {
             if let Some(update) = self.sending.as_mut().and_then(ServiceInTransit::next) {
                 return Some(WatchMessage::Service(update));
             }
-            let event = self.events.pop_front()?;
-            let (service, view, replace, settings, rest) = match event {
+
+            match self.events.pop_front()? {
                 WatchEvent::Reset => {
                     self.sent_state = None;
-                    return Some(WatchMessage::Reset(std::mem::replace(
-                        &mut self.reason,
-                        TOO_SLOW,
-                    )));
+                    let reason = std::mem::replace(&mut self.reason, TOO_SLOW);
+                    return Some(WatchMessage::Reset(reason));
                 }
-                WatchEvent::Gone(service) if self.principal.may_read(&service) => {
-                    self.sent_state = None;
-                    return Some(WatchMessage::Gone(service));
+                WatchEvent::Gone(service) => {
+                    if self.principal.may_read(&service) {
+                        self.sent_state = None;
+                        return Some(WatchMessage::Gone(service));
+                    }
                 }
-                WatchEvent::Gone(_) => continue,
                 WatchEvent::Service(service, view) => {
-                    let all = view
-                        .visible()
-                        .map(|(_, instance)| registry::address(&instance))
-                        .collect();
-                    (service, view, true, true, all)
+                    self.begin_sending(ServiceInTransit::whole(service, view));
                 }
                 WatchEvent::Changed {
                     service,
                     view,
                     settings,
                     instances,
-                } => (
+                } => self.begin_sending(ServiceInTransit {
                     service,
                     view,
-                    false,
+                    replace: false,
                     settings,
-                    instances.into_iter().collect::<Vec<_>>(),
-                ),
-            };
-            if self.principal.may_read(&service.key) {
-                self.sent_state = None;
-                self.sending = Some(ServiceInTransit {
-                    service,
-                    view,
-                    replace,
-                    settings,
-                    rest: rest.into_iter(),
-                });
+                    rest: Vec::from_iter(instances).into_iter(),
+                }),
             }
+        }
+    }
+
+    /// Makes a service the next to be sent, if the user may read it.
+    fn begin_sending(&mut self, update: ServiceInTransit) {
+        if self.principal.may_read(&update.service.key) {
+            self.sent_state = None;
+            self.sending = Some(update);
         }
     }
 }
 
 impl ServiceInTransit {
+    /// An update with everything about a service, which replaces what the client has.
+    fn whole(service: Arc<Service>, view: ServiceView) -> Self {
+        let addresses: Vec<Address> = view
+            .visible()
+            .map(|(_, instance)| registry::address(&instance))
+            .collect();
+        Self {
+            service,
+            view,
+            replace: true,
+            settings: true,
+            rest: addresses.into_iter(),
+        }
+    }
+
     /// Takes the next part of the service's update, with at most `limits::WATCHED_INSTANCES`
     /// addresses. Only the first part has the settings and `replace`. None when all parts were
     /// taken.
     fn next(&mut self) -> Option<ServiceUpdate> {
-        let some: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
+        let addresses: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
         let replace = std::mem::take(&mut self.replace);
-        let settings = std::mem::take(&mut self.settings);
-        if some.is_empty() && !replace && !settings {
+        let with_settings = std::mem::take(&mut self.settings);
+        if addresses.is_empty() && !replace && !with_settings {
             return None;
         }
+
         let mut instances = Vec::new();
         let mut removed = Vec::new();
-        for address in some {
+        for address in addresses {
             match self.view.instance(&address) {
                 Some((client, instance)) => {
                     let ephemeral = !client.is_persistent();
@@ -438,10 +469,13 @@ impl ServiceInTransit {
                 None => removed.push(address),
             }
         }
-        let settings = settings.then(|| {
+
+        let settings = if with_settings {
             let detail = self.view.detail();
-            (detail.ephemeral, detail.metadata)
-        });
+            Some((detail.ephemeral, detail.metadata))
+        } else {
+            None
+        };
         Some(ServiceUpdate {
             service: self.service.key.clone(),
             replace,

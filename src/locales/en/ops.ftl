@@ -54,7 +54,7 @@ renew-files-node-loads = Renew its files. The node loads them without a restart.
 
 ## `roster doctor`: what a comparison of nodes finds
 
-nodes-differ-setting-auth = nodes differ in the setting `auth`: { $all }
+nodes-differ-setting-auth = nodes differ in the setting `auth`: { $modes }
 nodes-unencrypted = Some nodes encrypt their data, but these store it in the clear: { $nodes }
 give-key-file = Give all nodes the key file; see docs/guides/encryption.md.
 give-all-nodes-same = Give all nodes the same value. One node without `auth = on` lets everybody change the whole cluster.

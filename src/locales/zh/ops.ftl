@@ -54,7 +54,7 @@ renew-files-node-loads = 请更新证书文件。节点无需重启即可加载�
 
 ## `roster doctor`: what a comparison of nodes finds
 
-nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $all }
+nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $modes }
 nodes-unencrypted = 部分节点加密了数据，但这些节点以明文存储：{ $nodes }
 give-key-file = 请为所有节点提供密钥文件；参见 docs/guides/encryption.md。
 give-all-nodes-same = 请为所有节点设置相同的值。只要有一个节点没有 `auth = on`，任何人都能修改整个集群。

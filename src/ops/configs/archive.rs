@@ -61,7 +61,11 @@ pub enum ArchiveError {
     #[error("the file is no zip, or it is damaged: {0}")]
     Zip(#[from] ZipError),
     /// The zip exceeds the limit for files or for unpacked bytes.
-    #[error("the zip has more than {} files or {} MiB; `roster config import` sends it in parts", .0.files, .0.bytes >> 20)]
+    #[error(
+        "the zip has more than {} files or {} MiB; `roster config import` sends it in parts",
+        .0.files,
+        .0.bytes >> 20
+    )]
     TooLarge(ArchiveLimits),
     /// The directory of the zip does not match its files.
     #[error("the zip is damaged, or has two files with one name")]
@@ -96,6 +100,104 @@ struct YamlIndexEntry {
     format: Option<String>,
 }
 
+impl YamlIndexEntry {
+    fn new(
+        Config {
+            key, attributes, ..
+        }: &Config,
+    ) -> Self {
+        Self {
+            app_name: Some(attributes.app.as_deref().unwrap_or_default().to_owned()),
+            data_id: key.id.to_string(),
+            desc: attributes.description.as_deref().map(str::to_owned),
+            group: key.group.to_string(),
+            format: Some(attributes.format.name().to_owned()),
+        }
+    }
+}
+
+/// What the index files of an archive say about its configs.
+#[derive(Default)]
+struct ArchiveIndex {
+    /// From [`IndexFormat::Lines`]: the application of each config, by its [`line_key`].
+    apps: BTreeMap<String, String>,
+    /// Whether the archive has a YAML index. Then that must list each config.
+    has_yaml: bool,
+    /// The entries of the YAML index whose files were not read yet, by file name.
+    entries: BTreeMap<String, YamlIndexEntry>,
+}
+
+impl ArchiveIndex {
+    /// Removes the index files from `files`, and parses them.
+    fn take_from(
+        files: &mut Vec<(String, Vec<u8>)>,
+        limits: ArchiveLimits,
+    ) -> Result<Self, ArchiveError> {
+        let lines = take_text_file(files, IndexFormat::Lines.file_name())?;
+        let yaml = take_text_file(files, IndexFormat::Yaml.file_name())?;
+
+        let mut index = Self::default();
+        for line in lines.unwrap_or_default().lines() {
+            if let Some((key, app)) = line.split_once('=') {
+                index.apps.insert(key.to_owned(), app.to_owned());
+            }
+        }
+        if let Some(yaml) = yaml {
+            index.has_yaml = true;
+            index.entries = parse_yaml_index(&yaml, limits)?;
+        }
+        Ok(index)
+    }
+
+    /// Splits a file name into group and `dataId`. `None` if the file is misplaced, or if macOS has
+    /// added it.
+    fn split_config_name<'a>(&self, name: &'a str) -> Option<(&'a str, &'a str)> {
+        let (group, id) = name.split_once('/')?;
+        let is_macos_file = group == "__MACOSX" || id == ".DS_Store";
+        if id.contains('/') || (is_macos_file && !self.entries.contains_key(name)) {
+            return None;
+        }
+        Some((group, id))
+    }
+
+    /// The attributes of the config in the file `id`. Its `entry` in the YAML index takes
+    /// precedence over the other index, and over the extension of the file.
+    fn attributes(
+        &self,
+        key: &ConfigKey,
+        id: &str,
+        entry: Option<YamlIndexEntry>,
+    ) -> ConfigAttributes {
+        let mut attributes = ConfigAttributes {
+            format: ConfigFormat::of_file(id),
+            app: self.apps.get(&line_key(key)).map(CompactString::from),
+            ..ConfigAttributes::default()
+        };
+
+        if let Some(entry) = entry {
+            attributes.app = entry.app_name.map(Into::into);
+            attributes.description = entry.desc.map(Into::into);
+            if let Some(format) = entry.format.as_deref().and_then(ConfigFormat::named) {
+                attributes.format = format;
+            }
+        }
+        attributes
+    }
+}
+
+/// Removes the file `name` from `files`, and returns its text. Fails if that is not UTF-8.
+fn take_text_file(
+    files: &mut Vec<(String, Vec<u8>)>,
+    name: &str,
+) -> Result<Option<String>, ArchiveError> {
+    let Some(position) = files.iter().position(|(file_name, _)| file_name == name) else {
+        return Ok(None);
+    };
+    let (_, bytes) = files.remove(position);
+    let text = String::from_utf8(bytes).map_err(|error| invalid(name, error))?;
+    Ok(Some(text))
+}
+
 /// The key of a config in an index of the format [`IndexFormat::Lines`], such as
 /// `GROUP.app~yaml.app`.
 fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
@@ -108,40 +210,37 @@ fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
 /// Packs configs into a zip that Nacos can import, with an index in the given format.
 pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipError> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
-    let mut add = |name: &str, text: &str| {
-        zip.start_file(name, SimpleFileOptions::default())?;
-        Ok::<_, ZipError>(zip.write_all(text.as_bytes())?)
-    };
     for Config { key, content, .. } in configs {
-        add(&format!("{}/{}", key.group, key.id), &content.text())?;
+        let name = format!("{}/{}", key.group, key.id);
+        zip.start_file(name.as_str(), SimpleFileOptions::default())?;
+        zip.write_all(content.text().as_bytes())?;
     }
-    let line = |config: &Config| {
-        Some(format!(
-            "{}={}\r\n",
-            line_key(&config.key),
-            config.attributes.app.as_ref()?
-        ))
-    };
-    let entry = |Config {
-                     key, attributes, ..
-                 }: &Config| YamlIndexEntry {
-        app_name: Some(attributes.app.as_deref().unwrap_or_default().to_owned()),
-        data_id: key.id.to_string(),
-        desc: attributes.description.as_deref().map(str::to_owned),
-        group: key.group.to_string(),
-        format: Some(attributes.format.name().to_owned()),
-    };
-    let index = match format {
-        IndexFormat::Lines => configs.iter().filter_map(line).collect(),
-        IndexFormat::Yaml => serde_saphyr::to_string(&YamlIndex {
-            metadata: configs.iter().map(entry).collect(),
-        })
-        .map_err(std::io::Error::other)?,
-    };
+
+    let index = render_index(configs, format)?;
     if !index.is_empty() {
-        add(format.file_name(), &index)?;
+        zip.start_file(format.file_name(), SimpleFileOptions::default())?;
+        zip.write_all(index.as_bytes())?;
     }
     Ok(zip.finish()?.into_inner())
+}
+
+/// The text of the index file for these configs.
+fn render_index(configs: &[Config], format: IndexFormat) -> std::io::Result<String> {
+    match format {
+        IndexFormat::Lines => {
+            let mut lines = String::new();
+            for config in configs {
+                if let Some(app) = &config.attributes.app {
+                    lines += &format!("{}={app}\r\n", line_key(&config.key));
+                }
+            }
+            Ok(lines)
+        }
+        IndexFormat::Yaml => {
+            let metadata = configs.iter().map(YamlIndexEntry::new).collect();
+            serde_saphyr::to_string(&YamlIndex { metadata }).map_err(std::io::Error::other)
+        }
+    }
 }
 
 /// The error that the file `name` in the zip is invalid for the reason `why`.
@@ -157,19 +256,20 @@ fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>,
     if zip.len() > limits.files {
         return Err(ArchiveError::TooLarge(limits));
     }
+
     // The reader silently skips a repeated name, and all records after the number that the zip
-    // states.
+    // states. So count the records of the central directory by their signature.
     let directory = bytes
         .get(zip.central_directory_start() as usize..)
         .unwrap_or_default();
-    if directory
+    let record_count = directory
         .windows(4)
-        .filter(|start| start == b"PK\x01\x02")
-        .count()
-        != zip.len()
-    {
+        .filter(|signature| signature == b"PK\x01\x02")
+        .count();
+    if record_count != zip.len() {
         return Err(ArchiveError::Directory);
     }
+
     let mut files = Vec::new();
     let mut room = limits.bytes;
     for index in 0..zip.len() {
@@ -178,16 +278,19 @@ fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>,
         if name.starts_with('/') || name.split(['/', '\\']).any(|part| part == "..") {
             return Err(invalid(&name, "its name leads out of the zip"));
         }
-        if !file.is_dir() {
-            let mut content = Vec::new();
-            file.take(room as u64 + 1)
-                .read_to_end(&mut content)
-                .map_err(|error| invalid(&name, error))?;
-            room = room
-                .checked_sub(content.len())
-                .ok_or(ArchiveError::TooLarge(limits))?;
-            files.push((name, content));
+        if file.is_dir() {
+            continue;
         }
+
+        // Read one byte more than fits, to notice that the limit is exceeded.
+        let mut content = Vec::new();
+        file.take(room as u64 + 1)
+            .read_to_end(&mut content)
+            .map_err(|error| invalid(&name, error))?;
+        room = room
+            .checked_sub(content.len())
+            .ok_or(ArchiveError::TooLarge(limits))?;
+        files.push((name, content));
     }
     Ok(files)
 }
@@ -203,49 +306,24 @@ pub fn read(
     limits: ArchiveLimits,
 ) -> Result<ConfigArchive, ArchiveError> {
     let mut files = unpack(bytes, limits)?;
-    let mut take_index = |format: IndexFormat| {
-        let (name, bytes) = files.remove(
-            files
-                .iter()
-                .position(|(name, _)| name == format.file_name())?,
-        );
-        Some(String::from_utf8(bytes).map_err(|error| invalid(&name, error)))
-    };
-    let lines = take_index(IndexFormat::Lines).transpose()?;
-    let yaml = take_index(IndexFormat::Yaml).transpose()?;
-    let apps: BTreeMap<&str, &str> = lines
-        .iter()
-        .flat_map(|all| all.lines())
-        .filter_map(|line| line.split_once('='))
-        .collect();
-    let mut entries = yaml
-        .as_deref()
-        .map(|text| read_index(text, limits))
-        .transpose()?;
+    let mut index = ArchiveIndex::take_from(&mut files, limits)?;
+
     let mut archive = ConfigArchive::default();
     for (name, bytes) in files {
-        let is_indexed = entries
-            .as_ref()
-            .is_some_and(|entries| entries.contains_key(&name));
-        let is_config = |&(group, id): &(&str, &str)| {
-            !id.contains('/') && (is_indexed || (group != "__MACOSX" && id != ".DS_Store"))
-        };
-        let Some((group, id)) = name.split_once('/').filter(is_config) else {
+        let Some((group, id)) = index.split_config_name(&name) else {
             archive.unrecognized.push(name);
             continue;
         };
-        if entries.is_none()
-            && [IndexFormat::Lines, IndexFormat::Yaml]
-                .map(IndexFormat::file_name)
-                .contains(&id)
-        {
+        let is_index = id == IndexFormat::Lines.file_name() || id == IndexFormat::Yaml.file_name();
+        if is_index && !index.has_yaml {
             return Err(invalid(
                 &name,
                 "the index must be at the top; zip the content of the folder, not the folder",
             ));
         }
-        let entry = entries.as_mut().map(|entries| entries.remove(&name));
-        if let Some(None) = entry {
+
+        let entry = index.entries.remove(&name);
+        if index.has_yaml && entry.is_none() {
             archive
                 .unrecognized
                 .push(format!("Item not found in metadata: {name}"));
@@ -255,46 +333,27 @@ pub fn read(
             archive.unrecognized.push(format!("Item is empty: {name}"));
             continue;
         }
+
         let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(&name, error))?;
-        let mut attributes = ConfigAttributes {
-            format: ConfigFormat::of_file(id),
-            ..ConfigAttributes::default()
-        };
-        attributes.app = apps
-            .get(line_key(&key).as_str())
-            .map(|app| CompactString::from(*app));
-        if let Some(YamlIndexEntry {
-            app_name,
-            desc,
-            format,
-            ..
-        }) = entry.flatten()
-        {
-            attributes.app = app_name.map(Into::into);
-            attributes.description = desc.map(Into::into);
-            attributes.format = format
-                .as_deref()
-                .and_then(ConfigFormat::named)
-                .unwrap_or(attributes.format);
-        }
+        let attributes = index.attributes(&key, id, entry);
         let text =
             String::from_utf8(bytes).map_err(|_| invalid(&name, "it is no text in UTF-8"))?;
         archive
             .configs
             .push(Config::new(key, &text, attributes, by.clone()));
     }
-    archive.unrecognized.extend(
-        entries
-            .into_iter()
-            .flatten()
-            .map(|(name, _)| format!("Item not found in file: {name}")),
-    );
+
+    for name in index.entries.keys() {
+        archive
+            .unrecognized
+            .push(format!("Item not found in file: {name}"));
+    }
     Ok(archive)
 }
 
 /// Parses a YAML index into its entries, by file name (`GROUP/dataId`). The YAML parser's size
 /// limits apply, except for a local file.
-fn read_index(
+fn parse_yaml_index(
     text: &str,
     limits: ArchiveLimits,
 ) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
@@ -305,13 +364,13 @@ fn read_index(
     };
     let index: YamlIndex = serde_saphyr::from_str_with_options(text, options)
         .map_err(|error| invalid(IndexFormat::Yaml.file_name(), error.without_snippet()))?;
-    Ok(index
-        .metadata
-        .into_iter()
-        .map(|entry| (format!("{}/{}", entry.group, entry.data_id), entry))
-        .collect())
+
+    let mut entries = BTreeMap::new();
+    for entry in index.metadata {
+        entries.insert(format!("{}/{}", entry.group, entry.data_id), entry);
+    }
+    Ok(entries)
 }
 
 #[cfg(test)]
-#[path = "archive_test.rs"]
-mod archive_test;
+mod tests;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::BoxFuture, stream};
 use roster_auth::{AuthError, Principal};
 use roster_cluster::raft::GroupError;
 use roster_engine::{acl::OperationId, configs::Configs, node::NodeError};
@@ -104,32 +104,37 @@ impl Ops {
                 )));
             }
         }
+
         self.group.catch_up().await?;
         self.require_namespace(namespace)?;
-        let known = self.all_configs()?;
+        let stored = self.all_configs()?;
+
+        // Decide about all configs before the first is written.
         let mut report = ImportReport::default();
-        let mut new = Vec::new();
+        let mut writes = Vec::new();
         for config in configs {
-            known
+            stored
                 .check([&config])
                 .map_err(|error| BatchError::Invalid(format!("{}: {error}", config.key)))?;
-            match policy {
-                _ if !report.failed.is_empty() => report.skipped.push(config.key),
-                _ if policy == ConflictPolicy::Overwrite
-                    || known.get(&config.key, "").is_none() =>
-                {
-                    new.push(config)
-                }
-                _ => report.conflicts(policy).push(config.key),
+
+            let is_aborted = !report.failed.is_empty();
+            if is_aborted {
+                report.skipped.push(config.key);
+            } else if policy == ConflictPolicy::Overwrite || stored.get(&config.key, "").is_none() {
+                writes.push(config);
+            } else {
+                report.conflicts(policy).push(config.key);
             }
         }
-        self.check_writes(&known, &new)?;
+        self.check_writes(&stored, &writes)?;
+
+        // Somebody may create a config meanwhile. The empty MD5 demands that it does not exist.
         let expected = if policy == ConflictPolicy::Overwrite {
             Precondition::None
         } else {
             Precondition::Md5("".into())
         };
-        let operations = new
+        let operations = writes
             .into_iter()
             .map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
         let (imported, created_meanwhile) = self.change_all(sender, operations.collect()).await?;
@@ -148,55 +153,50 @@ impl Ops {
         configs: &[Config],
         overwrite: bool,
     ) -> Result<Vec<PlannedImport>, BatchError> {
-        let known = self.all_configs()?;
+        let stored = self.all_configs()?;
         let mut planned = Vec::new();
-        for Config {
-            key,
-            md5,
-            attributes,
-            content,
-            ..
-        } in configs
-        {
+        for config in configs {
+            let key = &config.key;
             principal.authorize(OperationId::PublishConfig, key)?;
+
             // Somebody who may only write must not learn whether a guess is the content.
             let may_read = principal.filter(OperationId::GetConfig, key).is_some();
-            let existing = known.get(key, "").map(|existing| {
-                if may_read {
-                    existing.md5.as_str()
-                } else {
-                    "hidden"
-                }
-            });
+            let stored_md5 = match stored.get(key, "") {
+                Some(existing) if may_read => Some(existing.md5.as_str()),
+                Some(_) => Some("hidden"),
+                None => None,
+            };
             planned.push(PlannedImport {
                 group: key.group.clone(),
                 data_id: key.id.clone(),
-                format: attributes.format.name().into(),
-                bytes: content.len(),
-                action: ImportAction::of(existing, md5, overwrite),
+                format: config.attributes.format.name().into(),
+                bytes: config.content.len(),
+                action: ImportAction::of(stored_md5, &config.md5, overwrite),
             });
         }
+
+        // Fail as the import itself would.
         self.require_namespace(namespace)?;
         let written = configs
             .iter()
-            .filter(|config| overwrite || known.get(&config.key, "").is_none());
-        self.check_writes(&known, &written.cloned().collect::<Vec<_>>())?;
+            .filter(|config| overwrite || stored.get(&config.key, "").is_none());
+        self.check_writes(&stored, &written.cloned().collect::<Vec<_>>())?;
         Ok(planned)
     }
 
-    /// Fails if one of the `new` configs would be refused, so that an import does not stop after a
-    /// part of them.
-    fn check_writes(&self, known: &Configs, new: &[Config]) -> Result<(), BatchError> {
+    /// Fails if one of the `writes` would be refused, so that an import does not stop after a part
+    /// of them.
+    fn check_writes(&self, stored: &Configs, writes: &[Config]) -> Result<(), BatchError> {
         let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());
         let version = self.group.state()?.version();
-        for config in new {
-            let stored = known
+        for config in writes {
+            let releases = stored
                 .get(&config.key, "")
                 .into_iter()
-                .chain(known.gray_releases(&config.key));
-            config.check_data_key(stored, version).map_err(invalid)?;
+                .chain(stored.gray_releases(&config.key));
+            config.check_data_key(releases, version).map_err(invalid)?;
         }
-        known.check(new).map_err(invalid)
+        stored.check(writes).map_err(invalid)
     }
 
     /// Fails unless the namespace is the default one, or was created.
@@ -220,30 +220,33 @@ impl Ops {
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
         self.group.catch_up().await?;
-        let known = self.all_configs()?;
+        let stored = self.all_configs()?;
+
+        let principal = &sender.principal;
         let mut copies = Vec::new();
         for (serial, group, id) in wanted {
             // A forbidden config looks like a missing one, so the sender cannot learn that it
             // exists.
-            let source = known.with_serial(serial);
-            let source = source.filter(|source| {
-                sender
-                    .principal
+            let readable = stored.with_serial(serial).filter(|source| {
+                principal
                     .filter(OperationId::GetConfig, &source.key)
                     .is_some()
             });
-            let source = source.ok_or_else(|| {
-                BatchError::Invalid(format!("there is no config with the id {serial}"))
-            })?;
-            let or = |given: CompactString, own: &CompactString| {
-                if given.is_empty() { own.clone() } else { given }
+            let Some(source) = readable else {
+                return Err(BatchError::Invalid(format!(
+                    "there is no config with the id {serial}"
+                )));
             };
-            let key = ConfigKey::new(
-                namespace,
-                &or(group, &source.key.group),
-                &or(id, &source.key.id),
-            );
-            let key = key.map_err(|error| BatchError::Invalid(error.to_string()))?;
+
+            let group = if group.is_empty() {
+                &source.key.group
+            } else {
+                &group
+            };
+            let id = if id.is_empty() { &source.key.id } else { &id };
+            let key = ConfigKey::new(namespace, group, id)
+                .map_err(|error| BatchError::Invalid(error.to_string()))?;
+
             let attributes = ConfigAttributes {
                 tags: None,
                 ..source.attributes.clone()
@@ -255,6 +258,7 @@ impl Ops {
                 ..source.clone()
             });
         }
+
         self.import_configs(sender, namespace, copies, policy).await
     }
 
@@ -267,12 +271,13 @@ impl Ops {
         serials: &[u64],
     ) -> Result<(), BatchError> {
         self.group.catch_up().await?;
-        let known = self.all_configs()?;
+        let stored = self.all_configs()?;
+
         let mut operations = Vec::new();
-        for config in serials
-            .iter()
-            .filter_map(|serial| known.with_serial(*serial))
-        {
+        for serial in serials {
+            let Some(config) = stored.with_serial(*serial) else {
+                continue;
+            };
             sender
                 .principal
                 .authorize(OperationId::RemoveConfig, &config.key)?;
@@ -282,36 +287,44 @@ impl Ops {
                 sender.by.clone(),
             ));
         }
-        self.change_all(sender, operations).await.map(drop)
+
+        self.change_all(sender, operations).await?;
+        Ok(())
     }
 
     /// Proposes the operations to Raft, several at a time. Returns how many were applied, and the
     /// configs whose precondition failed. Any other error interrupts the batch.
-    async fn change_all(
-        &self,
-        BatchSender {
-            principal, agent, ..
-        }: &BatchSender,
+    fn change_all<'a>(
+        &'a self,
+        sender: &'a BatchSender,
         operations: Vec<ConfigOperation>,
-    ) -> Result<(usize, Vec<ConfigKey>), BatchError> {
-        let all = operations.len();
-        let mut done = 0;
-        let mut conflicts = Vec::new();
-        let propose =
-            |operation| principal.propose(&self.group, Proposal::Config(operation), agent);
-        let mut results = stream::iter(operations).map(propose).buffered(AT_ONCE);
-        while let Some(result) = results.next().await {
-            match result {
-                Ok(_) => done += 1,
-                Err(GroupError::Rejected(NodeError::Registry(RegistryError::Config(
-                    ConfigError::Changed(key),
-                )))) => {
-                    conflicts.push(key);
+    ) -> BoxFuture<'a, Result<(usize, Vec<ConfigKey>), BatchError>> {
+        Box::pin(async move {
+            let total = operations.len();
+            let mut results = stream::iter(operations)
+                .map(Proposal::Config)
+                .map(|proposal| {
+                    sender
+                        .principal
+                        .propose(&self.group, proposal, &sender.agent)
+                })
+                .buffered(AT_ONCE);
+
+            let mut applied = 0;
+            let mut conflicts = Vec::new();
+            while let Some(result) = results.next().await {
+                match result {
+                    Ok(_) => applied += 1,
+                    Err(GroupError::Rejected(NodeError::Registry(RegistryError::Config(
+                        ConfigError::Changed(key),
+                    )))) => {
+                        conflicts.push(key);
+                    }
+                    Err(error) => return Err(BatchError::Interrupted(applied, total, error)),
                 }
-                Err(error) => return Err(BatchError::Interrupted(done, all, error)),
             }
-        }
-        Ok((done, conflicts))
+            Ok((applied, conflicts))
+        })
     }
 }
 

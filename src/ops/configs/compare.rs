@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use imara_diff::{Algorithm, Diff, Hunk, InternedInput, Token};
+use imara_diff::{Algorithm, Diff, Hunk, InternedInput};
 use roster_schema::{ContentDiff, DiffHunk, DiffLine};
 
 /// Unchanged lines around each change.
@@ -14,10 +14,12 @@ pub fn compare(before: &str, after: &str) -> ContentDiff {
     let input = InternedInput::new(before, after);
     let mut diff = Diff::compute(Algorithm::Myers, &input);
     diff.postprocess_lines(&input);
+
     let changes: Vec<Hunk> = diff.hunks().collect();
     let groups =
-        changes.chunk_by(|one, next| next.before.start - one.before.end <= 2 * CONTEXT_LINES);
-    let hunks: Vec<DiffHunk> = groups.map(|changes| hunk(&input, changes)).collect();
+        changes.chunk_by(|change, next| next.before.start - change.before.end <= 2 * CONTEXT_LINES);
+    let hunks: Vec<DiffHunk> = groups.map(|changes| build_hunk(&input, changes)).collect();
+
     let mut lines = Vec::new();
     for hunk in &hunks {
         lines.push(hunk.header.clone());
@@ -32,7 +34,8 @@ pub fn compare(before: &str, after: &str) -> ContentDiff {
 
 /// Builds the hunk of some neighbouring changes, with the unchanged lines between and around them.
 /// `changes` must not be empty.
-fn hunk(input: &InternedInput<&str>, changes: &[Hunk]) -> DiffHunk {
+fn build_hunk(input: &InternedInput<&str>, changes: &[Hunk]) -> DiffHunk {
+    // The lines that the hunk spans in each text, including the context.
     let first = &changes[0];
     let last = &changes[changes.len() - 1];
     let leading = first.before.start.min(CONTEXT_LINES);
@@ -40,36 +43,49 @@ fn hunk(input: &InternedInput<&str>, changes: &[Hunk]) -> DiffHunk {
     let before = first.before.start - leading..last.before.end + trailing;
     let after = first.after.start - leading..last.after.end + trailing;
 
-    let text = |token: Token| {
-        input.interner[token]
-            .trim_end_matches(['\r', '\n'])
-            .to_owned()
-    };
-    // Both arguments are indexes from 0.
-    let line = |old: Option<u32>, new: Option<u32>| {
-        let token = old
-            .map(|old| input.before[old as usize])
-            .or(new.map(|new| input.after[new as usize]));
-        DiffLine {
-            before: old.map(|old| old + 1),
-            after: new.map(|new| new + 1),
-            text: token.map(text).unwrap_or_default(),
-        }
-    };
-    let unchanged =
-        |old: Range<u32>, new: u32| old.zip(new..).map(|(old, new)| line(Some(old), Some(new)));
+    // Each change: the unchanged lines before it, the removed lines, the added lines.
     let mut lines = Vec::new();
-    let mut next = (before.start, after.start);
+    let mut next_old = before.start;
+    let mut next_new = after.start;
     for change in changes {
-        lines.extend(unchanged(next.0..change.before.start, next.1));
-        lines.extend(change.before.clone().map(|old| line(Some(old), None)));
-        lines.extend(change.after.clone().map(|new| line(None, Some(new))));
-        next = (change.before.end, change.after.end);
+        for (old, new) in (next_old..change.before.start).zip(next_new..) {
+            lines.push(diff_line(input, Some(old), Some(new)));
+        }
+        for old in change.before.clone() {
+            lines.push(diff_line(input, Some(old), None));
+        }
+        for new in change.after.clone() {
+            lines.push(diff_line(input, None, Some(new)));
+        }
+        next_old = change.before.end;
+        next_new = change.after.end;
     }
-    lines.extend(unchanged(next.0..before.end, next.1));
+
+    // The context after the last change.
+    for (old, new) in (next_old..before.end).zip(next_new..) {
+        lines.push(diff_line(input, Some(old), Some(new)));
+    }
+
     DiffHunk {
         header: format!("@@ -{} +{} @@", span(&before), span(&after)),
         lines,
+    }
+}
+
+/// Builds a line of the diff from its index in the old text, in the new text, or in both. Indexes
+/// count from 0, and line numbers from 1.
+fn diff_line(input: &InternedInput<&str>, old: Option<u32>, new: Option<u32>) -> DiffLine {
+    let text = if let Some(old) = old {
+        input.interner[input.before[old as usize]]
+    } else if let Some(new) = new {
+        input.interner[input.after[new as usize]]
+    } else {
+        ""
+    };
+    DiffLine {
+        before: old.map(|old| old + 1),
+        after: new.map(|new| new + 1),
+        text: text.trim_end_matches(['\r', '\n']).to_owned(),
     }
 }
 

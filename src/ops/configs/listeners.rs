@@ -7,7 +7,7 @@ use roster_auth::{Authorized, Principal};
 use roster_engine::{acl::OperationId, node::NodeError, registry::HeldContent};
 use roster_model::{ConfigKey, Recipient};
 use roster_schema::{ConfigListenerEntry, ConfigListenerList};
-use roster_wire::proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest};
+use roster_wire::proto::operator::{ConfigListener, ConfigListenersRequest};
 
 use crate::{Gathered, Ops};
 
@@ -20,33 +20,67 @@ fn key_of(listener: &ConfigListener) -> ConfigKey {
     }
 }
 
+/// Converts a listener of this node into the form in which nodes exchange it.
+fn encode_listener(held: HeldContent) -> ConfigListener {
+    ConfigListener {
+        namespace: held.key.namespace.to_string(),
+        group: held.key.group.to_string(),
+        data_id: held.key.id.to_string(),
+        address: held.client.recipient.address.to_string(),
+        tag: held.client.recipient.tag.to_string(),
+        agent: held.client.agent.to_string(),
+        app: held.client.app.to_string(),
+        md5: held.md5.into(),
+        answered: held.answer_age.is_some(),
+        answer_age: held.answer_age.unwrap_or_default(),
+        arrived: held.arrived,
+        age: held.age,
+    }
+}
+
+/// Whether `poll` may be the next poll of the client that made the `answered` one: it has another
+/// content, or it began after that answer.
+fn is_successor(poll: &ConfigListener, answered: &ConfigListener) -> bool {
+    answered.md5 != poll.md5 || poll.age < answered.answer_age
+}
+
 /// Drops each answered long poll whose client has since polled another node, as clients do behind a
 /// load balancer. Otherwise that client would be listed twice, once with an outdated content. The
 /// order of the entries changes.
 fn without_moved(
-    mut all: Vec<(CompactString, ConfigListener)>,
+    mut listeners: Vec<(CompactString, ConfigListener)>,
 ) -> Vec<(CompactString, ConfigListener)> {
-    all.sort_by_key(|(_, one)| Reverse(one.age));
+    // The oldest first, so that each poll finds its predecessor.
+    listeners.sort_by_key(|(_, listener)| Reverse(listener.age));
+
     let mut answered = BTreeMap::<_, Vec<(_, ConfigListener)>>::new();
-    let mut others = Vec::new();
-    for (node, one) in all {
-        let earlier = answered
-            .entry([&one.address, &one.tag, &one.app, &one.agent].map(String::clone))
-            .or_default();
-        if one.arrived
-            && let Some(moved) = earlier
+    let mut waiting = Vec::new();
+    for (node, listener) in listeners {
+        // Long polls have no client id, so these attributes stand for the client.
+        let client = [
+            &listener.address,
+            &listener.tag,
+            &listener.app,
+            &listener.agent,
+        ]
+        .map(String::clone);
+        let earlier_polls = answered.entry(client).or_default();
+        if listener.arrived
+            && let Some(moved) = earlier_polls
                 .iter()
-                .position(|(_, old)| old.md5 != one.md5 || one.age < old.answer_age)
+                .position(|(_, earlier)| is_successor(&listener, earlier))
         {
-            earlier.swap_remove(moved);
+            earlier_polls.swap_remove(moved);
         }
-        if one.answered {
-            earlier.push((node, one));
+
+        if listener.answered {
+            earlier_polls.push((node, listener));
         } else {
-            others.push((node, one));
+            waiting.push((node, listener));
         }
     }
-    others
+
+    waiting
         .into_iter()
         .chain(answered.into_values().flatten())
         .collect()
@@ -59,62 +93,46 @@ impl Ops {
         &self,
         key: &Authorized<ConfigKey>,
     ) -> Result<ConfigListenerList, NodeError> {
-        let [namespace, group, data_id] =
-            [&key.namespace, &key.group, &key.id].map(|name| name.to_string());
-        let Gathered {
-            entries,
-            silent,
-            down,
-        } = self
-            .gather_listeners(ConfigListenersRequest {
-                namespace,
-                group,
-                data_id,
-                address: None,
-            })
-            .await;
-        let configs = self.all_configs()?;
-        let entry = |(
-            node,
-            ConfigListener {
-                address,
-                tag,
-                agent,
-                app,
-                md5,
-                answered,
-                ..
-            },
-        )| {
-            let served = configs.served(
-                key,
-                &Recipient {
-                    address: (&address).into(),
-                    tag: (&tag).into(),
-                },
-            );
-            let gray = served
-                .map(|config| config.audience.gray_name())
-                .unwrap_or_default();
-            let current = served.map_or("", |config| &config.md5) == md5;
-            ConfigListenerEntry {
-                address,
-                tag,
-                agent,
-                app,
-                gray,
-                md5,
-                current,
-                answered,
-                node,
-            }
+        let request = ConfigListenersRequest {
+            namespace: key.namespace.to_string(),
+            group: key.group.to_string(),
+            data_id: key.id.to_string(),
+            address: None,
         };
-        let mut listeners: Vec<_> = without_moved(entries).into_iter().map(entry).collect();
+        let gathered = self.gather_listeners(request).await;
+
+        let configs = self.all_configs()?;
+        let mut listeners = Vec::new();
+        for (node, listener) in without_moved(gathered.entries) {
+            let recipient = Recipient {
+                address: (&listener.address).into(),
+                tag: (&listener.tag).into(),
+            };
+            let served = configs.served(key, &recipient);
+            let gray = served.map(|config| config.audience.gray_name());
+            let current = match served {
+                Some(config) => listener.md5 == config.md5,
+                None => listener.md5.is_empty(),
+            };
+
+            listeners.push(ConfigListenerEntry {
+                address: listener.address,
+                tag: listener.tag,
+                agent: listener.agent,
+                app: listener.app,
+                gray: gray.unwrap_or_default(),
+                md5: listener.md5,
+                current,
+                answered: listener.answered,
+                node,
+            });
+        }
+
         listeners.sort_by(|a, b| (a.current, &a.address).cmp(&(b.current, &b.address)));
         Ok(ConfigListenerList {
             listeners,
-            silent_nodes: silent,
-            down_nodes: down,
+            silent_nodes: gathered.silent,
+            down_nodes: gathered.down,
         })
     }
 
@@ -125,33 +143,34 @@ impl Ops {
         principal: &Principal,
         address: String,
     ) -> Vec<ConfigListener> {
-        let all = self
-            .gather_listeners(ConfigListenersRequest {
-                address: Some(address),
-                ..Default::default()
-            })
-            .await;
-        let may_read = |one: &ConfigListener| {
-            principal
-                .filter(OperationId::GetConfig, key_of(one))
-                .is_some()
+        let request = ConfigListenersRequest {
+            address: Some(address),
+            ..Default::default()
         };
-        all.entries
-            .into_iter()
-            .map(|(_, listener)| listener)
-            .filter(may_read)
-            .collect()
+
+        let mut readable = Vec::new();
+        for (_, listener) in self.gather_listeners(request).await.entries {
+            let key = key_of(&listener);
+            if principal.filter(OperationId::GetConfig, key).is_some() {
+                readable.push(listener);
+            }
+        }
+        readable
     }
 
     /// Collects the matching config listeners from all nodes. A node whose answer was truncated
     /// counts as silent.
     async fn gather_listeners(&self, request: ConfigListenersRequest) -> Gathered<ConfigListener> {
         let others = self.other_nodes();
-        let whole = |answer: ConfigListenersAnswer| (!answer.cut).then_some(answer.listeners);
-        let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
-            node.config_listeners(request).await
-        };
-        let responses = others.gather(request.clone(), call, whole).await;
+        let responses = others
+            .gather_with(request.clone(), |answer| {
+                if answer.cut {
+                    None
+                } else {
+                    Some(answer.listeners)
+                }
+            })
+            .await;
         others.merge(self.local_listeners(request), responses)
     }
 
@@ -160,47 +179,18 @@ impl Ops {
     pub(crate) fn local_listeners(&self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
         let table = self.connections.listeners();
         let now = self.connections.runtime().clock().tick();
-        let ConfigListenersRequest {
-            namespace,
-            group,
-            data_id,
-            address,
-        } = request;
-        let all = match address {
-            Some(address) => table.at_address(now, &address),
-            None => table.of_config(
-                now,
-                &ConfigKey {
-                    namespace: namespace.into(),
-                    group: group.into(),
-                    id: data_id.into(),
-                },
-            ),
+
+        let listeners = if let Some(address) = request.address {
+            table.at_address(now, &address)
+        } else {
+            let key = ConfigKey {
+                namespace: request.namespace.into(),
+                group: request.group.into(),
+                id: request.data_id.into(),
+            };
+            table.of_config(now, &key)
         };
-        let encoded = all.into_iter().map(
-            |HeldContent {
-                 client,
-                 key,
-                 md5,
-                 answer_age,
-                 arrived,
-                 age,
-             }| ConfigListener {
-                namespace: key.namespace.to_string(),
-                group: key.group.to_string(),
-                data_id: key.id.to_string(),
-                address: client.recipient.address.to_string(),
-                tag: client.recipient.tag.to_string(),
-                agent: client.agent.to_string(),
-                app: client.app.to_string(),
-                md5: md5.into(),
-                answered: answer_age.is_some(),
-                answer_age: answer_age.unwrap_or_default(),
-                arrived,
-                age,
-            },
-        );
-        encoded.collect()
+        listeners.into_iter().map(encode_listener).collect()
     }
 }
 
@@ -232,6 +222,7 @@ mod tests {
                 .map(|(_, one)| one.md5)
                 .collect::<String>()
         };
+
         assert_eq!(
             left(&[("a", true, true), ("b", true, true), ("c", false, true)]),
             "c"

@@ -15,9 +15,8 @@ use std::cmp::Reverse;
 use roster_auth::{Authorized, Principal};
 use roster_engine::node::NodeError;
 use roster_model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd};
-use tokio::task::spawn_blocking;
 
-use crate::{Ops, OpsError};
+use crate::{Ops, OpsError, blocking::run_blocking};
 
 /// What a change did to a config (Nacos `opType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,39 +100,35 @@ impl Ops {
         &self,
         key: &Authorized<ConfigKey>,
     ) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
-        let mut all = Vec::new();
+        let mut history = Vec::new();
         for (config, end) in self.versions(key)? {
-            if let Some(VersionEnd {
-                revision,
-                by,
-                is_removal,
-            }) = end
-            {
-                let kind = if is_removal {
+            if let Some(end) = end {
+                let kind = if end.is_removal {
                     ChangeKind::Delete
                 } else {
                     ChangeKind::Update
                 };
-                all.push(ConfigHistoryEntry {
-                    revision,
+                history.push(ConfigHistoryEntry {
+                    revision: end.revision,
                     kind,
-                    by,
+                    by: end.by,
                     config: config.clone(),
                 });
             }
+
+            // The serial number of a config is the revision that created it.
             if config.serial == config.revision {
-                let revision = config.revision;
-                let by = config.changed.clone();
-                all.push(ConfigHistoryEntry {
-                    revision,
+                history.push(ConfigHistoryEntry {
+                    revision: config.revision,
                     kind: ChangeKind::Insert,
-                    by,
+                    by: config.changed.clone(),
                     config,
                 });
             }
         }
-        all.sort_by_key(|entry| Reverse(entry.revision));
-        Ok(all)
+
+        history.sort_by_key(|entry| Reverse(entry.revision));
+        Ok(history)
     }
 
     /// Runs CPU-heavy `work`, such as a search or an export of configs, on a blocking thread, one
@@ -146,8 +141,10 @@ impl Ops {
     ) -> Result<T, OpsError> {
         let turn = self.config_work.turn(principal.party()).await;
         // The turn lasts as long as the work, also if its caller hangs up.
-        spawn_blocking(move || (work(), turn).0)
-            .await
-            .map_err(|_| OpsError::Search)
+        let job = run_blocking(move || {
+            let _turn = turn;
+            work()
+        });
+        job.await.map_err(|_| OpsError::Search)
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use compact_str::CompactString;
 use roster_auth::Principal;
-use roster_engine::acl::OperationId;
+use roster_engine::{acl::OperationId, configs::Configs};
 use roster_model::{Config, ConfigKey, ParamError, matches_pattern};
 
 use crate::{Ops, OpsError};
@@ -43,44 +43,66 @@ impl ConfigFilter {
         })
     }
 
-    /// Whether a config passes all conditions except the namespace and the content, which is costly
-    /// to search.
-    fn matches_attributes(
-        &self,
-        Config {
-            key,
-            attributes,
-            serial,
-            ..
-        }: &Config,
-    ) -> bool {
-        let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
-        let any = |list: &str, test: &dyn Fn(&str) -> bool| {
-            list.is_empty() || list.split(',').map(str::trim).any(test)
-        };
-        let has = |word: &String| {
-            [&key.id, &key.group]
+    /// The configs that match and that the principal may read, sorted by name.
+    fn select<'a>(&self, configs: &'a Configs, principal: &Principal) -> Vec<&'a Config> {
+        let mut matches = Vec::new();
+        for namespace in configs.namespaces() {
+            if self.namespace != "*" && self.namespace != *namespace {
+                continue;
+            }
+
+            for config in configs.of_namespace(namespace) {
+                // The content comes last, because it is costly to search.
+                if self.matches_name(&config.key)
+                    && self.matches_attributes(config)
+                    && principal
+                        .filter(OperationId::GetConfig, &config.key)
+                        .is_some()
+                    && self.matches_content(config)
+                {
+                    matches.push(config);
+                }
+            }
+        }
+        matches
+    }
+
+    /// Whether the group and the `dataId` match their patterns, and contain all words.
+    fn matches_name(&self, ConfigKey { group, id, .. }: &ConfigKey) -> bool {
+        (self.group.is_empty() || matches_pattern(&self.group, group))
+            && (self.id.is_empty() || matches_pattern(&self.id, id))
+            && self
+                .words
                 .iter()
-                .any(|name| name.to_lowercase().contains(word.as_str()))
-        };
-        matches(&self.group, &key.group)
-            && self.words.iter().all(has)
-            && matches(&self.id, &key.id)
-            && (self.app.is_empty() || attributes.app.as_ref() == Some(&self.app))
-            && any(&self.tags, &|pattern| {
-                attributes
-                    .each_tag()
-                    .any(|tag| matches_pattern(pattern, tag))
-            })
-            && any(&self.formats, &|format| {
-                format.eq_ignore_ascii_case(attributes.format.name())
-            })
-            && (self.serials.is_empty() || self.serials.binary_search(serial).is_ok())
+                .all(|word| id.to_lowercase().contains(word) || group.to_lowercase().contains(word))
+    }
+
+    /// Whether a config passes the conditions on application, tags, format and serial number.
+    fn matches_attributes(&self, config: &Config) -> bool {
+        let attributes = &config.attributes;
+        let app_matches = self.app.is_empty() || attributes.app.as_ref() == Some(&self.app);
+        let tag_matches = is_empty_or_any(&self.tags, |pattern| {
+            attributes
+                .each_tag()
+                .any(|tag| matches_pattern(pattern, tag))
+        });
+        let format_matches = is_empty_or_any(&self.formats, |format| {
+            format.eq_ignore_ascii_case(attributes.format.name())
+        });
+        let serial_matches =
+            self.serials.is_empty() || self.serials.binary_search(&config.serial).is_ok();
+
+        app_matches && tag_matches && format_matches && serial_matches
     }
 
     fn matches_content(&self, config: &Config) -> bool {
         self.content.is_empty() || matches_pattern(&self.content, &config.content.text())
     }
+}
+
+/// Whether a comma-separated list is empty, or has an item that passes `test`.
+fn is_empty_or_any(list: &str, test: impl Fn(&str) -> bool) -> bool {
+    list.is_empty() || list.split(',').map(str::trim).any(test)
 }
 
 impl Ops {
@@ -94,28 +116,12 @@ impl Ops {
     ) -> Result<(usize, Vec<Config>), OpsError> {
         let configs = self.all_configs()?;
         let reader = principal.clone();
-        let search = move || {
-            let may_read =
-                |config: &Config| reader.filter(OperationId::GetConfig, &config.key).is_some();
-            let matches = |one: &&Config| {
-                filter.matches_attributes(one) && may_read(one) && filter.matches_content(one)
-            };
-            let namespaces = configs
-                .namespaces()
-                .filter(|id| filter.namespace == "*" || filter.namespace == **id);
-            let all: Vec<&Config> = namespaces
-                .flat_map(|id| configs.of_namespace(id))
-                .filter(matches)
-                .collect();
-            (
-                all.len(),
-                all.into_iter()
-                    .take(page.end)
-                    .skip(page.start)
-                    .cloned()
-                    .collect(),
-            )
-        };
-        self.work_on_configs(principal, search).await
+        self.work_on_configs(principal, move || {
+            let matches = filter.select(&configs, &reader);
+            let total = matches.len();
+            let on_page = matches.into_iter().take(page.end).skip(page.start);
+            (total, on_page.cloned().collect())
+        })
+        .await
     }
 }

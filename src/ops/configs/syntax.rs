@@ -1,15 +1,34 @@
 //! Checks the syntax of a config by its format, before a person saves it.
 
+use std::ops::Range;
+
 use quick_xml::{
     escape::{resolve_predefined_entity, unescape_with},
-    events::Event,
+    events::{BytesStart, Event},
 };
 use roster_model::ConfigFormat;
 use roster_schema::SyntaxError;
 use serde::de::IgnoredAny;
 
-/// The line and the column of a mistake, and what it is.
-type Mistake = ((usize, usize), String);
+/// A mistake in a text. The line and the column count from 1, the column in characters.
+struct Mistake {
+    line: usize,
+    column: usize,
+    problem: String,
+}
+
+impl Mistake {
+    /// The mistake at a byte offset in `text`.
+    fn at(text: &str, offset: usize, problem: &str) -> Self {
+        let before = &text[..text.floor_char_boundary(offset)];
+        let last_line = before.rsplit('\n').next().unwrap_or_default();
+        Self {
+            line: before.matches('\n').count() + 1,
+            column: last_line.chars().count() + 1,
+            problem: problem.to_owned(),
+        }
+    }
+}
 
 /// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of
 /// its format would refuse. A leading byte order mark is ignored. Text and HTML are always valid.
@@ -17,166 +36,218 @@ pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
     let checked = match format {
         ConfigFormat::Text | ConfigFormat::Html => Ok(()),
-        ConfigFormat::Yaml => yaml(text),
-        ConfigFormat::Json => json(text),
-        ConfigFormat::Properties => properties(text),
-        ConfigFormat::Xml => xml(text),
-        ConfigFormat::Toml => text.parse::<toml::Table>().map(drop).map_err(|error| {
-            (
-                position(text, error.span().map_or(0, |span| span.start)),
-                error.message().to_owned(),
-            )
-        }),
+        ConfigFormat::Yaml => check_yaml(text),
+        ConfigFormat::Json => check_json(text),
+        ConfigFormat::Properties => check_properties(text),
+        ConfigFormat::Xml => check_xml(text),
+        ConfigFormat::Toml => check_toml(text),
     };
-    checked.map_err(|((line, column), problem)| SyntaxError {
+
+    checked.map_err(|mistake| SyntaxError {
         format: format.name().into(),
+        line: mistake.line,
+        column: mistake.column,
+        problem: mistake.problem,
+    })
+}
+
+/// Checks TOML syntax.
+fn check_toml(text: &str) -> Result<(), Mistake> {
+    let Err(error) = text.parse::<toml::Table>() else {
+        return Ok(());
+    };
+    let offset = error.span().unwrap_or_default().start;
+    Err(Mistake::at(text, offset, error.message()))
+}
+
+/// The message of a parser's error without its closing "at line …", because `SyntaxError` shows the
+/// position itself.
+fn without_position(error: &impl ToString) -> String {
+    let mut message = error.to_string();
+    if let Some(end) = message.rfind(" at line ") {
+        message.truncate(end);
+    }
+    message
+}
+
+/// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
+fn check_yaml(text: &str) -> Result<(), Mistake> {
+    let options = serde_saphyr::options! {
+        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
+        ignore_binary_tag_for_string: true,
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+    let Err(error) = serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options) else {
+        return Ok(());
+    };
+
+    // Cut off the parser's advice about its options, which is useless to the author of a config.
+    let mut problem = without_position(error.without_snippet());
+    if let Some(end) = problem.find(", set Duplicate") {
+        problem.truncate(end);
+    }
+
+    let (line, column) = match error.location() {
+        Some(at) => (at.line() as usize, at.column() as usize),
+        None => (1, 1),
+    };
+    Err(Mistake {
         line,
         column,
         problem,
     })
 }
 
-/// The line and the column, in characters, of a byte offset in `text`. Both count from 1.
-fn position(text: &str, offset: usize) -> (usize, usize) {
-    let before = &text[..text.floor_char_boundary(offset)];
-    let line = before.rsplit('\n').next().unwrap_or_default();
-    (before.matches('\n').count() + 1, line.chars().count() + 1)
-}
-
-/// The message of a parser's error without its closing "at line …", because `SyntaxError` shows the
-/// position itself.
-fn problem(error: &impl ToString) -> String {
-    let text = error.to_string();
-    text.rsplit_once(" at line ")
-        .map_or(text.as_str(), |(problem, _)| problem)
-        .to_owned()
-}
-
-/// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
-fn yaml(text: &str) -> Result<(), Mistake> {
-    let options = serde_saphyr::options! { non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough, ignore_binary_tag_for_string: true, budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false }, };
-    serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options)
-        .map(drop)
-        .map_err(|error| {
-            let at = error
-                .location()
-                .map_or((1, 1), |at| (at.line() as usize, at.column() as usize));
-            // Cut off the parser's advice about its own options, which is useless to the author of
-            // a config.
-            (
-                at,
-                problem(error.without_snippet())
-                    .split(", set Duplicate")
-                    .next()
-                    .unwrap_or_default()
-                    .to_owned(),
-            )
-        })
-}
-
 /// Checks JSON syntax.
-fn json(text: &str) -> Result<(), Mistake> {
-    serde_json::from_str::<IgnoredAny>(text)
-        .map(drop)
-        .map_err(|error| {
-            // serde_json counts columns in bytes, but people count characters.
-            let start: usize = text
-                .split_inclusive('\n')
-                .take(error.line().saturating_sub(1))
-                .map(str::len)
-                .sum();
-            (
-                position(text, start + error.column().saturating_sub(1)),
-                problem(&error),
-            )
-        })
+fn check_json(text: &str) -> Result<(), Mistake> {
+    let Err(error) = serde_json::from_str::<IgnoredAny>(text) else {
+        return Ok(());
+    };
+
+    // serde_json counts columns in bytes, but people count characters.
+    let line_start: usize = text
+        .split_inclusive('\n')
+        .take(error.line().saturating_sub(1))
+        .map(str::len)
+        .sum();
+    let offset = line_start + error.column().saturating_sub(1);
+    Err(Mistake::at(text, offset, &without_position(&error)))
 }
 
 /// Checks the syntax of Java properties. `java.util.Properties` refuses only `\u` without four
 /// hexadecimal digits.
-fn properties(text: &str) -> Result<(), Mistake> {
-    for (index, line) in text
-        .lines()
-        .enumerate()
-        .filter(|(_, line)| !line.trim_start().starts_with(['#', '!']))
-    {
+fn check_properties(text: &str) -> Result<(), Mistake> {
+    for (index, line) in text.lines().enumerate() {
+        let is_comment = line.trim_start().starts_with(['#', '!']);
+        if is_comment {
+            continue;
+        }
+
         let mut rest = line;
         while let Some((_, escape)) = rest.split_once('\\') {
-            let is_hex = |digits: &str| digits.bytes().all(|digit| digit.is_ascii_hexdigit());
             if escape.starts_with('u') && !escape.get(1..5).is_some_and(is_hex) {
-                let column = line[..line.len() - escape.len()].chars().count();
-                return Err((
-                    (index + 1, column),
-                    r"\u needs four hexadecimal digits; write a backslash as \\".into(),
-                ));
+                return Err(Mistake {
+                    line: index + 1,
+                    column: line[..line.len() - escape.len()].chars().count(),
+                    problem: r"\u needs four hexadecimal digits; write a backslash as \\".into(),
+                });
             }
+            // An escaped backslash begins no further escape.
             rest = escape.strip_prefix('\\').unwrap_or(escape);
         }
     }
     Ok(())
 }
 
+fn is_hex(digits: &str) -> bool {
+    digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
 /// Checks that XML is well-formed, including rules that quick-xml does not enforce, such as a
 /// single root element.
-fn xml(text: &str) -> Result<(), Mistake> {
+fn check_xml(text: &str) -> Result<(), Mistake> {
     let mut reader = quick_xml::Reader::from_str(text);
     reader.config_mut().check_comments = true;
-    // Where the open elements begin, and how many elements have no parent.
-    let mut open = Vec::new();
-    let mut roots = 0;
-    // A document type may declare more entities.
-    let has_doctype = text.contains("<!DOCTYPE");
-    let is_escaped = |part: &str| {
-        let is_name = |name: &str| {
-            name.chars()
-                .all(|c| c.is_alphanumeric() || "._-:".contains(c))
-        };
-        let entity = |name: &str| {
-            resolve_predefined_entity(name).or((has_doctype && is_name(name)).then_some(""))
-        };
-        unescape_with(part, entity).is_ok()
+    let mut checker = XmlChecker {
+        has_doctype: text.contains("<!DOCTYPE"),
+        ..XmlChecker::default()
     };
+
     loop {
-        let at = reader.buffer_position() as usize;
-        let mistake = |at, problem: &dyn ToString| Err((position(text, at), problem.to_string()));
-        match reader.read_event() {
-            Err(error) => return mistake(reader.error_position() as usize, &error),
-            Ok(Event::Start(_) | Event::Empty(_) | Event::GeneralRef(_))
-                if !is_escaped(&text[at..reader.buffer_position() as usize]) =>
-            {
-                return mistake(at, &"& begins no known entity here; write it as &amp;");
+        let start = reader.buffer_position() as usize;
+        let event = match reader.read_event() {
+            Ok(Event::Eof) => break,
+            Ok(event) => event,
+            Err(error) => {
+                let offset = reader.error_position() as usize;
+                return Err(Mistake::at(text, offset, &error.to_string()));
             }
-            Ok(ref event @ (Event::Start(ref element) | Event::Empty(ref element))) => {
-                roots += usize::from(open.is_empty());
-                if let Some(error) = element.attributes().find_map(Result::err) {
-                    return mistake(at, &error);
-                } else if text[at + 1..reader.buffer_position() as usize].contains('<') {
-                    return mistake(at, &"write < in an attribute as &lt;");
-                } else if roots > 1 {
-                    return mistake(at, &"a document has one root element");
-                }
-                if matches!(event, Event::Start(_)) {
-                    open.push(at);
-                }
+        };
+        let end = reader.buffer_position() as usize;
+        if let Err(problem) = checker.check_event(&event, text, start..end) {
+            return Err(Mistake::at(text, start, &problem));
+        }
+    }
+
+    if let Some(start) = checker.open_elements.pop() {
+        return Err(Mistake::at(text, start, "this element is not closed"));
+    }
+    if !checker.has_root {
+        return Err(Mistake::at(text, text.len(), "there is no element"));
+    }
+    Ok(())
+}
+
+/// Enforces the rules of XML that quick-xml leaves to its caller.
+#[derive(Default)]
+struct XmlChecker {
+    /// Whether the document has a document type, which may declare more entities.
+    has_doctype: bool,
+    has_root: bool,
+    /// The byte offset at which each open element begins.
+    open_elements: Vec<usize>,
+}
+
+impl XmlChecker {
+    /// Checks the next event, which was parsed from `span` of `text`.
+    fn check_event(
+        &mut self,
+        event: &Event<'_>,
+        text: &str,
+        span: Range<usize>,
+    ) -> Result<(), String> {
+        let start = span.start;
+        match event {
+            Event::Start(tag) => {
+                self.check_start_tag(tag, &text[span])?;
+                self.open_elements.push(start);
             }
-            Ok(Event::Decl(_)) if at > 0 => return mistake(at, &"nothing may come before <?xml"),
-            Ok(Event::End(_)) => drop(open.pop()),
-            Ok(Event::Text(_))
-                if open.is_empty()
-                    && !text[at..reader.buffer_position() as usize]
-                        .trim()
-                        .is_empty() =>
-            {
-                return mistake(at, &"this text is outside of the root element");
+            Event::Empty(tag) => self.check_start_tag(tag, &text[span])?,
+            Event::End(_) => {
+                self.open_elements.pop();
             }
-            Ok(Event::Eof) => {
-                return match open.pop() {
-                    Some(at) => mistake(at, &"this element is not closed"),
-                    None if roots == 0 => mistake(at, &"there is no element"),
-                    None => Ok(()),
-                };
+            Event::GeneralRef(_) => self.check_entities(&text[span])?,
+            Event::Decl(_) if start > 0 => return Err("nothing may come before <?xml".into()),
+            Event::Text(_) if self.open_elements.is_empty() && !text[span].trim().is_empty() => {
+                return Err("this text is outside of the root element".into());
             }
-            Ok(_) => {}
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks the attributes of a tag with this `source`, and that it begins no second root.
+    fn check_start_tag(&mut self, tag: &BytesStart<'_>, source: &str) -> Result<(), String> {
+        self.check_entities(source)?;
+        if let Some(error) = tag.attributes().find_map(Result::err) {
+            return Err(error.to_string());
+        }
+        if source[1..].contains('<') {
+            return Err("write < in an attribute as &lt;".into());
+        }
+
+        if self.has_root && self.open_elements.is_empty() {
+            return Err("a document has one root element".into());
+        }
+        self.has_root = true;
+        Ok(())
+    }
+
+    /// Checks that each `&` begins an entity. With a document type, any legal name is accepted.
+    fn check_entities(&self, source: &str) -> Result<(), String> {
+        let unescaped = unescape_with(source, |name| {
+            let is_legal = name
+                .chars()
+                .all(|c| c.is_alphanumeric() || "._-:".contains(c));
+            if self.has_doctype && is_legal {
+                Some("")
+            } else {
+                resolve_predefined_entity(name)
+            }
+        });
+        match unescaped {
+            Ok(_) => Ok(()),
+            Err(_) => Err("& begins no known entity here; write it as &amp;".into()),
         }
     }
 }

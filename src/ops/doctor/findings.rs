@@ -1,4 +1,7 @@
 //! The diagnostics that one node runs, each with its advice.
+//!
+//! Start at [`Ops::local_findings`]. A `check_` function decides whether something is wrong. A
+//! `report_` function puts into words what its caller has found to be wrong.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -6,7 +9,6 @@ use roster_auth::Refusal;
 use roster_bridge::task::{BridgeReport, Direction};
 use roster_cluster::raft::{GroupProblem, MemberStatus, Status};
 use roster_engine::{
-    membership::Peer,
     node::MemberDetail,
     registry::{Service, Views},
 };
@@ -48,13 +50,23 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(super) fn new(serious: bool, kind: &str, problem: String, advice: String) -> Self {
+    fn new(serious: bool, kind: &str, problem: String, advice: String) -> Self {
         Self {
             serious,
             kind: kind.to_owned(),
             problem,
             advice,
         }
+    }
+
+    /// A finding about something that does not work now.
+    pub(super) fn serious(kind: &str, problem: String, advice: String) -> Self {
+        Self::new(true, kind, problem, advice)
+    }
+
+    /// A finding about something that may fail later.
+    pub(super) fn warning(kind: &str, problem: String, advice: String) -> Self {
+        Self::new(false, kind, problem, advice)
     }
 
     /// The sort key of a finding: serious findings come first, and causes come before their
@@ -64,30 +76,21 @@ impl Finding {
             .iter()
             .chain(GroupProblem::KINDS)
             .chain(&["no_group"]);
-        (
-            !self.serious,
-            causes
-                .position(|kind| *kind == self.kind)
-                .unwrap_or(usize::MAX),
-        )
+        let position = causes.position(|kind| *kind == self.kind);
+        (!self.serious, position.unwrap_or(usize::MAX))
     }
 }
 
 /// The finding that the handshake with the member at `address` failed, with `why` as given. The
 /// advice is always the same, and covers the usual causes: a foreign CA, a refused certificate,
 /// another secret or cluster name.
-fn of_handshake(language: Language, address: &str, why: &str) -> Finding {
+fn report_failed_handshake(language: Language, address: &str, why: &str) -> Finding {
     let advice = phrase!(language, "all-nodes-need-same");
-    Finding::new(
-        true,
-        "handshake_refused",
-        format!("{address} {why}"),
-        advice,
-    )
+    Finding::serious("handshake_refused", format!("{address} {why}"), advice)
 }
 
 /// Reports a problem that the Raft group has detected, and decides whether it is serious.
-fn of_problem(language: Language, problem: &GroupProblem, group: &Status) -> Finding {
+fn report_group_problem(language: Language, problem: &GroupProblem, group: &Status) -> Finding {
     let serious = match problem {
         GroupProblem::Quarantine(_) => false,
         GroupProblem::DiskNearlyFull(_) => group.member.is_none(),
@@ -107,54 +110,49 @@ fn of_problem(language: Language, problem: &GroupProblem, group: &Status) -> Fin
 }
 
 /// Reports renewed certificate files that the node has refused. `users` is `clients` or `nodes`.
-fn of_renewal(language: Language, users: &str, why: &str) -> Finding {
+fn report_refused_renewal(language: Language, users: &str, why: &str) -> Finding {
     let problem = phrase!(language, "new-certificate-refused", users, why);
     let advice = phrase!(language, "correct-files-node-still");
-    Finding::new(false, "certificate", problem, advice)
+    Finding::warning("certificate", problem, advice)
 }
 
 /// Reports a member that is down or suspect, or whose clock is skewed. `None` if the member is
 /// fine.
-fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
-    let Peer {
-        address,
-        state,
-        skewed,
-        ..
-    } = &member.peer;
-    let silence = member.heard.map_or_else(
-        || phrase!(language, "never-responded"),
-        |ago| {
+fn check_member(language: Language, member: &MemberDetail) -> Option<Finding> {
+    let address = &member.peer.address;
+    let silence = match member.heard {
+        Some(ago) => {
             let seconds = ago / 1_000;
             phrase!(language, "not-responded-s", seconds)
-        },
-    );
-    Some(match state {
-        MemberState::Down => Finding::new(
-            true,
+        }
+        None => phrase!(language, "never-responded"),
+    };
+
+    let finding = match member.peer.state {
+        MemberState::Down => Finding::serious(
             "node_down",
             phrase!(language, "down", address, silence),
             phrase!(language, "check-machine-runs-other", address),
         ),
-        MemberState::Suspect => Finding::new(
-            false,
+        MemberState::Suspect => Finding::warning(
             "node_silent",
             format!("{address} {silence}"),
             phrase!(language, "check-network-between-nodes"),
         ),
-        MemberState::Up if *skewed => Finding::new(
-            false,
+        MemberState::Up if member.peer.skewed => Finding::warning(
             "wrong_clock",
             phrase!(language, "clock-differs-much-clock", address),
             phrase!(language, "set-clocks-all-machines"),
         ),
         MemberState::Up => return None,
-    })
+    };
+    Some(finding)
 }
 
 /// Reports that persistent data cannot be changed, because this node is not in the Raft group or
-/// the group has no leader. `None` otherwise, and for a diverged node, which `of_problem` reports.
-fn of_group(language: Language, group: &Status) -> Option<Finding> {
+/// the group has no leader. `None` otherwise, and for a diverged node, which `report_group_problem`
+/// reports.
+fn check_group(language: Language, group: &Status) -> Option<Finding> {
     let Some(member) = &group.member else {
         let advice = match group.part {
             "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
@@ -164,78 +162,70 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
         };
         let why = &group.why;
         let problem = phrase!(language, "node-cannot-change-persistent", why);
-        return Some(Finding::new(true, "no_group", problem, advice));
+        return Some(Finding::serious("no_group", problem, advice));
     };
+
+    // A leader must hear from a quorum, and every other member from the leader.
     let silence = if member.role == RaftRole::Leader {
         member.quorum_ago
     } else {
         member.leader_ago
     };
     let has_leader = member.leader.is_some() && silence.is_some_and(|ago| ago < LEADERLESS);
-    (!has_leader).then(|| {
-        Finding::new(
-            true,
-            "no_leader",
-            phrase!(language, "cluster-no-leader-persistent"),
-            phrase!(language, "majority-voters-must-run"),
-        )
-    })
+    if has_leader {
+        return None;
+    }
+
+    let problem = phrase!(language, "cluster-no-leader-persistent");
+    let advice = phrase!(language, "majority-voters-must-run");
+    Some(Finding::serious("no_leader", problem, advice))
 }
 
 /// Reports an origin whose import is stale, whose export fails, or whose data differs from
 /// Roster's. `None` if the bridge is fine.
-fn of_bridge(language: Language, report: BridgeReport) -> Option<Finding> {
-    let BridgeReport {
-        origin,
-        age,
-        error,
-        difference_count: count,
-        differences,
-        ..
-    } = report;
-    let seconds = age / 1_000;
-    let why = error.map(|error| format!(": {error}")).unwrap_or_default();
-    let (kind, problem) = match (report.is_stale, report.direction) {
-        (true, Direction::Import) => (
-            "origin_stale",
-            phrase!(language, "list-stale-s-old", origin, seconds, why),
-        ),
-        (true, Direction::Export) => (
-            "export_fails",
-            phrase!(language, "node-cannot-mirror-instances", origin, why),
-        ),
-        (false, _) => {
-            let first = differences.first()?;
-            (
-                "origin_differs",
-                phrase!(language, "things-differ-such", count, origin, first),
-            )
-        }
-    };
+fn check_bridge(language: Language, report: &BridgeReport) -> Option<Finding> {
+    let origin = &report.origin;
     let command = if origin == Origin::NACOS {
         "roster migrate status"
     } else {
         "roster site status"
     };
     let advice = phrase!(language, "see-last-list-stays", command);
-    Some(Finding::new(report.is_stale, kind, problem, advice))
+
+    if !report.is_stale {
+        let first = report.differences.first()?;
+        let count = report.difference_count;
+        let problem = phrase!(language, "things-differ-such", count, origin, first);
+        return Some(Finding::warning("origin_differs", problem, advice));
+    }
+
+    let why = match &report.error {
+        Some(error) => format!(": {error}"),
+        None => String::new(),
+    };
+    match report.direction {
+        Direction::Import => {
+            let seconds = report.age / 1_000;
+            let problem = phrase!(language, "list-stale-s-old", origin, seconds, why);
+            Some(Finding::serious("origin_stale", problem, advice))
+        }
+        Direction::Export => {
+            let problem = phrase!(language, "node-cannot-mirror-instances", origin, why);
+            Some(Finding::serious("export_fails", problem, advice))
+        }
+    }
 }
 
 /// Reports that Nacos keeps outdated exports of Roster's instances until `until`, in milliseconds
 /// since 1970.
-fn of_frozen(language: Language, until: Millis) -> Finding {
+fn report_frozen_export(language: Language, until: Millis) -> Finding {
     let advice = phrase!(language, "stop-no-providers-until");
-    Finding::new(
-        false,
-        "export_frozen",
-        frozen_notice(language, until),
-        advice,
-    )
+    Finding::warning("export_frozen", frozen_notice(language, until), advice)
 }
 
 /// Reports that the callers of `count` services, such as `first`, have failed over to a standby
 /// site.
-fn of_failover(language: Language, site: &str, count: usize, first: &str) -> Finding {
+fn report_failover(language: Language, site: &str, count: usize, first: &str) -> Finding {
     let problem = phrase!(
         language,
         "failover-callers-services-get",
@@ -244,14 +234,18 @@ fn of_failover(language: Language, site: &str, count: usize, first: &str) -> Fin
         first
     );
     let advice = phrase!(language, "bring-back-instances-site");
-    Finding::new(false, "failover", problem, advice)
+    Finding::warning("failover", problem, advice)
 }
 
 /// Reports an unfinished upgrade: this node supports a newer cluster version than the one in use.
 /// `None` otherwise.
-fn of_version(language: Language, member: &MemberStatus) -> Option<Finding> {
+fn check_version(language: Language, member: &MemberStatus) -> Option<Finding> {
     let version = member.version;
     let (newest, allowed) = member.possible_versions;
+    if newest <= version {
+        return None;
+    }
+
     let (problem, advice) = if allowed > version {
         (
             phrase!(language, "node-ready-cluster-version", allowed, version),
@@ -263,31 +257,58 @@ fn of_version(language: Language, member: &MemberStatus) -> Option<Finding> {
             phrase!(language, "remove-setting-when-you"),
         )
     };
-    (newest > version).then(|| Finding::new(false, "upgrade_unfinished", problem, advice))
+    Some(Finding::warning("upgrade_unfinished", problem, advice))
+}
+
+/// Reports the services that clients subscribe to, but that have no instances. Services that lost
+/// their instances are left to [`check_failing_services`].
+fn check_unregistered_services(
+    language: Language,
+    search: &SearchIndex,
+    views: &Views,
+) -> Vec<Finding> {
+    let mut services = views.awaited();
+    for key in search.empty().take(limits::FOUND) {
+        if let Some(service) = views.find(key)
+            && !service.view().subscribers.is_empty()
+        {
+            services.push(service);
+        }
+    }
+
+    services
+        .iter()
+        .filter(|service| !search.is_lost(&service.key))
+        .take(MAX_PER_KIND)
+        .map(|service| report_unregistered(language, service, views))
+        .collect()
+}
+
+/// Names the first subscriber of a service as `ip (application)`. Empty if there is none.
+fn example_subscriber(service: &Service) -> String {
+    let view = service.view();
+    let subscriptions = view.subscriptions();
+    let Some(subscription) = subscriptions.first() else {
+        return String::new();
+    };
+
+    let (ip, _) = subscription.client.id.host_port();
+    match subscription.attributes().app.as_str() {
+        "" => ip.to_owned(),
+        app => format!("{ip} ({app})"),
+    }
 }
 
 /// Reports a service that clients subscribe to, but nobody registers. The advice points to a
 /// service of the same name in another group or namespace if there is one, because the clients may
 /// have meant that one.
-fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
-    let view = service.view();
+fn report_unregistered(language: Language, service: &Service, views: &Views) -> Finding {
     let ServiceKey {
         namespace,
         group,
         name,
     } = &*service.key;
-    let example = view
-        .subscriptions()
-        .first()
-        .map_or_else(String::new, |subscription| {
-            let ip = subscription.client.id.host_port().0;
-            let app = &subscription.attributes().app;
-            if app.is_empty() {
-                ip.to_owned()
-            } else {
-                format!("{ip} ({app})")
-            }
-        });
+    let example = example_subscriber(service);
     let problem = phrase!(
         language,
         "clients-such-subscribe-group",
@@ -296,10 +317,11 @@ fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
         group,
         namespace
     );
-    let advice = match views
+
+    let namesake = views
         .namesakes(name)
-        .find(|other| other.view().instances > 0)
-    {
+        .find(|other| other.view().instances > 0);
+    let advice = match namesake {
         None => phrase!(language, "start-service-or-correct"),
         Some(other) => {
             let ServiceKey {
@@ -316,98 +338,116 @@ fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
             )
         }
     };
-    Finding::new(false, "not_registered", problem, advice)
+    Finding::warning("not_registered", problem, advice)
 }
 
 /// Builds the `roster explain` command line for a service, or for its instance if `address` is not
 /// empty. Clients choose these names, so they are quoted for the shell.
-fn explain_command(
-    ServiceKey {
-        namespace,
-        group,
-        name,
-    }: &ServiceKey,
-    address: &str,
-) -> String {
-    let default = |name: &&str| ![DEFAULT_GROUP, DEFAULT_NAMESPACE].contains(name);
-    let options = [("--group", &**group), ("--namespace", &**namespace)]
-        .into_iter()
-        .filter(|(_, value)| default(value));
-    let words = ["roster", "explain", name, address]
-        .into_iter()
-        .filter(|word| !word.is_empty());
-    let words = words.chain(options.flat_map(|(option, value)| [option, value]));
-    let quoted = words.map(|word| {
-        if word
-            .chars()
-            .all(|it| it.is_alphanumeric() || "-_.:@/[]".contains(it))
-        {
-            word.to_owned()
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
+fn explain_command(service: &ServiceKey, address: &str) -> String {
+    let mut words = vec!["roster", "explain", &service.name, address];
+    words.retain(|word| !word.is_empty());
+
+    for (option, value) in [
+        ("--group", service.group.as_str()),
+        ("--namespace", service.namespace.as_str()),
+    ] {
+        if value != DEFAULT_GROUP && value != DEFAULT_NAMESPACE {
+            words.extend([option, value]);
         }
-    });
-    quoted.collect::<Vec<_>>().join(" ")
+    }
+
+    let quoted: Vec<String> = words.into_iter().map(shell_quote).collect();
+    quoted.join(" ")
+}
+
+/// Puts a word into single quotes, unless all its characters are harmless in a shell.
+fn shell_quote(word: &str) -> String {
+    let is_harmless = word
+        .chars()
+        .all(|c| c.is_alphanumeric() || "-_.:@/[]".contains(c));
+    if is_harmless {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 /// Reports the services whose instances are all uncallable, and the subscribed services that lost
 /// all instances.
-fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
+fn check_failing_services(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
     let query = SearchQuery {
         failing: true,
         size: MAX_PER_KIND,
         ..SearchQuery::default()
     };
-    let matters = |key: &ServiceKey| {
-        views
-            .find(key)
-            .map(|service| service.view())
-            .is_some_and(|view| view.instances > 0 || !view.subscribers.is_empty())
+    let page = search.find(&query, |key| is_in_use(key, views));
+    let hits = page.unwrap_or_default().found;
+    hits.iter()
+        .map(|hit| report_failing(language, &hit.service, hit.instances))
+        .collect()
+}
+
+/// Whether a service has instances, or subscribers at this node.
+fn is_in_use(key: &ServiceKey, views: &Views) -> bool {
+    let Some(service) = views.find(key) else {
+        return false;
     };
-    let found = search.find(&query, matters).unwrap_or_default().found;
-    let all = found.into_iter().map(|found| {
-        let ServiceKey {
-            namespace,
-            group,
-            name,
-        } = &*found.service;
-        let count = found.instances;
-        let command = explain_command(&found.service, "");
-        let lost = phrase!(language, "group-namespace-lost-all", name, group, namespace);
-        let problem = phrase!(
+    let view = service.view();
+    view.instances > 0 || !view.subscribers.is_empty()
+}
+
+/// Reports a service with `count` instances, of which clients can call none.
+fn report_failing(language: Language, service: &ServiceKey, count: usize) -> Finding {
+    let ServiceKey {
+        namespace,
+        group,
+        name,
+    } = service;
+    let problem = if count == 0 {
+        phrase!(language, "group-namespace-lost-all", name, group, namespace)
+    } else {
+        phrase!(
             language,
             "clients-call-no-instance",
             name,
             group,
             namespace,
             count
-        );
-        let advice = phrase!(language, "tells-why", command);
-        Finding::new(
-            true,
-            "none_callable",
-            if count == 0 { lost } else { problem },
-            advice,
         )
-    });
-    all.collect()
+    };
+
+    let command = explain_command(service, "");
+    let advice = phrase!(language, "tells-why", command);
+    Finding::serious("none_callable", problem, advice)
+}
+
+/// Reports the services whose lists Java clients cannot keep on disk.
+fn check_long_names(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
+    search
+        .long_names()
+        .take(limits::FOUND)
+        .filter_map(|key| views.find(key))
+        .filter_map(|service| check_long_name(language, &service))
+        .take(MAX_PER_KIND)
+        .collect()
 }
 
 /// Reports a service whose name is too long for the disk cache of the Java SDK. The caller has
 /// checked the length. `None` if no Java client subscribes to the service.
-fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
+fn check_long_name(language: Language, service: &Service) -> Option<Finding> {
     let view = service.view();
+    let subscriptions = view.subscriptions();
+    let java_subscription = subscriptions
+        .iter()
+        .find(|subscription| subscription.attributes().sdk() == Sdk::Java)?;
+    let (ip, _) = java_subscription.client.id.host_port();
+    let agent = &java_subscription.attributes().agent;
+
     let ServiceKey {
         namespace,
         group,
         name,
     } = &*service.key;
-    let subscriptions = view.subscriptions();
-    let client = subscriptions
-        .iter()
-        .find(|it| it.attributes().sdk() == Sdk::Java)?;
-    let ip = client.client.id.host_port().0;
-    let agent = &client.attributes().agent;
     let problem = phrase!(
         language,
         "clients-such-cannot-keep",
@@ -418,7 +458,7 @@ fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
         namespace
     );
     let advice = phrase!(language, "if-such-client-starts");
-    Some(Finding::new(false, "long_name", problem, advice))
+    Some(Finding::warning("long_name", problem, advice))
 }
 
 /// The host of a client, and its application and SDK as one text. Prefers the host that the client
@@ -430,52 +470,27 @@ fn host_and_program(connection: &Connection) -> (String, String) {
     } else {
         host.to_string()
     };
-    (
-        host,
-        if app.is_empty() {
-            agent.to_string()
-        } else {
-            format!("{app}, {agent}")
-        },
-    )
+    let program = if app.is_empty() {
+        agent.to_string()
+    } else {
+        format!("{app}, {agent}")
+    };
+    (host, program)
 }
 
 /// Reports that this node has been saturated for a while, and names its heaviest callers.
-fn of_overload(
+fn report_overload(
     language: Language,
     report: &OverloadReport,
     connections: &[Arc<Connection>],
 ) -> Finding {
-    let describe = |(party, share): &(Party, f64)| {
-        let percent = (share * 100.0).round();
-        let caller = match party {
-            Party::User(user) => phrase!(language, "user", user),
-            Party::Address(source) => source.to_string(),
-            Party::Anonymous(source) if *source != Default::default() => {
-                phrase!(language, "new-connections", source)
-            }
-            Party::Anonymous(_) => phrase!(language, "new-connections-in-list"),
-        };
-        let own = connections
-            .iter()
-            .filter(|connection| connection.load().party.as_ref() == Some(party));
-        match own
-            .max_by_key(|connection| connection.load().used)
-            .map(|heaviest| host_and_program(heaviest))
-        {
-            Some((host, program)) => phrase!(
-                language,
-                "caller-share-with-example",
-                caller,
-                percent,
-                host,
-                program
-            ),
-            None => phrase!(language, "caller-share", caller, percent),
-        }
-    };
+    let mut descriptions = Vec::new();
+    for (party, share) in &report.heaviest {
+        descriptions.push(describe_caller(language, party, *share, connections));
+    }
+    let callers = descriptions.join("; ");
+
     let millis = report.delay.as_millis();
-    let callers = Vec::from_iter(report.heaviest.iter().map(describe)).join("; ");
     let problem = phrase!(
         language,
         "node-overloaded-busy-connections",
@@ -483,22 +498,58 @@ fn of_overload(
         callers
     );
     let advice = phrase!(language, "look-loop-requests-callers");
-    Finding::new(false, "overloaded", problem, advice)
+    Finding::warning("overloaded", problem, advice)
+}
+
+/// Describes a caller that causes `share` of the load, with its heaviest connection as an example.
+fn describe_caller(
+    language: Language,
+    party: &Party,
+    share: f64,
+    connections: &[Arc<Connection>],
+) -> String {
+    let percent = (share * 100.0).round();
+    let caller = match party {
+        Party::User(user) => phrase!(language, "user", user),
+        Party::Address(source) => source.to_string(),
+        Party::Anonymous(source) if *source != Default::default() => {
+            phrase!(language, "new-connections", source)
+        }
+        Party::Anonymous(_) => phrase!(language, "new-connections-in-list"),
+    };
+
+    let heaviest = connections
+        .iter()
+        .filter(|connection| connection.load().party.as_ref() == Some(party))
+        .max_by_key(|connection| connection.load().used);
+    let Some(heaviest) = heaviest else {
+        return phrase!(language, "caller-share", caller, percent);
+    };
+
+    let (host, program) = host_and_program(heaviest);
+    phrase!(
+        language,
+        "caller-share-with-example",
+        caller,
+        percent,
+        host,
+        program
+    )
 }
 
 /// Reports a client that has never acknowledged a push.
-fn of_ignored_pushes(language: Language, connection: &Connection) -> Finding {
+fn report_ignored_pushes(language: Language, connection: &Connection) -> Finding {
     let (host, program) = host_and_program(connection);
     let problem = phrase!(language, "client-never-acknowledged-push", host, program);
     let advice = match Sdk::of(&connection.agent()) {
         Sdk::Go => phrase!(language, "upgrade-nacos-sdk-go"),
         _ => phrase!(language, "look-errors-log-sdk"),
     };
-    Finding::new(true, "pushes_ignored", problem, advice)
+    Finding::serious("pushes_ignored", problem, advice)
 }
 
 /// Reports an instance that disappears and returns again and again.
-fn of_flapping(
+fn report_flapping(
     language: Language,
     FlappingInstance { service, address }: FlappingInstance,
 ) -> Finding {
@@ -508,217 +559,238 @@ fn of_flapping(
         name,
     } = &*service;
     let address = address.host_port();
+    let problem = phrase!(
+        language,
+        "group-namespace-comes-goes",
+        address,
+        name,
+        group,
+        namespace
+    );
+
     let command = explain_command(&service, &address);
-    Finding::new(
-        false,
-        "flapping",
-        phrase!(
-            language,
-            "group-namespace-comes-goes",
-            address,
-            name,
-            group,
-            namespace
-        ),
-        phrase!(language, "tells-why", command),
-    )
+    let advice = phrase!(language, "tells-why", command);
+    Finding::warning("flapping", problem, advice)
 }
 
 /// Reports requests that were refused for lack of authorization within the last hour. `None` for
 /// older refusals, and for those of a click or a command, because a person has seen that error
 /// already.
-fn of_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Finding> {
+fn check_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Finding> {
+    let is_recent = now.saturating_sub(refusal.last) < RECENT_MILLIS;
+    if refusal.is_interactive || !is_recent {
+        return None;
+    }
+
     let Refusal {
         why,
-        operation,
         target,
         from,
         count,
-        last,
         ..
     } = refusal;
-    let operation = operation.name();
-    (!refusal.is_interactive && now.saturating_sub(*last) < RECENT_MILLIS).then(|| {
-        Finding::new(
-            false,
-            "refused",
-            phrase!(
-                language,
-                "requests-refused-count",
-                from,
-                operation,
-                target,
-                count,
-                why
-            ),
-            phrase!(language, "give-client-user-permission"),
-        )
-    })
+    let operation = refusal.operation.name();
+    let problem = phrase!(
+        language,
+        "requests-refused-count",
+        from,
+        operation,
+        target,
+        count,
+        why
+    );
+    let advice = phrase!(language, "give-client-user-permission");
+    Some(Finding::warning("refused", problem, advice))
 }
 
 /// Reports a certificate that has expired or will within [`EXPIRES_SOON`]. Both times count
 /// from 1970. `users` is `clients` or `nodes`. `None` if it is valid for longer.
-fn of_certificate(
+fn check_expiry(
     language: Language,
     now: Duration,
     users: &str,
     expires: Duration,
 ) -> Option<Finding> {
-    let left = expires.saturating_sub(now);
-    (left < EXPIRES_SOON).then(|| {
-        let problem = match left.as_secs() / 86_400 {
-            0 if left.is_zero() => {
-                phrase!(language, "certificate-expired", users)
-            }
-            days => phrase!(language, "certificate-expires-days", users, days),
-        };
-        let advice = phrase!(language, "renew-files-node-loads");
-        Finding::new(left.is_zero(), "certificate", problem, advice)
-    })
+    let remaining = expires.saturating_sub(now);
+    if remaining >= EXPIRES_SOON {
+        return None;
+    }
+
+    let advice = phrase!(language, "renew-files-node-loads");
+    if remaining.is_zero() {
+        let problem = phrase!(language, "certificate-expired", users);
+        return Some(Finding::serious("certificate", problem, advice));
+    }
+
+    let days = remaining.as_secs() / 86_400;
+    let problem = phrase!(language, "certificate-expires-days", users, days);
+    Some(Finding::warning("certificate", problem, advice))
 }
 
 impl Ops {
     /// Runs all diagnostics of this node, and returns the findings, the serious ones first. With
-    /// `recorded` it also searches the last hour of the flight recorder for flapping instances.
+    /// `include_history` it also searches the flight recorder for flapping instances.
     pub(crate) async fn local_findings(
         self: &Arc<Self>,
         language: Language,
-        recorded: bool,
+        include_history: bool,
+    ) -> Result<Vec<Finding>, OpsError> {
+        let mut findings = Vec::new();
+        findings.extend(self.check_members(language));
+        findings.extend(self.check_raft(language));
+        findings.extend(self.check_origins(language));
+        findings.extend(self.check_clients(language));
+        findings.extend(self.check_refusals(language));
+        findings.extend(self.check_certificates(language));
+
+        match self.check_services(language).await {
+            Ok(service_findings) => findings.extend(service_findings),
+            // The node refuses to read its data. The findings above say why.
+            Err(OpsError::Node(_)) if !findings.is_empty() => {}
+            Err(error) => return Err(error),
+        }
+
+        if include_history {
+            findings.extend(self.check_flapping(language).await);
+        }
+
+        findings.sort_by_key(Finding::rank);
+        Ok(findings)
+    }
+
+    /// Checks that the other members respond, agree on the time, and complete the handshake.
+    fn check_members(&self, language: Language) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for member in self.connections.runtime().members() {
+            findings.extend(check_member(language, &member));
+        }
+        for (address, why) in self.peers.failed_handshakes() {
+            findings.push(report_failed_handshake(language, &address, &why));
+        }
+        findings
+    }
+
+    /// Checks that the Raft group is sound, has a leader, and uses the newest cluster version.
+    fn check_raft(&self, language: Language) -> Vec<Finding> {
+        let group = self.group.status();
+
+        let mut findings = Vec::new();
+        for problem in &group.problems {
+            findings.push(report_group_problem(language, problem, &group));
+        }
+        findings.extend(check_group(language, &group));
+        if let Some(member) = &group.member {
+            findings.extend(check_version(language, member));
+        }
+        findings
+    }
+
+    /// Checks the bridges to other registries, and whether callers have failed over to a site.
+    fn check_origins(&self, language: Language) -> Vec<Finding> {
+        let reports = self.bridges.reports();
+
+        let mut findings = Vec::new();
+        for report in &reports {
+            if let Some(until) = report.frozen_until {
+                findings.push(report_frozen_export(language, until));
+            }
+        }
+        for (site, services) in self.local_failovers() {
+            if let Some(first) = services.first() {
+                findings.push(report_failover(language, &site, services.len(), first));
+            }
+        }
+        for report in &reports {
+            findings.extend(check_bridge(language, report));
+        }
+        findings
+    }
+
+    /// Checks for clients that overload this node, or that ignore pushes.
+    fn check_clients(&self, language: Language) -> Vec<Finding> {
+        let runtime = self.connections.runtime();
+        let now = runtime.clock().tick();
+        let connections = self.connections.all();
+
+        let mut findings = Vec::new();
+        if let Some(overload) = runtime.admission().overload() {
+            findings.push(report_overload(language, &overload, &connections));
+        }
+
+        // A program may have many connections. The set reports it once.
+        let mut ignored_pushes = BTreeSet::new();
+        for connection in &connections {
+            if connection.ignores_pushes(now) {
+                ignored_pushes.insert(report_ignored_pushes(language, connection));
+            }
+        }
+        findings.extend(ignored_pushes.into_iter().take(MAX_PER_KIND));
+        findings
+    }
+
+    /// Checks for programs whose requests were refused lately.
+    fn check_refusals(&self, language: Language) -> Vec<Finding> {
+        let now = self.connections.runtime().clock().now().wall;
+        self.authorizer
+            .refusals()
+            .iter()
+            .filter_map(|refusal| check_refusal(language, now, refusal))
+            .take(MAX_PER_KIND)
+            .collect()
+    }
+
+    /// Checks that renewed certificates were accepted, and that none is about to expire.
+    fn check_certificates(&self, language: Language) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (users, why) in self.refused_certificates.lock().iter() {
+            findings.push(report_refused_renewal(language, users, why));
+        }
+
+        let now = Duration::from_millis(self.connections.runtime().clock().now().wall);
+        for (users, expires) in self.metrics.certificate_expiries() {
+            findings.extend(check_expiry(language, now, users, expires));
+        }
+        findings
+    }
+
+    /// Checks for services that clients cannot use. Fails while this node does not have all data.
+    async fn check_services(
+        self: &Arc<Self>,
+        language: Language,
     ) -> Result<Vec<Finding>, OpsError> {
         let node = self.authorizer.node();
-        let runtime = self.connections.runtime();
-        let time = runtime.clock().now().wall;
-        let mut all: Vec<Finding> = runtime
-            .members()
-            .iter()
-            .filter_map(|member| of_member(language, member))
-            .collect();
-        let group = self.group.status();
-        all.extend(
-            self.peers
-                .failed_handshakes()
-                .iter()
-                .map(|(address, why)| of_handshake(language, address, why)),
-        );
-        all.extend(
-            self.refused_certificates
-                .lock()
-                .iter()
-                .map(|(users, why)| of_renewal(language, users, why)),
-        );
-        all.extend(
-            group
-                .problems
-                .iter()
-                .map(|problem| of_problem(language, problem, &group)),
-        );
-        all.extend(
-            of_group(language, &group).into_iter().chain(
-                group
-                    .member
-                    .and_then(|member| of_version(language, &member)),
-            ),
-        );
-        let reports = self.bridges.reports();
-        all.extend(
-            reports
-                .iter()
-                .filter_map(|report| Some(of_frozen(language, report.frozen_until?))),
-        );
-        all.extend(
-            self.local_failovers()
-                .iter()
-                .filter_map(|(site, services)| {
-                    Some(of_failover(
-                        language,
-                        site,
-                        services.len(),
-                        services.first()?,
-                    ))
-                }),
-        );
-        all.extend(
-            reports
-                .into_iter()
-                .filter_map(|report| of_bridge(language, report)),
-        );
-        let tick = runtime.clock().tick();
-        let connections = self.connections.all();
-        all.extend(
-            runtime
-                .admission()
-                .overload()
-                .map(|report| of_overload(language, &report, &connections)),
-        );
-        let ignoring = connections
-            .iter()
-            .filter(|connection| connection.ignores_pushes(tick));
-        let ignoring = ignoring.map(|connection| of_ignored_pushes(language, connection));
-        all.extend(BTreeSet::from_iter(ignoring).into_iter().take(MAX_PER_KIND));
-        let refusals = self.authorizer.refusals();
-        all.extend(
-            refusals
-                .iter()
-                .filter_map(|refusal| of_refusal(language, time, refusal))
-                .take(MAX_PER_KIND),
-        );
-        let now = Duration::from_millis(time);
-        let certificates = self.metrics.certificate_expiries();
-        all.extend(
-            certificates
-                .iter()
-                .filter_map(|(users, expires)| of_certificate(language, now, users, *expires)),
-        );
-        let of_services = self.with_index(&node, false, move |search, views| {
-            let mut awaited = views.awaited();
-            let empty = search
-                .empty()
-                .take(limits::FOUND)
-                .filter_map(|name| views.find(name));
-            awaited.extend(empty.filter(|service| !service.view().subscribers.is_empty()));
-            awaited.retain(|service| !search.is_lost(&service.key));
-            let awaited = awaited
-                .iter()
-                .take(MAX_PER_KIND)
-                .map(|service| of_awaited(language, service, views));
-            let long = search
-                .long_names()
-                .take(limits::FOUND)
-                .filter_map(|name| views.find(name));
-            let long = long
-                .filter_map(|service| of_long_name(language, &service))
-                .take(MAX_PER_KIND);
-            of_failing(language, search, views)
-                .into_iter()
-                .chain(awaited)
-                .chain(long)
-                .collect::<Vec<_>>()
-        });
-        match of_services.await {
-            // The node refuses to read its data. The findings above say why.
-            Err(OpsError::Node(_)) if !all.is_empty() => {}
-            found => all.extend(found?),
-        }
-        if let Some(recorder) = self.recorder.as_ref().filter(|_| recorded) {
-            let flapping = recorder
-                .flapping(runtime.time().saturating_sub(RECENT_MILLIS), MAX_PER_KIND)
-                .await;
-            // The log of the node says it if the recorder fails.
-            all.extend(
-                flapping
-                    .unwrap_or_default()
-                    .into_iter()
-                    .map(|instance| of_flapping(language, instance)),
-            );
-        }
-        all.sort_by_key(Finding::rank);
-        Ok(all)
+        self.with_index(&node, false, move |search, views| {
+            let mut findings = check_failing_services(language, search, views);
+            findings.extend(check_unregistered_services(language, search, views));
+            findings.extend(check_long_names(language, search, views));
+            findings
+        })
+        .await
+    }
+
+    /// Searches the last hour of the flight recorder for instances that come and go.
+    async fn check_flapping(&self, language: Language) -> Vec<Finding> {
+        let Some(recorder) = &self.recorder else {
+            return Vec::new();
+        };
+
+        let now = self.connections.runtime().time();
+        let since = now.saturating_sub(RECENT_MILLIS);
+        let Ok(instances) = recorder.flapping(since, MAX_PER_KIND).await else {
+            // A failure of the recorder is in the log of the node.
+            return Vec::new();
+        };
+        instances
+            .into_iter()
+            .map(|instance| report_flapping(language, instance))
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use roster_cluster::raft::MemberStatus;
+    use roster_engine::membership::Peer;
     use roster_model::ClusterVersion;
 
     use super::*;
@@ -745,14 +817,14 @@ mod tests {
     #[test]
     fn members_are_judged_by_their_state_and_clock() {
         let problem = |state, skewed| {
-            of_member(Language::English, &member(state, skewed))
-                .map(|found| (found.serious, found.problem))
+            check_member(Language::English, &member(state, skewed))
+                .map(|finding| (finding.serious, finding.problem))
         };
         assert_eq!(problem(MemberState::Up, false), None);
         let down = "n2:8848 is down: it has not responded for 3 s".to_owned();
         assert_eq!(problem(MemberState::Down, true), Some((true, down)));
         assert_eq!(
-            problem(MemberState::Suspect, false).map(|found| found.0),
+            problem(MemberState::Suspect, false).map(|finding| finding.0),
             Some(false)
         );
         assert!(
@@ -786,7 +858,7 @@ mod tests {
                 quorum_ago,
                 ..MemberStatus::default()
             });
-            of_group(
+            check_group(
                 Language::English,
                 &Status {
                     part: "member",
@@ -796,6 +868,7 @@ mod tests {
             )
             .is_some()
         };
+
         assert!(
             !status(RaftRole::Follower, Some(100), None)
                 && !status(RaftRole::Leader, None, Some(0))
@@ -804,14 +877,15 @@ mod tests {
             status(RaftRole::Follower, Some(LEADERLESS), None)
                 && status(RaftRole::Leader, Some(1), Some(LEADERLESS))
         );
+
         let waiting = Status {
             part: "waiting",
             why: "n3 is missing".into(),
             ..Status::default()
         };
         assert!(
-            of_group(Language::English, &waiting)
-                .is_some_and(|found| found.serious && found.problem.contains("n3 is missing"))
+            check_group(Language::English, &waiting)
+                .is_some_and(|finding| finding.serious && finding.problem.contains("n3 is missing"))
         );
     }
 
@@ -822,8 +896,8 @@ mod tests {
                 possible_versions: (ClusterVersion(newest), ClusterVersion(allowed)),
                 ..MemberStatus::default()
             };
-            of_version(Language::English, &member)
-                .map(|found| found.problem)
+            check_version(Language::English, &member)
+                .map(|finding| finding.problem)
                 .unwrap_or_default()
         };
         assert_eq!(problem(1, 1), "");
@@ -841,8 +915,8 @@ mod tests {
     fn certificates_are_reported_two_weeks_before_they_expire() {
         let days = |days: u64| Duration::from_secs(days * 86_400);
         let problem = |expires| {
-            of_certificate(Language::English, days(100), "clients", expires)
-                .map(|found| (found.serious, found.problem))
+            check_expiry(Language::English, days(100), "clients", expires)
+                .map(|finding| (finding.serious, finding.problem))
         };
         assert_eq!(problem(days(114)), None);
         assert_eq!(

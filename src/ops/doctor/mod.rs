@@ -8,13 +8,18 @@ mod findings;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use roster_engine::registry::StateHash;
 use roster_model::{Language, Origin, phrase};
 use roster_wire::proto::operator as proto;
 use tokio::time::{Instant, sleep};
 
 pub use self::findings::Finding;
-use crate::{Ops, OpsError, origins::StatusDepth, scatter_gather::OtherNodes};
+use crate::{
+    Ops, OpsError,
+    origins::StatusDepth,
+    scatter_gather::{NodeResponses, OtherNodes},
+};
 
 /// Nodes that still have other lists after this time, and whose lists did not change meanwhile,
 /// will not converge by themselves.
@@ -30,158 +35,175 @@ pub struct Diagnosis {
     pub nodes: Vec<CompactString>,
 }
 
-impl Ops {
-    /// Answers `roster doctor`: runs the diagnostics on all nodes, or with `local_only` on this
-    /// node, and merges equal findings. Without `recorded`, this node does not search its flight
-    /// recorder for flapping instances. If nodes have different lists, the call takes up to about
-    /// 12 s, to rule out changes in flight.
-    pub async fn diagnose(
-        self: &Arc<Self>,
-        language: Language,
-        local_only: bool,
-        recorded: bool,
-    ) -> Result<Diagnosis, OpsError> {
-        let others = self.other_nodes();
-        let remote = async {
-            if local_only {
-                return (Vec::new(), None, Vec::new(), None);
+impl Diagnosis {
+    /// Merges the equal findings of several nodes, and adds those about the cluster as a whole.
+    fn new(node_findings: NodeResponses<Vec<Finding>>, cluster_findings: Vec<Finding>) -> Self {
+        let mut nodes = Vec::new();
+        let mut reporters = BTreeMap::<Finding, Vec<CompactString>>::new();
+        for (node, findings) in node_findings {
+            for finding in findings {
+                reporters.entry(finding).or_default().push(node.clone());
             }
-            let request = proto::ExamineRequest {
-                language: language.code().to_owned(),
-            };
-            let findings = others.gather(
-                request,
-                |mut node, request| async move { node.examine(request).await },
-                Some,
-            );
-            tokio::join!(
-                findings,
-                divergence(language, self, &others),
-                blockers(language, self),
-                unencrypted(language, self)
-            )
-        };
-        let (own, (responses, different, blockers, unencrypted)) =
-            tokio::join!(self.local_findings(language, recorded), remote);
-        let mut nodes = vec![self.cluster().address.clone()];
-        nodes.extend(responses.iter().map(|(node, _)| node.clone()));
-        let mut modes = BTreeMap::from([(nodes[0].clone(), self.authorizer.mode().to_string())]);
-        modes.extend(
-            responses
-                .iter()
-                .map(|(node, one)| (node.clone(), one.auth.clone())),
-        );
-        let responses = responses
-            .into_iter()
-            .map(|(node, response)| (node, decode(response)))
-            .collect();
-        let merged = others.merge(own?, responses);
-        let mut all = BTreeMap::<Finding, Vec<CompactString>>::new();
-        for (node, finding) in merged.entries {
-            all.entry(finding).or_default().push(node);
+            nodes.push(node);
         }
-        let silent = merged
-            .silent
-            .iter()
-            .filter(|_| !local_only)
-            .map(|node| of_silent(language, node));
-        all.extend(
-            silent
-                .chain(different)
-                .chain(blockers)
-                .chain(unencrypted)
-                .chain(of_auth_modes(language, &modes))
-                .map(|finding| (finding, Vec::new())),
-        );
-        let mut findings = Vec::from_iter(all);
+        for finding in cluster_findings {
+            reporters.insert(finding, Vec::new());
+        }
+
+        let mut findings = Vec::from_iter(reporters);
         findings.sort_by_key(|(finding, _)| finding.rank());
-        Ok(Diagnosis { findings, nodes })
+        Self { findings, nodes }
     }
 }
 
-/// Converts the response of another node into its findings.
-fn decode(response: proto::ExamineAnswer) -> Vec<Finding> {
-    let finding = |proto::Finding {
-                       serious,
-                       kind,
-                       problem,
-                       advice,
-                   }| Finding {
-        serious,
-        kind,
-        problem,
-        advice,
-    };
-    response.findings.into_iter().map(finding).collect()
+impl Ops {
+    /// Answers `roster doctor`: runs the diagnostics on all nodes, or with `local_only` on this
+    /// node, and merges equal findings. Without `include_history`, this node does not search its
+    /// flight recorder for flapping instances. If nodes have different lists, the call takes up to
+    /// about 12 s, to rule out changes in flight.
+    pub fn diagnose<'a>(
+        self: &'a Arc<Self>,
+        language: Language,
+        local_only: bool,
+        include_history: bool,
+    ) -> BoxFuture<'a, Result<Diagnosis, OpsError>> {
+        if local_only {
+            Box::pin(self.diagnose_node(language, include_history))
+        } else {
+            Box::pin(self.diagnose_cluster(language, include_history))
+        }
+    }
+
+    /// Runs the diagnostics on this node alone.
+    async fn diagnose_node(
+        self: &Arc<Self>,
+        language: Language,
+        include_history: bool,
+    ) -> Result<Diagnosis, OpsError> {
+        let findings = self.local_findings(language, include_history).await?;
+        let address = self.cluster().address.clone();
+        Ok(Diagnosis::new(vec![(address, findings)], Vec::new()))
+    }
+
+    /// Runs the diagnostics on all nodes, and compares the nodes with each other.
+    async fn diagnose_cluster(
+        self: &Arc<Self>,
+        language: Language,
+        include_history: bool,
+    ) -> Result<Diagnosis, OpsError> {
+        // Each part may wait for a slow node, so all run at the same time.
+        let others = self.other_nodes();
+        let request = proto::ExamineRequest {
+            language: language.code().to_owned(),
+        };
+        let (own_findings, answers, divergence, blockers, unencrypted) = tokio::join!(
+            self.local_findings(language, include_history),
+            others.gather(request),
+            check_convergence(language, self, &others),
+            check_migration_blockers(language, self),
+            check_encryption(language, self),
+        );
+
+        // What only a comparison of the nodes shows.
+        let mut cluster_findings = Vec::new();
+        for node in others.silent(&|peer| answers.iter().any(|(node, _)| node == peer)) {
+            cluster_findings.push(report_silent_node(language, &node));
+        }
+        cluster_findings.extend(divergence);
+        cluster_findings.extend(blockers);
+        cluster_findings.extend(unencrypted);
+        cluster_findings.extend(check_auth_modes(language, self, &answers));
+
+        // What each node found itself.
+        let mut node_findings = vec![(self.cluster().address.clone(), own_findings?)];
+        for (node, answer) in answers {
+            let findings = answer.findings.into_iter().map(decode_finding).collect();
+            node_findings.push((node, findings));
+        }
+
+        Ok(Diagnosis::new(node_findings, cluster_findings))
+    }
 }
 
-/// Reports that nodes differ in the setting `auth`, or `None` if they agree. `modes` has the value
-/// by node address.
-fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) -> Option<Finding> {
-    let all = modes
+fn decode_finding(message: proto::Finding) -> Finding {
+    Finding {
+        serious: message.serious,
+        kind: message.kind,
+        problem: message.problem,
+        advice: message.advice,
+    }
+}
+
+/// Reports that nodes differ in the setting `auth`, or `None` if they agree.
+fn check_auth_modes(
+    language: Language,
+    ops: &Ops,
+    answers: &NodeResponses<proto::ExamineAnswer>,
+) -> Option<Finding> {
+    let own_mode = ops.authorizer.mode().to_string();
+    let mut mode_by_node = BTreeMap::new();
+    mode_by_node.insert(ops.cluster().address.clone(), &own_mode);
+    for (node, answer) in answers {
+        mode_by_node.insert(node.clone(), &answer.auth);
+    }
+    if mode_by_node.values().all(|mode| **mode == own_mode) {
+        return None;
+    }
+
+    let modes = mode_by_node
         .iter()
         .map(|(node, mode)| format!("{mode} at {node}"))
         .collect::<Vec<_>>()
         .join(", ");
-    let problem = phrase!(language, "nodes-differ-setting-auth", all);
+    let problem = phrase!(language, "nodes-differ-setting-auth", modes);
     let advice = phrase!(language, "give-all-nodes-same");
-    (modes.values().min() != modes.values().max())
-        .then(|| Finding::new(true, "auth_differs", problem, advice))
+    Some(Finding::serious("auth_differs", problem, advice))
 }
 
 /// Reports the nodes that store their data in the clear, if others encrypt it.
-async fn unencrypted(language: Language, ops: &Arc<Ops>) -> Option<Finding> {
-    let reports = ops.node_reports().await;
-    let with_key = |has_key: bool| {
-        reports.iter().filter(move |node| {
-            node.encryption
-                .as_ref()
-                .is_some_and(|own| own.key.is_some() == has_key)
-        })
-    };
-    with_key(true).next()?;
-    let nodes = with_key(false)
-        .map(|node| node.address.as_str())
-        .collect::<Vec<_>>()
-        .join(", ");
+async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Option<Finding> {
+    let mut any_encrypts = false;
+    let mut unencrypted = Vec::new();
+    for report in ops.node_reports().await {
+        let Some(encryption) = report.encryption else {
+            continue;
+        };
+        if encryption.key.is_some() {
+            any_encrypts = true;
+        } else {
+            unencrypted.push(report.address);
+        }
+    }
+    if !any_encrypts || unencrypted.is_empty() {
+        return None;
+    }
+
+    let nodes = unencrypted.join(", ");
     let problem = phrase!(language, "nodes-unencrypted", nodes);
-    (!nodes.is_empty()).then(|| {
-        Finding::new(
-            true,
-            "unencrypted",
-            problem,
-            phrase!(language, "give-key-file"),
-        )
-    })
+    let advice = phrase!(language, "give-key-file");
+    Some(Finding::serious("unencrypted", problem, advice))
 }
 
 /// Reports each blocker that would make a next step of the migration from Nacos refuse.
-async fn blockers(language: Language, ops: &Ops) -> Vec<Finding> {
-    let migration = ops
-        .origin_statuses(StatusDepth::Blockers)
-        .await
-        .into_iter()
-        .filter(|status| status.name == Origin::NACOS);
-    let advice = phrase!(language, "roster-migrate-status-names");
-    let summaries = migration
-        .flat_map(|status| status.blockers)
-        .map(|blocker| blocker.summary(language));
-    summaries
-        .map(|summary| {
-            Finding::new(
-                false,
-                "migration_blocker",
-                phrase!(language, "migration-blocker", summary),
-                advice.clone(),
-            )
-        })
-        .collect()
+async fn check_migration_blockers(language: Language, ops: &Ops) -> Vec<Finding> {
+    let origins = ops.origin_statuses(StatusDepth::Blockers).await;
+    let Some(migration) = origins.iter().find(|origin| origin.name == Origin::NACOS) else {
+        return Vec::new();
+    };
+
+    let mut findings = Vec::new();
+    for blocker in &migration.blockers {
+        let summary = blocker.summary(language);
+        let problem = phrase!(language, "migration-blocker", summary);
+        let advice = phrase!(language, "roster-migrate-status-names");
+        findings.push(Finding::warning("migration_blocker", problem, advice));
+    }
+    findings
 }
 
 /// Reports a node that is not down, but did not respond to the request for its findings.
-fn of_silent(language: Language, node: &str) -> Finding {
-    Finding::new(
-        true,
+fn report_silent_node(language: Language, node: &str) -> Finding {
+    Finding::serious(
         "no_response",
         phrase!(language, "does-not-answer-other", node),
         phrase!(language, "check-log-load"),
@@ -190,7 +212,7 @@ fn of_silent(language: Language, node: &str) -> Finding {
 
 /// Reports nodes whose instance lists differ and stay unchanged for [`CONVERGENCE_TIMEOUT`]. `None`
 /// as soon as any state hash changes, because the difference may then be replication in flight.
-async fn divergence(language: Language, ops: &Ops, others: &OtherNodes) -> Option<Finding> {
+async fn check_convergence(language: Language, ops: &Ops, others: &OtherNodes) -> Option<Finding> {
     let begin = Instant::now();
     let before = nodes_by_state_hash(ops, others).await;
     while before.len() > 1 && begin.elapsed() < CONVERGENCE_TIMEOUT {
@@ -199,7 +221,7 @@ async fn divergence(language: Language, ops: &Ops, others: &OtherNodes) -> Optio
             return None;
         }
     }
-    of_divergence(language, &before)
+    compare_state_hashes(language, &before)
 }
 
 /// Asks all nodes for the hash of their instance lists, and groups their addresses by hash.
@@ -207,27 +229,28 @@ async fn nodes_by_state_hash(
     ops: &Ops,
     others: &OtherNodes,
 ) -> BTreeMap<StateHash, Vec<CompactString>> {
-    let own = (ops.cluster().address.clone(), ops.state_hash());
-    let mut states = BTreeMap::<_, Vec<_>>::new();
-    let remote = others.gather(
-        proto::StateRequest {},
-        |mut node, request| async move { node.state(request).await },
-        |response| Some(StateHash(response.hash)),
-    );
-    for (node, state) in remote.await.into_iter().chain([own]) {
-        states.entry(state).or_default().push(node);
+    let mut states = BTreeMap::new();
+    states.insert(ops.state_hash(), vec![ops.cluster().address.clone()]);
+    for (node, answer) in others.gather(proto::StateRequest {}).await {
+        states.entry(StateHash(answer.hash)).or_default().push(node);
     }
+
+    // Answers arrive in any order, but the results of two calls must be comparable.
     for nodes in states.values_mut() {
-        nodes.sort();
+        nodes.sort_unstable();
     }
     states
 }
 
 /// Reports a divergence if the nodes have more than one state hash.
-fn of_divergence(
+fn compare_state_hashes(
     language: Language,
     states: &BTreeMap<StateHash, Vec<CompactString>>,
 ) -> Option<Finding> {
+    if states.len() <= 1 {
+        return None;
+    }
+
     let groups = states
         .values()
         .map(|nodes| nodes.join(", "))
@@ -235,7 +258,7 @@ fn of_divergence(
         .join(" | ");
     let problem = phrase!(language, "nodes-different-lists-instances", groups);
     let advice = phrase!(language, "check-network-between-them");
-    (states.len() > 1).then(|| Finding::new(true, "divergence", problem, advice))
+    Some(Finding::serious("divergence", problem, advice))
 }
 
 #[cfg(test)]
@@ -248,13 +271,14 @@ mod tests {
             (StateHash(1), vec!["n0".into(), "n2".into()]),
             (StateHash(2), vec!["n1".into()]),
         ];
-        let found = of_divergence(Language::English, &states.clone().into()).expect("different");
+        let finding =
+            compare_state_hashes(Language::English, &states.clone().into()).expect("different");
         assert_eq!(
-            found.problem,
+            finding.problem,
             "nodes have different lists of instances: n0, n2 | n1"
         );
         assert_eq!(
-            of_divergence(Language::English, &[states[0].clone()].into()),
+            compare_state_hashes(Language::English, &[states[0].clone()].into()),
             None
         );
     }

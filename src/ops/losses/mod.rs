@@ -1,16 +1,24 @@
 //! Losses of instances: which services they hit, whom that hurts, and what they have in common.
 //! `tracker.rs` defines a loss.
 
-mod tracker;
 #[cfg(test)]
-mod tracker_test;
+mod tests;
+mod tracker;
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use metrics::gauge;
 use roster_auth::{Authorized, Principal};
-use roster_engine::timeline::{Timeline, span};
+use roster_engine::{
+    registry::Views,
+    timeline::{Timeline, span},
+};
 use roster_model::{Cause, Language, Millis, NodeId, ServiceKey, phrase};
 use roster_runtime::metrics::names;
 pub use tracker::Departure;
@@ -43,7 +51,7 @@ pub struct ServiceLoss {
     /// The callers that the loss may affect.
     pub dependencies: Dependencies,
     /// The standby site to which the service's callers have failed over, if any.
-    reserve: Option<CompactString>,
+    standby_site: Option<CompactString>,
     /// The candidates for a common cause, each with the number of lost instances that it explains.
     causes: Vec<(CommonCause, usize)>,
 }
@@ -79,60 +87,87 @@ impl ServiceLoss {
     }
 }
 
-/// The sort key of an incident: greater is worse. It compares the outages of subscribed services,
-/// then whether anybody subscribes, then the lost fractions of instances, then the number of
-/// subscribers.
-fn severity(services: &[ServiceLoss]) -> impl Ord + use<> {
-    let subscribed = || {
-        services
-            .iter()
-            .filter(|one| one.dependencies.subscribers > 0)
+/// The sort key of an incident: greater is worse. The fields are compared in their order.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct IncidentSeverity {
+    /// The number of subscribed services without a callable instance.
+    outages: usize,
+    has_subscribers: bool,
+    /// The sum of the lost fractions of all services, in thousandths.
+    lost_permille: usize,
+    subscribers: u64,
+    /// Breaks ties by name.
+    first_service: Reverse<Arc<ServiceKey>>,
+}
+
+/// How bad the losses of these services are together.
+fn severity(services: &[ServiceLoss]) -> IncidentSeverity {
+    let mut severity = IncidentSeverity {
+        first_service: Reverse(services[0].loss.service.clone()),
+        ..IncidentSeverity::default()
     };
-    let shares: usize = services
-        .iter()
-        .map(|ServiceLoss { loss, .. }| 1_000 * loss.lost / (loss.lost + loss.left))
-        .sum();
-    let subscribers: u64 = subscribed().map(|one| one.dependencies.subscribers).sum();
-    let outages = subscribed().filter(|one| one.loss.is_outage).count();
-    (
-        outages,
-        subscribers > 0,
-        shares,
-        subscribers,
-        Reverse(services[0].loss.service.clone()),
-    )
+    for ServiceLoss {
+        loss, dependencies, ..
+    } in services
+    {
+        severity.lost_permille += 1_000 * loss.lost / (loss.lost + loss.left);
+        if dependencies.subscribers > 0 {
+            severity.has_subscribers = true;
+            severity.subscribers += dependencies.subscribers;
+            severity.outages += usize::from(loss.is_outage);
+        }
+    }
+    severity
 }
 
 /// Finds the node, zone and host that the lost instances of a service share, each with the number
-/// of instances that it explains. While the service has healthy instances, only the last burst of
-/// departures must share a node or host.
+/// of instances that it explains.
 fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
-    let shared = |of: fn(&Departure) -> Option<CommonCause>| {
-        let last = of(tracker.lost(&loss.service).max_by_key(|one| one.at)?)?;
-        let other: Vec<_> = tracker
-            .lost(&loss.service)
-            .filter(|one| of(one).as_ref() != Some(&last))
-            .collect();
-        other
-            .iter()
-            .all(|one| loss.left > 0 && one.at + BURST < loss.at)
-            .then_some((last, loss.lost - other.len()))
-    };
-    let node = shared(|one| match one.cause.as_ref()?.origin().0 {
+    let mut causes = Vec::new();
+    causes.extend(shared_cause(tracker, loss, failed_node));
+    if let Some(zone) = tracker.dead_zone(&loss.service) {
+        causes.push((CommonCause::Zone(zone.clone()), loss.lost));
+    }
+    causes.extend(shared_cause(tracker, loss, |departure| {
+        Some(CommonCause::Host(departure.address.ip.clone()))
+    }));
+    causes
+}
+
+/// The node whose failure ended an instance, if that is why it departed.
+fn failed_node(departure: &Departure) -> Option<CommonCause> {
+    match departure.cause.as_ref()?.origin().0 {
         Cause::LeaseOver(node) => Some(CommonCause::Node(*node)),
         _ => None,
-    });
-    let zone = tracker
-        .dead_zone(&loss.service)
-        .map(|zone| (CommonCause::Zone(zone.clone()), loss.lost));
-    [
-        node,
-        zone,
-        shared(|one| Some(CommonCause::Host(one.address.ip.clone()))),
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
+    }
+}
+
+/// The cause of the last departure of a loss, with the number of instances that it explains, if the
+/// other departures share it.
+fn shared_cause(
+    tracker: &LossTracker,
+    loss: &Loss,
+    cause_of: fn(&Departure) -> Option<CommonCause>,
+) -> Option<(CommonCause, usize)> {
+    let last = tracker
+        .lost(&loss.service)
+        .max_by_key(|departure| departure.at)?;
+    let cause = cause_of(last)?;
+
+    let mut explained = loss.lost;
+    for departure in tracker.lost(&loss.service) {
+        if cause_of(departure).as_ref() == Some(&cause) {
+            continue;
+        }
+
+        // While the service has healthy instances, only the last burst must share the cause.
+        let is_in_last_burst = departure.at + BURST >= loss.at;
+        if loss.left == 0 || is_in_last_burst {
+            return None;
+        }
+        explained -= 1;
+    }
+    Some((cause, explained))
 }
 
 /// Whether the failure of a zone explains these losses, which share that zone. True if they were
@@ -140,54 +175,97 @@ fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
 /// zone.
 fn is_zone_failure(services: &[&ServiceLoss]) -> bool {
     let host = services[0].host();
-    (host.is_none() || services.iter().any(|one| one.host() != host))
-        && services.iter().any(|one| one.loss.left > 0)
+    (host.is_none() || services.iter().any(|service| service.host() != host))
+        && services.iter().any(|service| service.loss.left > 0)
 }
 
 /// Groups losses that have a common cause and happened at about the same time. Each other loss is a
 /// group of its own. The worst group comes first.
-fn incidents(all: Vec<ServiceLoss>) -> Vec<LossGroup> {
+fn incidents(losses: Vec<ServiceLoss>) -> Vec<LossGroup> {
+    // For each cause, the time and the index of each loss that it may explain.
     let mut by_cause = BTreeMap::<CommonCause, Vec<(Millis, usize)>>::new();
-    for (place, one) in all.iter().enumerate() {
-        for (cause, _) in &one.causes {
-            by_cause
-                .entry(cause.clone())
-                .or_default()
-                .push((one.loss.at, place));
+    for (index, service) in losses.iter().enumerate() {
+        for (cause, _) in &service.causes {
+            let candidates = by_cause.entry(cause.clone()).or_default();
+            candidates.push((service.loss.at, index));
         }
     }
-    let mut single: Vec<_> = all.into_iter().map(Some).collect();
+
+    // The widest cause comes first, and takes its losses out of `ungrouped`.
+    let mut ungrouped: Vec<_> = losses.into_iter().map(Some).collect();
     let mut incidents = Vec::new();
-    for (cause, mut members) in by_cause {
-        members.retain(|(_, place)| single[*place].is_some());
-        members.sort_unstable();
-        for together in members
-            .chunk_by(|a, b| b.0 - a.0 <= SAME_INCIDENT)
-            .filter(|together| together.len() > 1)
-        {
-            let services: Vec<_> = together
-                .iter()
-                .filter_map(|(_, place)| single[*place].as_ref())
-                .collect();
-            if !matches!(cause, CommonCause::Zone(_)) || is_zone_failure(&services) {
-                let mut services: Vec<_> = together
-                    .iter()
-                    .filter_map(|(_, place)| single[*place].take())
-                    .collect();
-                services.sort_by_cached_key(|one| Reverse(severity(std::slice::from_ref(one))));
-                incidents.push(LossGroup {
-                    cause: Some(cause.clone()),
-                    services,
-                });
-            }
+    for (cause, mut candidates) in by_cause {
+        candidates.retain(|(_, index)| ungrouped[*index].is_some());
+        candidates.sort_unstable();
+        for close_in_time in candidates.chunk_by(|(at, _), (next, _)| next - at <= SAME_INCIDENT) {
+            incidents.extend(take_group(&cause, close_in_time, &mut ungrouped));
         }
     }
-    incidents.extend(single.into_iter().flatten().map(|one| LossGroup {
-        cause: None,
-        services: vec![one],
-    }));
-    incidents.sort_by_cached_key(|one| Reverse(severity(&one.services)));
+
+    for service in ungrouped.into_iter().flatten() {
+        incidents.push(LossGroup {
+            cause: None,
+            services: vec![service],
+        });
+    }
+    incidents.sort_by_cached_key(|incident| Reverse(severity(&incident.services)));
     incidents
+}
+
+/// Moves the `candidates`, each a time and an index, from `ungrouped` into one group. `None` if
+/// there is only one, or if `cause` does not explain them.
+fn take_group(
+    cause: &CommonCause,
+    candidates: &[(Millis, usize)],
+    ungrouped: &mut [Option<ServiceLoss>],
+) -> Option<LossGroup> {
+    if candidates.len() < 2 {
+        return None;
+    }
+    if let CommonCause::Zone(_) = cause {
+        let services: Vec<_> = candidates
+            .iter()
+            .filter_map(|(_, index)| ungrouped[*index].as_ref())
+            .collect();
+        if !is_zone_failure(&services) {
+            return None;
+        }
+    }
+
+    let mut services: Vec<_> = candidates
+        .iter()
+        .filter_map(|(_, index)| ungrouped[*index].take())
+        .collect();
+    services.sort_by_cached_key(|service| Reverse(severity(std::slice::from_ref(service))));
+    Some(LossGroup {
+        cause: Some(cause.clone()),
+        services,
+    })
+}
+
+/// The losses that the principal may read, with their causes but not yet with their callers. Those
+/// whose callers matter most come first.
+fn readable_losses(
+    tracker: &LossTracker,
+    views: &Views,
+    principal: &Principal,
+) -> Vec<ServiceLoss> {
+    let mut losses: Vec<Loss> = tracker
+        .losses()
+        .filter(|loss| principal.may_read(&loss.service))
+        .collect();
+    // Subscribers at other nodes are not known yet.
+    losses.sort_by_cached_key(|loss| (!loss.is_subscribed(views), loss.is_old, Reverse(loss.at)));
+
+    losses
+        .into_iter()
+        .map(|loss| ServiceLoss {
+            causes: causes(tracker, &loss),
+            loss,
+            dependencies: Dependencies::default(),
+            standby_site: None,
+        })
+        .collect()
 }
 
 impl LossReport {
@@ -195,56 +273,59 @@ impl LossReport {
     /// where, who calls the services, and whether the callers have failed over to a standby site.
     pub fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
         let language = self.names.language;
-        let first = &services[0].loss;
-        let count = services.len();
-        let at = services
-            .iter()
-            .map(|one| one.loss.at)
-            .max()
-            .unwrap_or_default();
-        let explained = services
-            .iter()
-            .flat_map(|one| &one.causes)
-            .filter(|(of, _)| Some(of) == cause.as_ref());
-        let lost = if cause.is_some() {
-            explained.map(|(_, count)| count).sum()
-        } else {
-            first.lost
+        let newest = services.iter().map(|service| service.loss.at).max();
+        let age = self.now.saturating_sub(newest.unwrap_or_default());
+        let ago = span(language, age.max(1_000));
+
+        let what = match cause {
+            Some(cause) => self.describe_common_loss(cause, services, &ago),
+            None => describe_single_loss(language, &services[0].loss, &ago),
         };
-        let ago = span(language, self.now.saturating_sub(at).max(1_000));
-        let had = first.lost + first.left;
-        let name = &first.service.name;
-        let place = cause.as_ref().map(|cause| match cause {
+        let hurt = describe_callers(language, services);
+
+        let mut standby_sites = BTreeSet::new();
+        for service in services {
+            standby_sites.extend(service.standby_site.as_deref());
+        }
+        if standby_sites.is_empty() {
+            return phrase!(language, "loss-and-effect", what, hurt);
+        }
+        let sites = Vec::from_iter(standby_sites).join(", ");
+        phrase!(language, "loss-with-failover", what, hurt, sites)
+    }
+
+    /// A phrase that says how many instances several services lost to one cause, and where.
+    fn describe_common_loss(
+        &self,
+        cause: &CommonCause,
+        services: &[ServiceLoss],
+        ago: &str,
+    ) -> String {
+        let language = self.names.language;
+        let place = match cause {
             CommonCause::Host(host) => phrase!(language, "host", host),
             CommonCause::Zone(zone) => phrase!(language, "zone", zone),
             CommonCause::Node(node) => {
                 let node = self.names.name(*node);
                 phrase!(language, "node", node)
             }
-        });
-        let what = match place {
-            Some(place) => phrase!(
-                language,
-                "services-lost-instances-ago",
-                count,
-                lost,
-                ago,
-                place
-            ),
-            None if had == 1 => {
-                phrase!(language, "lost-only-instance-ago", name, ago)
-            }
-            None => phrase!(language, "lost-instances-ago", name, lost, had, ago),
         };
-        let hurt = describe_callers(language, services);
-        let sites: std::collections::BTreeSet<_> = services
-            .iter()
-            .filter_map(|one| one.reserve.as_deref())
-            .collect();
-        match Vec::from_iter(sites).join(", ").as_str() {
-            "" => phrase!(language, "loss-and-effect", what, hurt),
-            sites => phrase!(language, "loss-with-failover", what, hurt, sites),
+
+        let count = services.len();
+        let mut lost = 0;
+        for (candidate, explained) in services.iter().flat_map(|service| &service.causes) {
+            if candidate == cause {
+                lost += explained;
+            }
         }
+        phrase!(
+            language,
+            "services-lost-instances-ago",
+            count,
+            lost,
+            ago,
+            place
+        )
     }
 
     /// When a loss happened by the wall clock, in milliseconds since 1970. Losses are timed by the
@@ -255,17 +336,30 @@ impl LossReport {
     }
 }
 
+/// A phrase that says how many of its instances one service lost.
+fn describe_single_loss(language: Language, loss: &Loss, ago: &str) -> String {
+    let name = &loss.service.name;
+    let lost = loss.lost;
+    let had = lost + loss.left;
+    if had == 1 {
+        phrase!(language, "lost-only-instance-ago", name, ago)
+    } else {
+        phrase!(language, "lost-instances-ago", name, lost, had, ago)
+    }
+}
+
 /// A phrase that says who is affected by these losses, such as "3 services call it".
 fn describe_callers(language: Language, services: &[ServiceLoss]) -> String {
-    let callers = services
-        .iter()
-        .flat_map(|one| &one.dependencies.callers)
-        .filter_map(|one| one.service.as_ref());
-    let callers = callers.collect::<std::collections::BTreeSet<_>>().len();
-    let subscribers: u64 = services
-        .iter()
-        .map(|one| one.dependencies.subscribers)
-        .sum();
+    let mut calling_services = BTreeSet::new();
+    let mut subscribers = 0;
+    for ServiceLoss { dependencies, .. } in services {
+        subscribers += dependencies.subscribers;
+        for caller in &dependencies.callers {
+            calling_services.extend(caller.service.as_ref());
+        }
+    }
+    let callers = calling_services.len();
+
     let it = if services.len() == 1 {
         phrase!(language, "it")
     } else {
@@ -284,61 +378,43 @@ impl Ops {
     /// Reports which of the services that the principal may read have lost instances, grouped by
     /// cause and with their callers on all nodes. Old losses count only while the service has
     /// subscribers. Fails if the flight recorder is off.
-    pub async fn losses(
-        self: &Arc<Self>,
-        principal: &Principal,
+    pub fn losses<'a>(
+        self: &'a Arc<Self>,
+        principal: &'a Principal,
         language: Language,
-    ) -> Result<LossReport, OpsError> {
-        let views = self.unfiltered()?;
-        let reserve = |loss: &Loss| {
-            views
-                .find(&loss.service)?
-                .view()
-                .standby_site()
-                .map(CompactString::from)
-        };
-        let recorder = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
-        let reader = principal.clone();
-        let found = recorder.with_losses(move |tracker, views| {
-            let mut all: Vec<Loss> = tracker
-                .losses()
-                .filter(|loss| reader.may_read(&loss.service))
+    ) -> BoxFuture<'a, Result<LossReport, OpsError>> {
+        Box::pin(async move {
+            let views = self.unfiltered()?;
+            let recorder = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
+            let reader = principal.clone();
+            let mut losses = recorder
+                .with_losses(move |tracker, views| readable_losses(tracker, views, &reader))
+                .await?;
+
+            // Ask all nodes who calls the most important of these services.
+            let keys = losses
+                .iter()
+                .take(MAX_SERVICES)
+                .map(|entry| ServiceKey::clone(&entry.loss.service))
                 .collect();
-            // Subscribers at other nodes are not known yet.
-            all.sort_by_cached_key(|loss| {
-                (!loss.is_subscribed(views), loss.is_old, Reverse(loss.at))
-            });
-            all.into_iter()
-                .map(|loss| (causes(tracker, &loss), loss))
-                .collect::<Vec<_>>()
-        });
-        let all = found.await?;
-        let keys = all
-            .iter()
-            .take(MAX_SERVICES)
-            .map(|(_, loss)| ServiceKey::clone(&loss.service))
-            .collect();
-        let (dependencies, silent) = self.gather_dependencies(principal, keys, false).await?;
-        let all = all.into_iter().zip(
-            dependencies
-                .into_iter()
-                .chain(std::iter::repeat_with(Dependencies::default)),
-        );
-        let all = all.map(|((causes, loss), dependencies)| ServiceLoss {
-            reserve: reserve(&loss),
-            loss,
-            dependencies,
-            causes,
-        });
-        let incidents = incidents(
-            all.filter(|one| !one.loss.is_old || one.dependencies.subscribers > 0)
-                .collect(),
-        );
-        Ok(LossReport {
-            incidents,
-            silent,
-            now: self.connections.runtime().time(),
-            names: self.node_names(language),
+            let (dependencies, silent) = self.gather_dependencies(principal, keys, false).await?;
+            for (entry, dependencies) in losses.iter_mut().zip(dependencies) {
+                entry.dependencies = dependencies;
+            }
+            losses.retain(|entry| !entry.loss.is_old || entry.dependencies.subscribers > 0);
+
+            for entry in &mut losses {
+                if let Some(service) = views.find(&entry.loss.service) {
+                    entry.standby_site = service.view().standby_site().map(CompactString::from);
+                }
+            }
+
+            Ok(LossReport {
+                incidents: incidents(losses),
+                silent,
+                now: self.connections.runtime().time(),
+                names: self.node_names(language),
+            })
         })
     }
 
@@ -350,21 +426,28 @@ impl Ops {
         service: &Authorized<ServiceKey>,
         language: Language,
     ) -> Result<Vec<(Departure, String)>, OpsError> {
-        let (Some(recorder), service) = (&self.recorder, ServiceKey::clone(service)) else {
+        let Some(recorder) = &self.recorder else {
             return Ok(Vec::new());
         };
+        let service = ServiceKey::clone(service);
         let lost = recorder
             .with_losses(move |tracker, _| tracker.lost(&service).cloned().collect::<Vec<_>>())
             .await?;
+
+        // Departures are timed by the hybrid clock, which may be ahead of the wall clock.
         let runtime = self.connections.runtime();
-        let names = self.node_names(language);
         let ahead = runtime.time().saturating_sub(runtime.clock().now().wall);
-        let explained = lost.into_iter().filter_map(|mut one| {
-            let why = names.describe_end(one.cause.as_ref()?);
-            one.at = one.at.saturating_sub(ahead);
-            Some((one, why))
-        });
-        Ok(explained.collect())
+
+        let names = self.node_names(language);
+        let mut explained = Vec::new();
+        for mut departure in lost {
+            if let Some(cause) = &departure.cause {
+                let why = names.describe_end(cause);
+                departure.at = departure.at.saturating_sub(ahead);
+                explained.push((departure, why));
+            }
+        }
+        Ok(explained)
     }
 
     /// An empty timeline that knows the nodes' addresses and the language, which it needs to put
@@ -389,6 +472,8 @@ impl Ops {
         let Some(recorder) = &self.recorder else {
             return;
         };
+
+        // One row for partial losses and one for outages, each without and with subscribers.
         let counted = recorder.with_losses(|tracker, views| {
             let mut counts = [[0_u32; 2]; 2];
             for loss in tracker.current(views) {
@@ -396,11 +481,10 @@ impl Ops {
             }
             counts
         });
-        for (lost, counts) in ["some", "all"]
-            .into_iter()
-            .zip(counted.await.unwrap_or_default())
-        {
-            for (subscribed, count) in ["false", "true"].into_iter().zip(counts) {
+        let rows = counted.await.unwrap_or_default();
+
+        for (lost, row) in ["some", "all"].into_iter().zip(rows) {
+            for (subscribed, count) in ["false", "true"].into_iter().zip(row) {
                 gauge!(names::LOSSES, "lost" => lost, "subscribed" => subscribed).set(count);
             }
         }

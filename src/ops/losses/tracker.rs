@@ -14,7 +14,9 @@ use std::{
 
 use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
-use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey};
+use roster_model::{
+    Address, Cause, CloseReason, Event, EventKind, HybridTime, Instance, Millis, ServiceKey,
+};
 
 /// How long an instance that departed unexpectedly counts as missing.
 pub(crate) const MISSED: Millis = 3_600_000;
@@ -113,14 +115,32 @@ pub(crate) struct LossTracker {
     expired_at: Millis,
 }
 
+/// The healthy instances of a service with their times of registration, by IP, port and cluster.
+type HealthyInstances<'a> = BTreeMap<(&'a str, u16, &'a str), (&'a Instance, HybridTime)>;
+
+/// Whether an instance departed on purpose, and not by a failure.
+fn is_orderly(cause: &Cause) -> bool {
+    matches!(
+        cause.origin().0,
+        Cause::Client
+            | Cause::Request(_)
+            | Cause::Committed(_)
+            | Cause::Instead
+            | Cause::Replaced
+            | Cause::Origin(_)
+            | Cause::Closed(CloseReason::TransportEnded | CloseReason::StreamEnded)
+    )
+}
+
+/// Sorts unexpected departures before orderly ones, each with the newest first.
+fn sort_by_importance(departures: &mut [Departure]) {
+    departures.sort_by_key(|departure| (departure.is_orderly, Reverse(departure.at)));
+}
+
 impl Departure {
     /// The departure that an event describes. `None` unless an instance ended or became unhealthy.
-    fn of(
-        Event {
-            at, address, kind, ..
-        }: &Event,
-    ) -> Option<Self> {
-        let (cause, zone, registered) = match kind {
+    fn from_event(event: &Event) -> Option<Self> {
+        let (cause, zone, registered) = match &event.kind {
             EventKind::Ended {
                 cause,
                 zone,
@@ -128,32 +148,30 @@ impl Departure {
                 ..
             } => (Some(cause.clone()), zone.clone(), published.millis()),
             EventKind::Health { healthy: false, .. }
-            | EventKind::Checked { healthy: false, .. } => Default::default(),
+            | EventKind::Checked { healthy: false, .. } => (None, CompactString::default(), 0),
             _ => return None,
         };
-        let was_healthy = !matches!(kind, EventKind::Ended { healthy: false, .. });
-        let is_orderly = kind.cause().is_some_and(|cause| {
-            use CloseReason::{StreamEnded, TransportEnded};
-            let cause = cause.origin().0;
-            matches!(
-                cause,
-                Cause::Client
-                    | Cause::Request(_)
-                    | Cause::Committed(_)
-                    | Cause::Instead
-                    | Cause::Replaced
-                    | Cause::Origin(_)
-            ) || matches!(cause, Cause::Closed(TransportEnded | StreamEnded))
-        });
+
         Some(Self {
-            address: address.clone()?,
-            at: at.millis(),
+            address: event.address.clone()?,
+            at: event.at.millis(),
             cause,
             zone,
             registered,
-            is_orderly,
-            was_healthy,
+            is_orderly: event.kind.cause().is_some_and(is_orderly),
+            was_healthy: !matches!(event.kind, EventKind::Ended { healthy: false, .. }),
         })
+    }
+
+    /// Adds what the event did not say, but the registry still knows about the address.
+    fn complete_from(&mut self, view: &ServiceView) {
+        self.is_orderly |= view.is_withdrawn(&self.address);
+        if let Some(publisher) = view.publisher_at(&self.address) {
+            self.registered = publisher.publication.published.millis();
+        }
+        if let Some((_, instance)) = view.instance(&self.address) {
+            self.zone = instance.zone().into();
+        }
     }
 
     /// The time that separates this instance's generation from the next. Instances that were
@@ -176,80 +194,127 @@ impl TrackedService {
     /// comparing the departures with the service as it is now. `view` is `None` if the service is
     /// gone.
     fn judge(&mut self, now: Millis, view: Option<&ServiceView>) {
-        let healthy: BTreeMap<_, _> = view
-            .into_iter()
-            .flat_map(ServiceView::healthy)
-            .map(|it| (it.0.address(), it))
-            .collect();
-        self.missing
-            .retain(|one| !healthy.contains_key(&one.address.parts()));
-        let mut fresh = self.take_fresh(view);
-        if let Some(first) = fresh
-            .iter()
-            .min_by_key(|one| one.at)
-            .map(Departure::generation_end)
-        {
-            // A client that reconnected has a new registration, but its instance is as old as
-            // before.
-            let mut registered: BTreeMap<_, _> = healthy
-                .iter()
-                .map(|(address, (_, at))| (*address, at.millis()))
-                .collect();
-            registered.extend(
-                fresh
-                    .iter()
-                    .map(|one| (one.address.parts(), one.registered)),
-            );
-            self.expected = self
-                .expected
-                .max(registered.values().filter(|at| **at <= first).count());
+        let mut healthy = HealthyInstances::new();
+        if let Some(view) = view {
+            for (instance, registered) in view.healthy() {
+                healthy.insert(instance.address(), (instance, registered));
+            }
         }
-        fresh.retain(|one| !healthy.contains_key(&one.address.parts()));
-        // Each instance has its replacement after its own departure. So older departures stay, and
-        // so do unexpected ones.
-        fresh.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
-        let deficit = self.expected.saturating_sub(healthy.len());
-        self.missing.truncate(deficit);
-        self.unnamed = self.unnamed.min(deficit - self.missing.len());
-        let replaced =
-            fresh.split_off(fresh.len().min(deficit - self.missing.len() - self.unnamed));
-        self.missing.append(&mut fresh);
-        self.covered.extend(replaced);
-        // A departure stays covered if an instance came after it.
-        let newest = healthy
-            .values()
-            .map(|(_, at)| at.millis())
-            .max()
-            .unwrap_or_default();
-        let newest = self
-            .missing
-            .iter()
-            .chain(&self.covered)
-            .map(|one| one.registered)
-            .fold(newest, Millis::max);
-        self.covered
-            .retain(|one| one.at >= newest && now < one.at + TOGETHER);
         self.healthy = healthy.len();
         self.is_callable =
             view.is_some_and(|view| view.visible().any(|(_, instance)| instance.is_callable()));
-        if self.healthy == 0 {
+
+        // An instance that has returned is not missing any more.
+        self.missing
+            .retain(|departure| !healthy.contains_key(&departure.address.parts()));
+
+        let mut fresh = self.take_fresh(view);
+        self.raise_expected(&healthy, &fresh);
+        fresh.retain(|departure| !healthy.contains_key(&departure.address.parts()));
+        self.split_missing_from_covered(fresh);
+        self.forget_replaced(&healthy, now);
+
+        // Without a healthy instance, nothing has replaced the covered departures after all.
+        if healthy.is_empty() {
             self.missing.append(&mut self.covered);
             self.expected = self.missing.len() + self.unnamed;
         }
+
         self.trim(CAPACITY / 2);
-        let zone = self
+        self.dead_zone = self.find_dead_zone(&healthy);
+    }
+
+    /// Raises the expected size of the service to the size of the generation that the first of the
+    /// `fresh` departures belongs to.
+    fn raise_expected(&mut self, healthy: &HealthyInstances<'_>, fresh: &[Departure]) {
+        let Some(first) = fresh.iter().min_by_key(|departure| departure.at) else {
+            return;
+        };
+
+        let mut registered = BTreeMap::new();
+        for (address, (_, at)) in healthy {
+            registered.insert(*address, at.millis());
+        }
+        // A client that reconnected has a new registration, but its instance is as old as before.
+        for departure in fresh {
+            registered.insert(departure.address.parts(), departure.registered);
+        }
+
+        let generation_end = first.generation_end();
+        let generation = registered.values().filter(|at| **at <= generation_end);
+        self.expected = self.expected.max(generation.count());
+    }
+
+    /// Counts as many departures as missing as the service lacks instances. The other `fresh`
+    /// departures are covered by a replacement.
+    fn split_missing_from_covered(&mut self, mut fresh: Vec<Departure>) {
+        // Each instance has its replacement after its own departure. So the departures that were
+        // missing before stay so.
+        let mut deficit = self.expected.saturating_sub(self.healthy);
+        self.missing.truncate(deficit);
+        deficit -= self.missing.len();
+        self.unnamed = self.unnamed.min(deficit);
+        deficit -= self.unnamed;
+
+        sort_by_importance(&mut fresh);
+        let replaced = fresh.split_off(fresh.len().min(deficit));
+        self.missing.append(&mut fresh);
+        self.covered.extend(replaced);
+    }
+
+    /// Forgets the covered departures that are replaced for good: an instance was registered after
+    /// them, or they are too old to share a cause with the next departure.
+    fn forget_replaced(&mut self, healthy: &HealthyInstances<'_>, now: Millis) {
+        let mut newest_registration = 0;
+        for (_, registered) in healthy.values() {
+            newest_registration = registered.millis().max(newest_registration);
+        }
+        for departure in self.missing.iter().chain(&self.covered) {
+            newest_registration = departure.registered.max(newest_registration);
+        }
+
+        self.covered.retain(|departure| {
+            departure.at >= newest_registration && now < departure.at + TOGETHER
+        });
+    }
+
+    /// The zone of all lost instances, if one departed unexpectedly and none is healthy there.
+    fn find_dead_zone(&self, healthy: &HealthyInstances<'_>) -> Option<CompactString> {
+        let crash = self
             .missing
             .iter()
-            .find(|one| !one.is_orderly)
-            .map(|one| &one.zone)
-            .filter(|zone| !zone.is_empty());
-        let is_dead = |zone: &&CompactString| {
-            self.lost().all(|one| one.zone == *zone)
-                && healthy
-                    .values()
-                    .all(|(instance, _)| instance.zone() != *zone)
+            .find(|departure| !departure.is_orderly)?;
+        let zone = &crash.zone;
+
+        let is_dead = !zone.is_empty()
+            && self.lost().all(|departure| departure.zone == zone)
+            && healthy
+                .values()
+                .all(|(instance, _)| instance.zone() != zone);
+        if is_dead { Some(zone.clone()) } else { None }
+    }
+
+    /// Forgets expired departures, and expects as many instances less. A service without a healthy
+    /// instance keeps them for `retention`.
+    fn expire(&mut self, now: Millis, retention: Millis) {
+        let is_outage = self.healthy == 0;
+        let still_counts = |departure: &Departure| {
+            !departure.is_expired(now) || (is_outage && now < departure.at + retention)
         };
-        self.dead_zone = zone.filter(is_dead).cloned();
+        let missing_before = self.missing.len() + self.unnamed;
+
+        self.missing.retain(still_counts);
+        self.covered
+            .retain(|departure| now < departure.at + TOGETHER);
+        if let Some(sample) = &self.sample
+            && !still_counts(sample)
+        {
+            self.sample = None;
+            self.unnamed = 0;
+        }
+
+        let expired = missing_before - self.missing.len() - self.unnamed;
+        self.expected = self.expected.saturating_sub(expired);
     }
 
     /// Cuts the missing and the covered departures to `limit` each. Dropped losses are still
@@ -257,11 +322,11 @@ impl TrackedService {
     fn trim(&mut self, limit: usize) {
         if self.missing.len() > limit {
             let lost = self.lost().count();
-            self.missing
-                .sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
+            sort_by_importance(&mut self.missing);
             let sample = self.missing.drain(limit..).next();
-            if let more @ 1.. = lost.saturating_sub(self.lost().count()) {
-                self.unnamed += more;
+            let dropped = lost.saturating_sub(self.lost().count());
+            if dropped > 0 {
+                self.unnamed += dropped;
                 self.sample = sample.map(Box::new);
             }
         }
@@ -274,33 +339,36 @@ impl TrackedService {
     /// entry.
     fn take_fresh(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
         let mut fresh = take(&mut self.fresh);
-        fresh.sort_by_key(|one| one.at);
+        fresh.sort_by_key(|departure| departure.at);
+
         let mut newest = BTreeMap::<Address, Departure>::new();
-        for mut one in fresh {
-            one.was_healthy |= newest
-                .get(&one.address)
-                .is_some_and(|earlier| earlier.was_healthy);
-            one.is_orderly |= view.is_some_and(|view| view.is_withdrawn(&one.address));
-            if let Some(publisher) = view.and_then(|view| view.publisher_at(&one.address)) {
-                one.registered = publisher.publication.published.millis();
+        for mut departure in fresh {
+            if let Some(earlier) = newest.get(&departure.address) {
+                departure.was_healthy |= earlier.was_healthy;
             }
-            if let Some((_, instance)) = view.and_then(|view| view.instance(&one.address)) {
-                one.zone = instance.zone().into();
+            if let Some(view) = view {
+                departure.complete_from(view);
             }
-            newest.insert(one.address.clone(), one);
+            newest.insert(departure.address.clone(), departure);
         }
+
+        // An address has one departure at most.
         self.covered
-            .retain(|one| !newest.contains_key(&one.address));
-        for known in &mut self.missing {
+            .retain(|departure| !newest.contains_key(&departure.address));
+        for missing in &mut self.missing {
             // An unhealthy instance has ended.
-            if let Some(later) = newest.remove(&known.address) {
-                *known = Departure {
-                    at: known.at,
+            if let Some(later) = newest.remove(&missing.address) {
+                *missing = Departure {
+                    at: missing.at,
                     ..later
                 };
             }
         }
-        newest.into_values().filter(|one| one.was_healthy).collect()
+
+        newest
+            .into_values()
+            .filter(|departure| departure.was_healthy)
+            .collect()
     }
 
     /// The missing instances that are part of the loss: the unexpected departures, and the orderly
@@ -309,30 +377,35 @@ impl TrackedService {
         let crash = self
             .missing
             .iter()
-            .filter(|one| !one.is_orderly)
-            .map(|one| one.at)
+            .filter(|departure| !departure.is_orderly)
+            .map(|departure| departure.at)
             .min()
             .unwrap_or_default();
-        self.missing
-            .iter()
-            .filter(move |one| !one.is_orderly || (self.healthy == 0 && one.at + TOGETHER > crash))
+        self.missing.iter().filter(move |departure| {
+            !departure.is_orderly || (self.healthy == 0 && departure.at + TOGETHER > crash)
+        })
     }
 
     /// Sums up what this service has lost. `None` if no missing instance counts as lost.
     fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
-        let sample = self
-            .sample
-            .as_deref()
-            .filter(|one| self.unnamed > 0 && (!one.is_orderly || self.healthy == 0));
-        let all = || self.lost().chain(sample);
-        let at = all().map(|one| one.at).max()?;
-        let is_old = all().all(|one| one.is_expired(now));
-        let lost = self.lost().count() + sample.map_or(0, |_| self.unnamed);
-        let left = self.healthy;
+        let mut departures: Vec<&Departure> = self.lost().collect();
+        let mut lost = departures.len();
+
+        // The sample stands for the departures that were dropped to save memory.
+        if let Some(sample) = &self.sample
+            && self.unnamed > 0
+            && (!sample.is_orderly || self.healthy == 0)
+        {
+            departures.push(sample);
+            lost += self.unnamed;
+        }
+
+        let at = departures.iter().map(|departure| departure.at).max()?;
+        let is_old = departures.iter().all(|departure| departure.is_expired(now));
         Some(Loss {
             service: service.clone(),
             lost,
-            left,
+            left: self.healthy,
             is_outage: !self.is_callable,
             at,
             is_old,
@@ -363,11 +436,13 @@ impl LossTracker {
         let Some(service) = &event.service else {
             return;
         };
-        if let Some(departure) = Departure::of(event) {
+
+        if let Some(departure) = Departure::from_event(event) {
             let tracked = self.services.entry(service.clone()).or_default();
             tracked.last_departure = tracked.last_departure.max(departure.at);
             if tracked.fresh.len() < CAPACITY / 2 {
                 tracked.fresh.push(departure);
+                // One for the departure, and one because the service may be new.
                 self.size += 2;
             }
         } else if event.kind == EventKind::Listed(false) {
@@ -376,6 +451,8 @@ impl LossTracker {
             self.version += 1;
             self.size += 1;
         }
+
+        // Any event of an instance may end a loss or change it.
         if event.address.is_some() && self.services.contains_key(service) {
             self.changed.insert(service.clone());
         }
@@ -407,58 +484,58 @@ impl LossTracker {
     fn expire(&mut self, retention: Millis) {
         let now = self.now;
         self.services.retain(|_, tracked| {
-            let before = tracked.missing.len();
-            let is_total = tracked.healthy == 0;
-            let stays =
-                |one: &Departure| !one.is_expired(now) || (is_total && now < one.at + retention);
-            tracked.missing.retain(stays);
-            tracked.covered.retain(|one| now < one.at + TOGETHER);
-            let unnamed = tracked
-                .sample
-                .take_if(|one| !stays(one))
-                .map_or(0, |_| take(&mut tracked.unnamed));
-            tracked.expected = tracked
-                .expected
-                .saturating_sub(before + unnamed - tracked.missing.len());
+            tracked.expire(now, retention);
             tracked.missing.len() + tracked.unnamed > 0 || now < tracked.last_departure + ROLLOUT
         });
         self.vanished.retain(|_, at| now < *at + retention);
+
         self.size = self.services.values().map(TrackedService::size).sum();
         self.expired_at = now;
         self.version += 1;
     }
 
-    /// Shrinks the tracker to three quarters of [`CAPACITY`]. It first drops the details of large
-    /// losses, then whole services. Services with a loss and subscribers stay longest. Among equals
-    /// the namespaces take turns, so that one namespace cannot displace the others.
+    /// Shrinks the tracker to three quarters of [`CAPACITY`].
     fn evict(&mut self, views: &Views) {
         if self.vanished.len() > CAPACITY {
-            let mut all = Vec::from_iter(take(&mut self.vanished));
-            all.sort_by_key(|(_, at)| Reverse(*at));
-            self.vanished = all.into_iter().take(CAPACITY * 3 / 4).collect();
+            let mut newest = Vec::from_iter(take(&mut self.vanished));
+            newest.sort_by_key(|(_, at)| Reverse(*at));
+            newest.truncate(CAPACITY * 3 / 4);
+            self.vanished.extend(newest);
         }
         if self.size > CAPACITY * 3 / 4 {
-            let mut all = Vec::from_iter(take(&mut self.services));
-            let share = (CAPACITY / 2 / all.len()).max(1);
-            all.sort_by_key(|(_, tracked)| Reverse(tracked.last_departure));
-            let mut turns = HashMap::<_, usize>::new();
-            let mut ranked = Vec::new();
-            for (key, mut tracked) in all {
-                tracked.trim(share);
-                let weight = tracked
-                    .loss(&key, self.now)
-                    .map(|loss| (loss.is_subscribed(views), loss.is_outage));
-                let turn = turns.entry((weight, key.namespace.clone())).or_default();
-                *turn += 1;
-                ranked.push(((Reverse(weight), *turn), key, tracked));
-            }
-            ranked.sort_by_key(|(rank, ..)| *rank);
-            self.size = 0;
-            for (_, key, tracked) in ranked {
-                if self.size + tracked.size() <= CAPACITY * 3 / 4 {
-                    self.size += tracked.size();
-                    self.services.insert(key, tracked);
-                }
+            self.evict_services(views);
+        }
+    }
+
+    /// Drops the details of large losses, and then the least important services.
+    fn evict_services(&mut self, views: &Views) {
+        let mut services = Vec::from_iter(take(&mut self.services));
+        let departures_per_service = (CAPACITY / 2 / services.len()).max(1);
+        services.sort_unstable_by_key(|(_, tracked)| Reverse(tracked.last_departure));
+
+        // Services with a loss and subscribers stay longest. Among equals the namespaces take
+        // turns, so that one namespace cannot displace the others.
+        let mut turns = HashMap::<_, usize>::new();
+        let mut ranked = Vec::new();
+        for (key, mut tracked) in services {
+            tracked.trim(departures_per_service);
+            let loss = tracked.loss(&key, self.now);
+            let importance = loss.map(|loss| (loss.is_subscribed(views), loss.is_outage));
+            let turn = turns
+                .entry((importance, key.namespace.clone()))
+                .or_default();
+            *turn += 1;
+            let rank = (Reverse(importance), *turn);
+            ranked.push((rank, key, tracked));
+        }
+        ranked.sort_by_key(|(rank, ..)| *rank);
+
+        // Put back as many as fit.
+        self.size = 0;
+        for (_, key, tracked) in ranked {
+            if self.size + tracked.size() <= CAPACITY * 3 / 4 {
+                self.size += tracked.size();
+                self.services.insert(key, tracked);
             }
         }
     }
@@ -495,34 +572,27 @@ impl LossTracker {
     /// The losses and vanished services, for the search index. `None` if nothing has changed since
     /// the caller's `version`, which is updated.
     pub(crate) fn summary(&self, version: &mut u64, views: &Views) -> Option<LossSummary> {
-        if std::mem::replace(version, self.version) == self.version {
+        if *version == self.version {
             return None;
         }
-        let absent = self
-            .vanished
-            .keys()
-            .map(|key| (key.clone(), false))
-            .collect();
-        let mut summary = LossSummary {
-            absent,
-            lost: BTreeMap::new(),
-        };
-        for Loss {
-            service,
-            lost,
-            left,
-            ..
-        } in self.current(views)
-        {
-            if left == 0
-                && views
-                    .find(&service)
-                    .is_none_or(|service| service.view().instances == 0)
-            {
-                summary.absent.insert(service.clone(), true);
-            }
-            summary.lost.insert(service, lost);
+        *version = self.version;
+
+        let mut absent = BTreeMap::new();
+        for service in self.vanished.keys() {
+            absent.insert(service.clone(), false);
         }
-        Some(summary)
+
+        let mut lost = BTreeMap::new();
+        for loss in self.current(views) {
+            let lost_all = loss.left == 0
+                && views
+                    .find(&loss.service)
+                    .is_none_or(|service| service.view().instances == 0);
+            if lost_all {
+                absent.insert(loss.service.clone(), true);
+            }
+            lost.insert(loss.service, loss.lost);
+        }
+        Some(LossSummary { absent, lost })
     }
 }

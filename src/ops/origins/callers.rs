@@ -7,7 +7,7 @@ use metrics::gauge;
 use roster_bridge::task::NAMED;
 use roster_engine::{
     node::NodeError,
-    registry::{Service, Subscription, Views},
+    registry::{Service, ServiceView, Subscription, Views},
 };
 use roster_model::{ClusterFilter, HybridTime, Millis, Origin, ServiceKey, Tick};
 use roster_runtime::metrics::names;
@@ -24,7 +24,7 @@ const POLLING_MILLIS: Millis = 30_000;
 #[serde(default)]
 pub(crate) struct OriginCallers {
     pub(crate) origin: CompactString,
-    /// The number of subscriptions that would have no instance to call without it.
+    /// The number of subscriptions that would have no instance to call without the origin.
     pub(super) dependent_count: usize,
     /// The first of them, as sentences.
     pub(super) dependents: Vec<String>,
@@ -33,97 +33,98 @@ pub(crate) struct OriginCallers {
     pub(super) failovers: Vec<String>,
 }
 
+impl OriginCallers {
+    /// Adds the readers of one service that would have no instance to call without the origin.
+    /// `other_readers` describes those without a Nacos subscription.
+    fn add_dependents(
+        &mut self,
+        service: &ServiceKey,
+        view: &ServiceView,
+        other_readers: &[String],
+    ) {
+        // Many subscribers share a filter, and each verdict takes a scan of the instances.
+        let mut verdicts = BTreeMap::new();
+        for subscription in view.subscribers.values() {
+            let filter = &subscription.subscriber.filter;
+            let is_dependent = *verdicts
+                .entry(filter)
+                .or_insert_with(|| view.depends_on(&self.origin, filter));
+            if is_dependent {
+                self.add_dependent(service, || describe(subscription));
+            }
+        }
+
+        // The clusters that other readers ask for are not recorded.
+        if !other_readers.is_empty() && view.depends_on(&self.origin, &ClusterFilter::default()) {
+            for reader in other_readers {
+                self.add_dependent(service, || reader.clone());
+            }
+        }
+    }
+
+    /// Counts a dependent reader, and names it if it is among the first.
+    fn add_dependent(&mut self, service: &ServiceKey, describe_reader: impl FnOnce() -> String) {
+        self.dependent_count += 1;
+        if self.dependents.len() < NAMED {
+            let sentence = format!("{} reads {}", describe_reader(), full_name(service));
+            self.dependents.push(sentence);
+        }
+    }
+}
+
+/// Names a service as `namespace:group:name`.
+fn full_name(service: &ServiceKey) -> String {
+    format!("{}:{}:{}", service.namespace, service.group, service.name)
+}
+
 impl Ops {
     /// For each origin except Kubernetes, finds the clients of this node that would have no
     /// instance to call without it. Scans all services, so it fails while this node does not have
     /// all of them.
     pub(crate) fn local_origin_callers(&self) -> Result<Vec<OriginCallers>, NodeError> {
-        let mut failovers = self.local_failovers();
-        let mut all = Vec::new();
-        for origin in self
-            .bridges
-            .origins()
-            .into_iter()
-            .filter(|origin| origin.name != Origin::KUBERNETES)
-        {
-            let mut failovers = failovers.remove(&origin.name).unwrap_or_default();
+        let mut failovers_by_site = self.local_failovers();
+        let mut origins = Vec::new();
+        for origin in self.bridges.origins() {
+            if origin.name == Origin::KUBERNETES {
+                continue;
+            }
+            let mut failovers = failovers_by_site.remove(&origin.name).unwrap_or_default();
             failovers.truncate(NAMED);
-            all.push(OriginCallers {
+            origins.push(OriginCallers {
                 origin: origin.name,
                 failovers,
                 ..OriginCallers::default()
             });
         }
-        if all.is_empty() {
-            return Ok(all);
+        if origins.is_empty() {
+            return Ok(origins);
         }
+
         for service in self.unfiltered()?.services(None) {
             let view = service.view();
-            let ServiceKey {
-                namespace,
-                group,
-                name,
-            } = &*service.key;
-            let others = self.other_readers(&service);
-            for found in &mut all {
-                // Many subscribers share a filter, and each verdict takes a scan of the instances.
-                let mut verdicts = BTreeMap::new();
-                let mut subscribers = Vec::new();
-                for subscription in view.subscribers.values() {
-                    let filter = &subscription.subscriber.filter;
-                    if *verdicts
-                        .entry(filter)
-                        .or_insert_with(|| view.depends_on(&found.origin, filter))
-                    {
-                        subscribers.push(subscription);
-                    }
-                }
-                // The clusters that other readers ask for are not recorded.
-                let others_depend =
-                    !others.is_empty() && view.depends_on(&found.origin, &ClusterFilter::default());
-                let others = if others_depend {
-                    others.as_slice()
-                } else {
-                    &[]
-                };
-                found.dependent_count += subscribers.len() + others.len();
-                let readers = subscribers
-                    .into_iter()
-                    .map(|one| describe(one))
-                    .chain(others.iter().cloned());
-                let named = readers.take(NAMED - found.dependents.len());
-                found.dependents.extend(
-                    named.map(|reader| format!("{reader} reads {namespace}:{group}:{name}")),
-                );
+            let other_readers = self.other_readers(&service);
+            for callers in &mut origins {
+                callers.add_dependents(&service.key, &view, &other_readers);
             }
         }
-        Ok(all)
+        Ok(origins)
     }
 
     /// For each site: the services whose callers at this node get that site instead of their own,
     /// as `namespace:group:name`.
     pub(crate) fn local_failovers(&self) -> BTreeMap<CompactString, Vec<String>> {
+        let failed_over = self.unfiltered().map(Views::failed_over);
+
         let mut by_site = BTreeMap::<_, Vec<_>>::new();
-        for service in self
-            .unfiltered()
-            .map(Views::failed_over)
-            .unwrap_or_default()
-        {
+        for service in failed_over.unwrap_or_default() {
             let view = service.view();
-            let ServiceKey {
-                namespace,
-                group,
-                name,
-            } = &*service.key;
             let has_callers =
                 !view.subscribers.is_empty() || !self.other_readers(&service).is_empty();
             if let Some(site) = view.standby_site()
                 && has_callers
             {
-                by_site
-                    .entry(site.into())
-                    .or_default()
-                    .push(format!("{namespace}:{group}:{name}"));
+                let services = by_site.entry(site.into()).or_default();
+                services.push(full_name(&service.key));
             }
         }
         by_site
@@ -132,19 +133,22 @@ impl Ops {
     /// Describes who reads a service without a Nacos subscription: each xDS client, and one entry
     /// for all programs that polled over HTTP, gRPC or DNS lately.
     fn other_readers(&self, service: &Service) -> Vec<String> {
-        let until = service.read_until();
-        let now = self.connections.runtime().clock().tick();
-        let polling = (until > Tick(0) && now < until + POLLING_MILLIS)
-            .then(|| "a program that polls over HTTP, gRPC or DNS".to_owned());
-        let discovering = self
+        // No client has acknowledged the greatest revision, so this finds all of them.
+        let xds_clients = self
             .connections
             .discovery_readers()
             .unacked(&service.key, HybridTime(u64::MAX));
-        discovering
-            .into_iter()
+        let mut readers: Vec<String> = xds_clients
+            .iter()
             .map(|client| format!("{client} (xDS)"))
-            .chain(polling)
-            .collect()
+            .collect();
+
+        let until = service.read_until();
+        let now = self.connections.runtime().clock().tick();
+        if until > Tick(0) && now < until + POLLING_MILLIS {
+            readers.push("a program that polls over HTTP, gRPC or DNS".to_owned());
+        }
+        readers
     }
 
     /// Sets the gauge of failed-over services for each site. The gauge of an unlinked site

@@ -10,6 +10,7 @@ use std::{
 };
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use roster_bridge::{
     blocker::{Blocker, BlockerKind, OriginStep},
     nacos::{
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use self::callers::OriginCallers;
-use crate::{Gathered, Ops};
+use crate::{Gathered, Ops, scatter_gather::OtherNodes};
 
 /// How long a status waits for Nacos to name its clients.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,12 +110,28 @@ pub enum OriginState {
     Stale,
 }
 
+/// The report of a bridge, with the main address of the node that runs it.
+type NodeBridgeReport = (CompactString, BridgeReport);
+
+/// Whether a bridge has copied everything, and still reaches its origin.
+fn is_working(report: &BridgeReport) -> bool {
+    report.is_complete && !report.is_stale
+}
+
+/// The report that counts if several nodes report on one direction: that of the working bridge
+/// which has heard from the origin last.
+fn best_report<'a>(reports: &[&'a NodeBridgeReport]) -> Option<&'a NodeBridgeReport> {
+    reports
+        .iter()
+        .copied()
+        .min_by_key(|(_, report)| (!is_working(report), report.age))
+}
+
 impl OriginStatus {
-    /// Builds the status of an origin from the bridge reports of all nodes. If several nodes report
-    /// on one direction, the most recent working bridge counts. Clients, failovers and blockers are
-    /// added later.
-    fn new(origin: &Origin, reports: &[(CompactString, BridgeReport)]) -> Self {
-        let mut this = Self {
+    /// Builds the status of an origin from the bridge reports of all nodes. Clients, failovers and
+    /// blockers are added later.
+    fn new(origin: &Origin, reports: &[NodeBridgeReport]) -> Self {
+        let mut status = Self {
             name: origin.name.clone(),
             urls: origin.urls().to_vec(),
             read_only: origin
@@ -123,115 +140,141 @@ impl OriginStatus {
             configs_switched: origin.configs_switched,
             ..Self::default()
         };
-        let own = reports
-            .iter()
-            .filter(|(_, report)| report.origin == origin.name);
-        this.frozen_until = own
-            .clone()
-            .filter_map(|(_, report)| report.frozen_until)
-            .max();
-        let (imports, exports): (Vec<_>, Vec<_>) =
-            own.partition(|(_, report)| report.direction == Direction::Import);
-        let works = |report: &BridgeReport| report.is_complete && !report.is_stale;
-        this.exporters.extend(
-            exports
-                .iter()
-                .filter(|(_, report)| works(report))
-                .map(|(node, _)| node.clone()),
-        );
-        let [import, export] = [&imports, &exports].map(|all| {
-            all.iter()
-                .min_by_key(|(_, report)| (!works(report), report.age))
-        });
-        for (_, report) in import.into_iter().chain(export) {
-            this.exported += report.exported;
-            this.differences.extend(report.differences.iter().cloned());
-            this.difference_count += report.difference_count;
+
+        let mut imports = Vec::new();
+        let mut exports = Vec::new();
+        for entry @ (_, report) in reports {
+            if report.origin != origin.name {
+                continue;
+            }
+            status.frozen_until = status.frozen_until.max(report.frozen_until);
+            match report.direction {
+                Direction::Import => imports.push(entry),
+                Direction::Export => exports.push(entry),
+            }
         }
-        this.error = import
-            .into_iter()
-            .chain(&exports)
-            .find_map(|(node, report)| Some(format!("{node}: {}", report.error.as_ref()?)));
-        let Some((node, report)) = import else {
-            return this;
-        };
-        this.reported_blockers.clone_from(&report.blockers);
+
+        if let Some((node, report)) = best_report(&imports) {
+            status.add_import(node, report);
+        }
+        status.add_exports(&exports);
+
+        // A migration that writes to Nacos is not complete before its export works.
         let lacks_export =
-            origin.migration().is_some() && !this.read_only && this.exporters.is_empty();
-        let state = if report.is_stale {
+            origin.migration().is_some() && !status.read_only && status.exporters.is_empty();
+        if status.state == OriginState::Following && lacks_export {
+            status.state = OriginState::Copying;
+        }
+        status
+    }
+
+    /// Takes over the state and the numbers of the bridge that imports at `node`.
+    fn add_import(&mut self, node: &CompactString, report: &BridgeReport) {
+        self.state = if report.is_stale {
             OriginState::Stale
-        } else if report.is_complete && !lacks_export {
+        } else if report.is_complete {
             OriginState::Following
         } else {
             OriginState::Copying
         };
-        let BridgeReport {
-            age,
-            delay,
-            progress,
-            failing,
-            services,
-            imported,
-            held,
-            ..
-        } = *report;
-        Self {
-            node: node.clone(),
-            state,
-            age: Some(age),
-            delay,
-            progress,
-            failing,
-            services,
-            imported,
-            held,
-            ..this
+
+        self.node = node.clone();
+        self.age = Some(report.age);
+        self.delay = report.delay;
+        self.progress = report.progress;
+        self.failing = report.failing;
+        self.services = report.services;
+        self.imported = report.imported;
+        self.held = report.held;
+        self.reported_blockers.clone_from(&report.blockers);
+
+        self.add_totals(report);
+        self.keep_first_error(node, report);
+    }
+
+    /// Adds the bridges that export. They all export the same instances, so only one is counted.
+    fn add_exports(&mut self, exports: &[&NodeBridgeReport]) {
+        for (node, report) in exports {
+            if is_working(report) {
+                self.exporters.push(node.clone());
+            }
+            self.keep_first_error(node, report);
+        }
+        if let Some((_, report)) = best_report(exports) {
+            self.add_totals(report);
+        }
+    }
+
+    /// Adds the numbers to which both directions contribute.
+    fn add_totals(&mut self, report: &BridgeReport) {
+        self.exported += report.exported;
+        self.differences.extend_from_slice(&report.differences);
+        self.difference_count += report.difference_count;
+    }
+
+    fn keep_first_error(&mut self, node: &str, report: &BridgeReport) {
+        if self.error.is_none()
+            && let Some(error) = &report.error
+        {
+            self.error = Some(format!("{node}: {error}"));
         }
     }
 
     /// Asks Nacos which clients still use it, and stores them. On failure `clients` gets the error
     /// instead, and `client_count` stays `None`.
     async fn find_clients(&mut self, mark: &str, migration: &Migration) {
-        let late = |_| {
-            Err(BridgeError::Unreachable(
-                "not all members of Nacos name them in time".into(),
-            ))
+        let listing = if self.state == OriginState::Stale {
+            Err(BridgeError::Unreachable("Nacos does not answer".into()))
+        } else {
+            match timeout(CLIENTS_TIMEOUT, clients::list(mark, migration)).await {
+                Ok(listing) => listing,
+                Err(_elapsed) => Err(BridgeError::Unreachable(
+                    "not all members of Nacos name them in time".into(),
+                )),
+            }
         };
-        let found = match self.state {
-            OriginState::Stale => Err(BridgeError::Unreachable("Nacos does not answer".into())),
-            _ => timeout(CLIENTS_TIMEOUT, clients::list(mark, migration))
-                .await
-                .unwrap_or_else(late),
-        };
-        match found {
-            Ok(all) => {
-                self.client_count = Some(all.len());
-                self.clients = all.into_iter().take(NAMED).collect();
+
+        match listing {
+            Ok(clients) => {
+                self.client_count = Some(clients.len());
+                self.clients = clients.into_iter().take(NAMED).collect();
             }
             Err(error) => self.clients = vec![error.to_string()],
         }
     }
 
     /// Adds the failovers and the blockers that the clients of all nodes cause.
-    fn add_callers(&mut self, all: &Gathered<OriginCallers>) {
-        let own = all
-            .entries
-            .iter()
-            .map(|(_, callers)| callers)
-            .filter(|callers| callers.origin == self.name);
-        self.failovers
-            .extend(own.clone().flat_map(|callers| callers.failovers.clone()));
-        let count = own.clone().map(|callers| callers.dependent_count).sum();
-        self.blockers.extend(Blocker::new(
-            BlockerKind::Subscribers,
-            count,
-            own.flat_map(|callers| callers.dependents.clone()),
-        ));
+    fn add_callers(&mut self, gathered: &Gathered<OriginCallers>) {
+        let mut count = 0;
+        let mut dependents = Vec::new();
+        for (_, callers) in &gathered.entries {
+            if callers.origin == self.name {
+                self.failovers.extend(callers.failovers.iter().cloned());
+                count += callers.dependent_count;
+                dependents.extend_from_slice(&callers.dependents);
+            }
+        }
+        self.blockers
+            .extend(Blocker::new(BlockerKind::Subscribers, count, dependents));
+
+        // A node that did not respond may have dependent clients too.
         self.blockers.extend(Blocker::new(
             BlockerKind::UncheckedSubscribers,
-            all.silent.len(),
-            all.silent.iter().map(ToString::to_string),
+            gathered.silent.len(),
+            gathered.silent.iter().map(ToString::to_string),
         ));
+    }
+
+    /// Sorts the blockers, and notes in each which steps it prevents.
+    fn assign_blocked_steps(&mut self) {
+        self.blockers.sort_by_key(|blocker| blocker.kind);
+        for blocker in &mut self.blockers {
+            blocker.steps = if self.name == Origin::NACOS {
+                blocker.kind.migration_steps(self.configs_switched).to_vec()
+            } else {
+                vec![OriginStep::Unlink]
+            };
+        }
     }
 }
 
@@ -265,14 +308,19 @@ pub fn frozen_notice(language: Language, until: Millis) -> String {
 /// Whether two sets of addresses have a URL with the same host and port, and so lead to the same
 /// cluster.
 fn share_a_server(one: &Remote, other: &Remote) -> bool {
-    let servers = |of: &Remote| {
-        of.urls
-            .iter()
-            .flat_map(|url| ServerUrl::parse(url))
-            .map(|url| (url.host, url.port))
-            .collect()
-    };
-    !BTreeSet::is_disjoint(&servers(one), &servers(other))
+    let other_urls: Vec<_> = other
+        .urls
+        .iter()
+        .flat_map(|url| ServerUrl::parse(url))
+        .collect();
+    one.urls
+        .iter()
+        .flat_map(|url| ServerUrl::parse(url))
+        .any(|url| {
+            other_urls
+                .iter()
+                .any(|other| other.host == url.host && other.port == url.port)
+        })
 }
 
 /// Whether the link `new` is sure to import all that `old` imports, so that the change needs no
@@ -289,10 +337,14 @@ fn imports_as_much(new: &SiteLink, old: &SiteLink) -> bool {
         && share_a_server(&new.remote, &old.remote)
 }
 
+fn has_kind(blockers: &[Blocker], kind: BlockerKind) -> bool {
+    blockers.iter().any(|blocker| blocker.kind == kind)
+}
+
 impl Ops {
     /// The status of each origin, gathered from all nodes in as much detail as `depth` asks for.
-    pub async fn origin_statuses(&self, depth: StatusDepth) -> Vec<OriginStatus> {
-        self.statuses_of(self.bridges.origins(), depth).await
+    pub fn origin_statuses(&self, depth: StatusDepth) -> BoxFuture<'_, Vec<OriginStatus>> {
+        Box::pin(async move { self.statuses_of(self.bridges.origins(), depth).await })
     }
 
     /// Gathers the status of these origins from all nodes. Unless `depth` is `Progress`, it also
@@ -301,21 +353,20 @@ impl Ops {
         if origins.is_empty() {
             return Vec::new();
         }
+
         let others = self.other_nodes();
-        let remote = others.gather(
-            BridgesRequest { callers: false },
-            |mut node, request| async move { node.bridges(request).await },
-            |answer| decode(&answer.reports).ok(),
-        );
+        let request = BridgesRequest { callers: false };
+        let remote = others.gather_with(request, |answer| decode(&answer.reports).ok());
         let reports = others.merge(self.bridges.reports(), remote.await).entries;
-        let mut all: Vec<_> = origins
+        let mut statuses: Vec<_> = origins
             .iter()
             .map(|origin| OriginStatus::new(origin, &reports))
             .collect();
         if depth == StatusDepth::Progress {
-            return all;
+            return statuses;
         }
-        for (origin, status) in origins.iter().zip(&mut all) {
+
+        for (origin, status) in origins.iter().zip(&mut statuses) {
             if let Some(migration) = origin.migration() {
                 // Clients first. If there are none, none of them can publish something after the
                 // comparison.
@@ -326,32 +377,61 @@ impl Ops {
                 status.providers = self.migration_progress().ok();
             }
         }
-        let remote = others.gather(
-            BridgesRequest { callers: true },
-            |mut node, request| async move { node.bridges(request).await },
-            |answer| decode(&answer.callers).ok(),
-        );
+
+        let callers = self.gather_origin_callers(&others).await;
+        for status in &mut statuses {
+            if status.name != Origin::KUBERNETES {
+                status.add_callers(&callers);
+                status.assign_blocked_steps();
+            }
+        }
+        statuses
+    }
+
+    /// Asks all nodes which of their clients depend on an origin. This node counts as silent while
+    /// it cannot tell.
+    async fn gather_origin_callers(&self, others: &OtherNodes) -> Gathered<OriginCallers> {
         let own = self.local_origin_callers();
+        let request = BridgesRequest { callers: true };
+        let responses = others
+            .gather_with(request, |answer| decode(&answer.callers).ok())
+            .await;
+
         let is_own_unchecked = own.is_err();
-        let mut callers = others.merge(own.unwrap_or_default(), remote.await);
+        let mut callers = others.merge(own.unwrap_or_default(), responses);
         if is_own_unchecked {
             callers.silent.push(self.cluster().address.clone());
         }
-        for status in all
-            .iter_mut()
-            .filter(|status| status.name != Origin::KUBERNETES)
-        {
-            status.add_callers(&callers);
-            status.blockers.sort_by_key(|blocker| blocker.kind);
-            for Blocker { kind, steps, .. } in &mut status.blockers {
-                *steps = if status.name == Origin::NACOS {
-                    kind.migration_steps(status.configs_switched).to_vec()
-                } else {
-                    vec![OriginStep::Unlink]
-                };
-            }
+        callers
+    }
+
+    /// Compares the data of Nacos with Roster's: anew with `Fresh`, and otherwise as the bridge has
+    /// last read it. The error says why that is not possible.
+    async fn compare_with_nacos(
+        &self,
+        origin: &Origin,
+        migration: &Migration,
+        status: &OriginStatus,
+        depth: StatusDepth,
+    ) -> Result<BridgeReport, String> {
+        if depth == StatusDepth::Fresh {
+            let task = BridgeTask::new(&self.bridges, origin.clone(), Direction::Import);
+            return check::compare(&task, migration)
+                .await
+                .map_err(|error| error.to_string());
         }
-        all
+
+        if status.state != OriginState::Following {
+            let why = status
+                .error
+                .as_deref()
+                .unwrap_or("the copy is not complete");
+            return Err(why.to_owned());
+        }
+        Ok(BridgeReport {
+            blockers: status.reported_blockers.clone(),
+            ..BridgeReport::default()
+        })
     }
 
     /// Finds what makes it unsafe to switch or end a migration: clients and instances that remain
@@ -364,61 +444,41 @@ impl Ops {
         status: &OriginStatus,
         depth: StatusDepth,
     ) -> Vec<Blocker> {
-        let compared = match depth {
-            StatusDepth::Fresh => check::compare(
-                &BridgeTask::new(&self.bridges, origin.clone(), Direction::Import),
-                migration,
-            )
-            .await
-            .map_err(|error| error.to_string()),
-            _ if status.state == OriginState::Following => Ok(BridgeReport {
-                blockers: status.reported_blockers.clone(),
-                ..BridgeReport::default()
-            }),
-            _ => Err(status
-                .error
-                .clone()
-                .unwrap_or_else(|| "the copy is not complete".into())),
-        };
-        let (report, unchecked) = match compared {
-            Ok(report) => (report, None),
-            Err(why) => (
-                BridgeReport::default(),
-                Blocker::new(BlockerKind::UncheckedData, 1, [why]),
-            ),
-        };
-        let clients = match status.client_count {
+        let mut blockers = Vec::new();
+        blockers.extend(match status.client_count {
             Some(count) => Blocker::new(BlockerKind::Clients, count, status.clients.clone()),
             None => Blocker::new(BlockerKind::UncheckedClients, 1, status.clients.clone()),
+        });
+
+        let comparison = self.compare_with_nacos(origin, migration, status, depth);
+        let report = match comparison.await {
+            Ok(report) => report,
+            Err(why) => {
+                blockers.extend(Blocker::new(BlockerKind::UncheckedData, 1, [why]));
+                BridgeReport::default()
+            }
         };
-        // A new connection counts the held instances only with its next beat.
-        let listed = (status.imported + status.held)
+        blockers.extend(report.blockers);
+
+        // A new connection counts the held instances only with its next beat, so ask the registry
+        // too whether there is at least one.
+        let imported = (status.imported + status.held)
             .max(report.imported)
             .max(self.bridges.has_imports(Origin::NACOS).into());
-        let instances = Blocker::new(BlockerKind::Instances, listed, []);
-        let exported = Blocker::new(
-            BlockerKind::Exported,
-            status.exported.max(report.exported),
-            [],
-        );
-        let mut all: Vec<_> = [clients, instances, exported, unchecked]
-            .into_iter()
-            .flatten()
-            .chain(report.blockers)
-            .collect();
-        if all
-            .iter()
-            .any(|blocker| blocker.kind == BlockerKind::UncheckedData)
-        {
-            // What the bridge found earlier still counts, or a waiver of the failed comparison
-            // would waive it too.
-            for known in &status.reported_blockers {
-                if all.iter().all(|blocker| blocker.kind != known.kind) {
-                    all.push(known.clone());
+        let exported = status.exported.max(report.exported);
+        blockers.extend(Blocker::new(BlockerKind::Instances, imported, []));
+        blockers.extend(Blocker::new(BlockerKind::Exported, exported, []));
+
+        // What the bridge found earlier still counts, or a waiver of the failed comparison would
+        // waive it too.
+        if has_kind(&blockers, BlockerKind::UncheckedData) {
+            for earlier in &status.reported_blockers {
+                if !has_kind(&blockers, earlier.kind) {
+                    blockers.push(earlier.clone());
                 }
             }
         }
-        all
+        blockers
     }
 
     /// Checks the origin anew, and fails if a blocker that is not waived prevents `step`, such as
@@ -440,35 +500,37 @@ impl Ops {
 
     /// Checks the origin anew, and fails if it has a blocker that `applies` selects and that is not
     /// waived. `change` names the refused action in the error. [`Waiver::All`] skips the check.
-    async fn refuse_blockers(
-        &self,
+    fn refuse_blockers<'a>(
+        &'a self,
         origin: Origin,
-        change: &str,
-        applies: &(dyn Fn(&Blocker) -> bool + Sync),
-        waiver: &Waiver,
-    ) -> Result<(), BridgeError> {
-        let Waiver::Kinds(waived) = waiver else {
-            return Ok(());
-        };
-        let all = self
-            .statuses_of(vec![origin], StatusDepth::Fresh)
-            .await
-            .into_iter()
-            .flat_map(|status| status.blockers);
-        let blocking: Vec<_> = all
-            .filter(|blocker| applies(blocker) && !waived.contains(&blocker.kind))
-            .collect();
-        let Some(Blocker { kind: first, .. }) = blocking.first() else {
-            return Ok(());
-        };
-        let lines: String = blocking
-            .iter()
-            .map(|blocker| format!("\n  {blocker}"))
-            .collect();
-        Err(BridgeError::Blocked(format!(
-            "{change} is not safe now:{lines}\nTo accept a blocker, name it, as in `--waive \
+        change: &'a str,
+        applies: &'a (dyn Fn(&Blocker) -> bool + Sync),
+        waiver: &'a Waiver,
+    ) -> BoxFuture<'a, Result<(), BridgeError>> {
+        Box::pin(async move {
+            let Waiver::Kinds(waived) = waiver else {
+                return Ok(());
+            };
+
+            let statuses = self.statuses_of(vec![origin], StatusDepth::Fresh).await;
+            let blocking: Vec<_> = statuses
+                .into_iter()
+                .flat_map(|status| status.blockers)
+                .filter(|blocker| applies(blocker) && !waived.contains(&blocker.kind))
+                .collect();
+            let Some(Blocker { kind: first, .. }) = blocking.first() else {
+                return Ok(());
+            };
+
+            let lines: String = blocking
+                .iter()
+                .map(|blocker| format!("\n  {blocker}"))
+                .collect();
+            Err(BridgeError::Blocked(format!(
+                "{change} is not safe now:{lines}\nTo accept a blocker, name it, as in `--waive \
              {first}`"
-        )))
+            )))
+        })
     }
 
     /// Builds an origin with these settings, without storing it. Fails if a URL is invalid or
@@ -481,13 +543,8 @@ impl Ops {
     ) -> Result<Origin, BridgeError> {
         let cluster = self.cluster();
         for url in &remote.urls {
-            let address = ServerUrl::parse(url).map(|url| {
-                format!(
-                    "{}:{}",
-                    url.host.replace("localhost", "127.0.0.1"),
-                    url.port
-                )
-            })?;
+            let ServerUrl { host, port, .. } = ServerUrl::parse(url)?;
+            let address = format!("{}:{port}", host.replace("localhost", "127.0.0.1"));
             if cluster.address == address
                 || cluster.peers.iter().any(|peer| peer.address == address)
             {
@@ -496,19 +553,16 @@ impl Ops {
                 )));
             }
         }
-        if self
-            .bridges
-            .origins()
-            .iter()
-            .filter(|other| other.name != name)
-            .count()
-            >= limits::ORIGINS
-        {
+
+        let origins = self.bridges.origins();
+        let other_count = origins.iter().filter(|other| other.name != name).count();
+        if other_count >= limits::ORIGINS {
             return Err(BridgeError::Invalid(format!(
                 "a cluster has {} origins at most; unlink a site first",
                 limits::ORIGINS
             )));
         }
+
         Ok(self.bridges.new_origin(name, settings)?)
     }
 
@@ -544,6 +598,7 @@ impl Ops {
             &migration.remote,
             OriginSettings::Nacos(migration.clone()),
         )?;
+
         if let Ok((_, running)) = self.migration().await
             && !share_a_server(&running.remote, &migration.remote)
         {
@@ -553,11 +608,14 @@ impl Ops {
                  too"
             )));
         }
-        let writing = self
-            .bridges
-            .origin(Origin::NACOS)
-            .filter(|running| running.migration().is_some_and(|of| !of.read_only));
-        if let Some(running) = writing.filter(|_| migration.read_only) {
+
+        // A change to read-only removes Roster's instances from Nacos.
+        if migration.read_only
+            && let Some(running) = self.bridges.origin(Origin::NACOS)
+            && running
+                .migration()
+                .is_some_and(|settings| !settings.read_only)
+        {
             self.refuse_blockers(
                 running,
                 "--read-only",
@@ -566,11 +624,9 @@ impl Ops {
             )
             .await?;
         }
-        let source = check::verify(
-            &BridgeTask::new(&self.bridges, origin.clone(), Direction::Import),
-            migration,
-        )
-        .await?;
+
+        let task = BridgeTask::new(&self.bridges, origin.clone(), Direction::Import);
+        let source = check::verify(&task, migration).await?;
         Ok((OriginOperation::Start(Box::new(origin)), source))
     }
 
@@ -578,11 +634,11 @@ impl Ops {
     /// if none runs.
     async fn migration(&self) -> Result<(Origin, Migration), BridgeError> {
         self.group.catch_up().await?;
-        let found = self
+        let running = self
             .bridges
             .origin(Origin::NACOS)
             .and_then(|origin| Some((origin.clone(), origin.migration()?.clone())));
-        found.ok_or_else(|| {
+        running.ok_or_else(|| {
             BridgeError::Invalid("no migration runs; begin with `roster migrate start`".into())
         })
     }
@@ -628,26 +684,27 @@ impl Ops {
         waiver: &Waiver,
     ) -> Result<OriginOperation, BridgeError> {
         let origin = self.new_origin(name, &link.remote, OriginSettings::Site(link.clone()))?;
-        let covers = |old: &SiteLink| imports_as_much(link, old);
-        if let Some(running) = self
-            .bridges
-            .origin(name)
-            .filter(|running| !running.link().is_some_and(covers))
+
+        if let Some(running) = self.bridges.origin(name)
+            && !running.link().is_some_and(|old| imports_as_much(link, old))
         {
             let change = "a link with fewer services, a smaller budget, another user or only \
                           other addresses";
             self.refuse_blockers(running, change, &|_| true, waiver)
                 .await?;
         }
+
+        let is_forced = matches!(waiver, Waiver::All);
         match site::verify(&origin.mark, link).await {
-            Err(BridgeError::Unreachable(why)) if !matches!(waiver, Waiver::All) => Err(
-                BridgeError::Unreachable(format!("{why}. With --force it is linked anyway")),
-            ),
-            Ok(()) | Err(BridgeError::Unreachable(_)) => {
-                Ok(OriginOperation::Start(Box::new(origin)))
+            Ok(()) => {}
+            Err(BridgeError::Unreachable(_)) if is_forced => {}
+            Err(BridgeError::Unreachable(why)) => {
+                let why = format!("{why}. With --force it is linked anyway");
+                return Err(BridgeError::Unreachable(why));
             }
-            Err(error) => Err(error),
+            Err(error) => return Err(error),
         }
+        Ok(OriginOperation::Start(Box::new(origin)))
     }
 
     /// The operation that ends the link to a site, for the caller to propose. Fails if no such site

@@ -22,6 +22,7 @@ impl Ops {
                 (0, _) => &mut progress.moved,
                 _ => &mut progress.moving,
             };
+
             sample.count += 1;
             if sample.services.len() < NAMED {
                 sample.services.push(ServicePlacement {

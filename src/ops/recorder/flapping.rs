@@ -50,45 +50,50 @@ impl SegmentSnapshot {
     fn flapping(&self, since: Millis, limit: usize) -> io::Result<Vec<FlappingInstance>> {
         // Decoding is costly. So first count the records by their hashes, to skip the instances
         // with few events.
-        let mut events = HashMap::<(u32, u32), u32>::new();
+        let mut record_counts = HashMap::<(u32, u32), u32>::new();
         self.each(since, |record| {
             if let Some(instance) = record.instance() {
-                *events.entry(instance).or_default() += 1;
+                *record_counts.entry(instance).or_default() += 1;
             }
         })?;
-        events.retain(|_, count| *count >= FLAPPING_THRESHOLD);
-        if events.is_empty() {
+        record_counts.retain(|_, count| *count >= FLAPPING_THRESHOLD);
+        if record_counts.is_empty() {
             return Ok(Vec::new());
         }
-        let mut counts = HashMap::<(Arc<ServiceKey>, Address), u32>::new();
-        let mut found = Vec::new();
+
+        // Decode the records of the remaining instances, and count their absences.
+        let mut absences = HashMap::<(Arc<ServiceKey>, Address), u32>::new();
+        let mut flapping = Vec::new();
         self.each(since, |record| {
-            let has_many = record
+            let is_candidate = record
                 .instance()
-                .is_some_and(|instance| events.contains_key(&instance));
-            let event = if has_many { record.decode() } else { None };
+                .is_some_and(|instance| record_counts.contains_key(&instance));
+            if !is_candidate {
+                return;
+            }
             let Some(Event {
                 service: Some(service),
                 address: Some(address),
                 at,
                 kind,
                 ..
-            }) = event
+            }) = record.decode()
             else {
                 return;
             };
             if at.millis() < since || !is_absence(&kind) {
                 return;
             }
-            let count = counts
+
+            let count = absences
                 .entry((service.clone(), address.clone()))
                 .or_default();
             *count += 1;
-            if *count == FLAPPING_THRESHOLD && found.len() < limit {
-                found.push(FlappingInstance { service, address });
+            if *count == FLAPPING_THRESHOLD && flapping.len() < limit {
+                flapping.push(FlappingInstance { service, address });
             }
         })?;
-        Ok(found)
+        Ok(flapping)
     }
 }
 
@@ -110,6 +115,7 @@ mod tests {
         };
         let mut segments = Segments::open(dir.path().into(), settings).expect("opens");
         let service = Arc::new(ServiceKey::new("", "", "orders").expect("legal"));
+
         for at in 1..=6 {
             let mut block = EventBlock::default();
             let mut add = |port, cause, kind: fn(ClientId, HybridTime, Cause) -> EventKind| {
@@ -144,12 +150,14 @@ mod tests {
                 zone: "".into(),
                 healthy: true,
             };
+
             add(80, Cause::Client, registered);
             add(80, Cause::Client, ended);
             add(81, Cause::Replaced, ended);
             add(82, Cause::Client, registered);
             segments.append(at, &block).expect("writes");
         }
+
         let flapping = |since, limit| segments.files(6).flapping(since, limit).expect("reads");
         let ports = |found: Vec<FlappingInstance>| {
             found.iter().map(|one| one.address.port).collect::<Vec<_>>()

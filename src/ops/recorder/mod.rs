@@ -21,6 +21,7 @@ use roster_runtime::{DataDir, Runtime, propagate_panic};
 
 use crate::{
     OpsError,
+    blocking::run_blocking,
     losses::{LossTracker, MISSED},
     reads::tracked_views,
     recorder::{
@@ -108,6 +109,7 @@ impl FlightRecorder {
             lost: 0,
             is_failing: false,
         };
+
         let retention = settings.age.as_millis() as Millis;
         Ok(Arc::new(Self {
             runtime,
@@ -129,7 +131,7 @@ impl FlightRecorder {
     /// Writes the engine's pending events to disk, followed by `events`, which are about nodes.
     pub async fn note(self: &Arc<Self>, events: Vec<EventKind>) {
         let recorder = self.clone();
-        propagate_panic(tokio::task::spawn_blocking(move || recorder.write(events)).await);
+        propagate_panic(run_blocking(move || recorder.write(events)).await);
     }
 
     /// Returns the recorded events that match the filter, including all that happened before the
@@ -142,37 +144,44 @@ impl FlightRecorder {
     /// a restart. To be called when the node has loaded.
     pub async fn recall_losses(self: &Arc<Self>) {
         let recorder = self.clone();
-        let recalled = self.search(move |files| {
-            let since = recorder.runtime.time().saturating_sub(MISSED);
-            let note = |event: Option<Event>| {
-                let mut losses = recorder.losses.lock();
-                if let Some(event) = &event {
-                    losses.note(event);
-                }
-                if losses.is_full() {
-                    recorder.judge(&mut losses);
-                }
-            };
-            files.each(0, |record| {
-                note(
-                    record
-                        .instance()
-                        .is_none()
-                        .then(|| record.decode())
-                        .flatten(),
-                )
-            })?;
-            files.each(since, |record| {
-                note(
-                    record
-                        .instance()
-                        .and_then(|_| record.decode())
-                        .filter(|it| it.at.millis() >= since),
-                );
-            })
-        });
+        let recalled = self.search(move |files| recorder.replay(&files));
         if let Err(error) = recalled.await {
-            tracing::warn!(%error, "the flight recorder cannot be read; earlier losses of instances are unknown");
+            tracing::warn!(
+                %error,
+                "the flight recorder cannot be read; earlier losses of instances are unknown"
+            );
+        }
+    }
+
+    /// Passes the recorded events that still matter to the loss tracker.
+    fn replay(&self, files: &SegmentSnapshot) -> io::Result<()> {
+        let since = self.runtime.time().saturating_sub(MISSED);
+
+        // A vanished service is remembered for as long as its events are kept.
+        files.each(0, |record| {
+            if record.instance().is_none()
+                && let Some(event) = record.decode()
+            {
+                self.replay_event(&event);
+            }
+        })?;
+
+        // An instance counts as missing only for a while.
+        files.each(since, |record| {
+            if record.instance().is_some()
+                && let Some(event) = record.decode()
+                && event.at.millis() >= since
+            {
+                self.replay_event(&event);
+            }
+        })
+    }
+
+    fn replay_event(&self, event: &Event) {
+        let mut losses = self.losses.lock();
+        losses.note(event);
+        if losses.is_full() {
+            self.judge(&mut losses);
         }
     }
 
@@ -182,7 +191,7 @@ impl FlightRecorder {
         read: impl FnOnce(&LossTracker, &Views) -> T + Send + 'static,
     ) -> Result<T, OpsError> {
         let recorder = self.clone();
-        tokio::task::spawn_blocking(move || recorder.read_losses(read))
+        run_blocking(move || recorder.read_losses(read))
             .await
             .map_err(|_| OpsError::Search)
     }
@@ -212,7 +221,7 @@ impl FlightRecorder {
         search: impl FnOnce(SegmentSnapshot) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let recorder = self.clone();
-        tokio::task::spawn_blocking(move || {
+        run_blocking(move || {
             recorder.write(Vec::new());
             let now = recorder.runtime.time();
             let files = recorder.writer.lock().segments.files(now);
@@ -224,12 +233,14 @@ impl FlightRecorder {
     /// Takes the engine's pending events, passes them to the loss tracker, and appends them and
     /// `events` to the newest file. If events were dropped, it records their number, so that
     /// readers know of the gap. Blocks.
-    fn write(&self, events: Vec<EventKind>) {
+    fn write(&self, mut events: Vec<EventKind>) {
         let mut writer = self.writer.lock();
         let mut taken = std::mem::take(&mut writer.taken);
         writer.lost += self.runtime.take_trace(&mut taken);
         let now = self.runtime.time();
         let ahead = now.saturating_sub(self.runtime.clock().now().wall);
+
+        // The events of the engine.
         let mut losses = self.losses.lock();
         for entry in taken.drain(..) {
             entry.describe(|event| {
@@ -244,11 +255,17 @@ impl FlightRecorder {
             }
         }
         drop(losses);
+
+        // Reuse the buffer for the next write.
         taken.shrink_to(JOURNAL_ENTRIES);
         writer.taken = taken;
+
+        // The events about nodes, and the gap.
         let lost = std::mem::take(&mut writer.lost);
-        let missing = (lost > 0).then_some(EventKind::Lost(lost));
-        for kind in events.into_iter().chain(missing) {
+        if lost > 0 {
+            events.push(EventKind::Lost(lost));
+        }
+        for kind in events {
             writer.block.add(&Event {
                 at: HybridTime::at(now),
                 ahead,
@@ -257,8 +274,13 @@ impl FlightRecorder {
                 kind,
             });
         }
-        if writer.block.len() > 0 && !writer.append(now) {
-            writer.lost += lost;
+
+        if writer.block.len() > 0 {
+            let is_written = writer.append(now);
+            if !is_written {
+                // The record of the gap was dropped too, so the next write must repeat it.
+                writer.lost += lost;
+            }
         }
     }
 }
@@ -271,7 +293,11 @@ impl EventWriter {
         if let Err(error) = &written {
             self.lost += self.block.len();
             if !self.is_failing {
-                tracing::warn!(%error, "the flight recorder cannot write; `roster explain` will not know what happens now");
+                tracing::warn!(
+                    %error,
+                    "the flight recorder cannot write; `roster explain` will not know what \
+                     happens now"
+                );
             }
         }
         self.is_failing = written.is_err();

@@ -151,8 +151,9 @@ pub(super) fn newest<'a>(
                 && (record.ip == 0 || ip.is_none_or(|ip| ip == record.ip))
         }
     };
-    let some: Vec<EventRecord<'_>> = records(bytes).filter(may_match).collect();
-    some.into_iter()
+    let candidates: Vec<EventRecord<'_>> = records(bytes).filter(may_match).collect();
+    candidates
+        .into_iter()
         .rev()
         .filter_map(|record| record.decode().filter(|event| filter.matches(event)))
 }
@@ -241,17 +242,19 @@ mod tests {
             ),
             event(6, None, None, EventKind::Lost(7)),
         ];
+
         let mut block = EventBlock::default();
         events.iter().for_each(|event| block.add(event));
         let bytes = &block.finish();
         let times = |filter: &EventFilter| {
             found(bytes, filter)
                 .iter()
-                .map(|one| one.at.millis())
+                .map(|event| event.at.millis())
                 .collect::<Vec<_>>()
         };
+
         let service = Some(ServiceKey::new("", "", "orders").expect("legal"));
-        let all = EventFilter {
+        let by_service = EventFilter {
             service,
             ..EventFilter::default()
         };
@@ -260,29 +263,30 @@ mod tests {
                 bytes,
                 &EventFilter {
                     service: None,
-                    ..all.clone()
+                    ..by_service.clone()
                 }
             )[0],
             events[0]
         );
-        assert_eq!(times(&all), [1, 2, 4, 5, 6]);
-        let one = EventFilter {
+        assert_eq!(times(&by_service), [1, 2, 4, 5, 6]);
+
+        let by_address = EventFilter {
             ip: Some("10.0.0.1".into()),
             port: Some(80),
-            ..all
+            ..by_service
         };
-        assert_eq!(times(&one), [1, 4, 5, 6]);
+        assert_eq!(times(&by_address), [1, 4, 5, 6]);
         assert_eq!(
             times(&EventFilter {
                 since: 5,
-                ..one.clone()
+                ..by_address.clone()
             }),
             [5, 6]
         );
         assert_eq!(
             times(&EventFilter {
                 service: None,
-                ..one.clone()
+                ..by_address.clone()
             }),
             [1, 3, 5, 6],
             "in all services"
@@ -290,7 +294,7 @@ mod tests {
         assert_eq!(
             times(&EventFilter {
                 port: Some(81),
-                ..one
+                ..by_address
             }),
             [4, 6]
         );

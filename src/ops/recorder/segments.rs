@@ -8,6 +8,7 @@ use std::{
     collections::VecDeque,
     fs::{self, File},
     io::{self, Read, Write},
+    ops::ControlFlow,
     path::{Path, PathBuf},
 };
 
@@ -62,25 +63,25 @@ impl Segments {
     /// file is opened: the first append begins a new one.
     pub(super) fn open(dir: PathBuf, settings: RecorderSettings) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
-        let mut all = Vec::new();
+
+        let mut segments = Vec::new();
         for entry in fs::read_dir(&dir)? {
             let entry = entry?;
-            if let Some(begins) = entry
-                .file_name()
-                .to_str()
-                .and_then(|name| name.parse().ok())
+            if let Some(name) = entry.file_name().to_str()
+                && let Ok(begins) = name.parse()
             {
-                all.push(Segment {
+                segments.push(Segment {
                     begins,
                     bytes: entry.metadata()?.len(),
                 });
             }
         }
-        all.sort_by_key(|segment| segment.begins);
+        segments.sort_unstable_by_key(|segment| segment.begins);
+
         Ok(Self {
             dir,
             settings,
-            all: all.into(),
+            all: segments.into(),
             open: None,
             tails: [0; 2],
         })
@@ -90,25 +91,33 @@ impl Segments {
     /// `now` is the hybrid time.
     pub(super) fn append(&mut self, now: Millis, block: &EventBlock) -> io::Result<()> {
         let bytes = block.finish();
-        let full = (self.settings.bytes / FILES).max(1);
-        let file = match self
-            .open
-            .take()
-            .filter(|_| self.all.back().is_some_and(|last| last.bytes < full))
-        {
-            Some(file) => file,
-            None => self.begin(now)?,
+
+        let max_file_bytes = (self.settings.bytes / FILES).max(1);
+        let has_room = self
+            .all
+            .back()
+            .is_some_and(|last| last.bytes < max_file_bytes);
+        let file = match self.open.take() {
+            Some(file) if has_room => file,
+            _ => self.begin(now)?,
         };
+
         let last = self.all.back_mut().expect("the open file is the newest");
         // The next block overwrites what a failed write left.
         let written = FileCursor::new(self.open.insert(file), last.bytes).write_all(&bytes);
         if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
-        if last.bytes >= self.tails[1] + TAIL_BYTES {
-            self.tails = [self.tails[1], last.bytes];
+
+        // Advance the tail, which readers search first, once the next one is long enough.
+        let [_, next_tail] = self.tails;
+        if last.bytes >= next_tail + TAIL_BYTES {
+            self.tails = [next_tail, last.bytes];
         }
-        written.and(self.remove_old(now))
+
+        // Remove old files also after a failed write, because the disk may be full.
+        let removed = self.remove_old(now);
+        written.and(removed)
     }
 
     /// Creates the next segment file, named by `now`, or by a later time if needed to keep the
@@ -168,24 +177,22 @@ impl SegmentSnapshot {
             since: filter.since.max(self.oldest),
             ..filter.clone()
         };
-        let begins = self
-            .begins
-            .front()
-            .copied()
-            .unwrap_or_default()
-            .max(self.oldest);
+        let first_file_begins = self.begins.front().copied().unwrap_or_default();
+        let begins = first_file_begins.max(self.oldest);
+
         let mut events = VecDeque::new();
         let mut is_cut = false;
-        self.read_back(filter.since, |bytes| {
+        self.read_back(filter.since, &mut |bytes| {
             for event in newest(bytes, &filter) {
-                is_cut = events.len() == filter.limit;
-                if is_cut {
-                    break;
+                if events.len() == filter.limit {
+                    is_cut = true;
+                    return ControlFlow::Break(());
                 }
                 events.push_front(event);
             }
-            !is_cut
+            ControlFlow::Continue(())
         })?;
+
         Ok(FoundEvents {
             events: events.into(),
             begins,
@@ -193,41 +200,50 @@ impl SegmentSnapshot {
         })
     }
 
-    /// Calls `found` with each undecoded record since the hybrid time `since`, in no particular
+    /// Calls `visit` with each undecoded record since the hybrid time `since`, in no particular
     /// order. Files are read whole, so older records are passed too, and the caller must filter by
     /// time.
     pub(super) fn each(
         &self,
         since: Millis,
-        mut found: impl FnMut(EventRecord<'_>),
+        mut visit: impl FnMut(EventRecord<'_>),
     ) -> io::Result<()> {
-        self.read_back(since.max(self.oldest), |bytes| {
+        self.read_back(since.max(self.oldest), &mut |bytes| {
             for record in records(bytes) {
-                found(record);
+                visit(record);
             }
-            true
+            ControlFlow::Continue(())
         })
     }
 
-    /// Reads the blocks of the files with events since a hybrid time, the newest first, as long as
-    /// `read` returns true.
-    fn read_back(&self, since: Millis, mut read: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
-        for (age, begins) in self.begins.iter().rev().enumerate() {
+    /// Passes the blocks of the files with events since a hybrid time to `visit`, the newest first,
+    /// until it breaks.
+    fn read_back(
+        &self,
+        since: Millis,
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        for (index, begins) in self.begins.iter().rev().enumerate() {
             let file = match File::open(path(&self.dir, *begins)) {
                 Ok(file) => file,
-                // It was removed meanwhile, with all that is older.
+                // The file was removed meanwhile, with all older ones.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 Err(error) => return Err(error),
             };
-            let tail = if age == 0 { self.tail } else { 0 };
+
+            // The tail of the newest file is read on its own, because it is often enough.
+            let tail = if index == 0 { self.tail } else { 0 };
             let length = file.metadata()?.len();
             for (start, end) in [(tail, length), (0, tail)] {
                 let mut bytes = vec![0; end.saturating_sub(start) as usize];
                 FileCursor::new(&file, start).read_exact(&mut bytes)?;
-                if !blocks(&bytes).all(|block| read(&block)) {
-                    return Ok(());
+                for block in blocks(&bytes) {
+                    if visit(&block).is_break() {
+                        return Ok(());
+                    }
                 }
             }
+
             if *begins < since {
                 break;
             }

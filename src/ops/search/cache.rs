@@ -2,16 +2,14 @@
 
 use std::{any::Any, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_auth::Principal;
 use roster_engine::registry::Views;
 use roster_runtime::FairQueue;
-use tokio::{
-    task::{AbortHandle, spawn_blocking},
-    time::sleep,
-};
+use tokio::{task::AbortHandle, time::sleep};
 
-use crate::{Ops, OpsError, search::SearchIndex};
+use crate::{Ops, OpsError, blocking::run_blocking, search::SearchIndex};
 
 /// An index that is unused for this time is dropped. The next search builds it again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -24,6 +22,29 @@ pub(crate) struct SearchCache {
     /// The task that drops the index later.
     eviction: Mutex<Option<AbortHandle>>,
     queue: FairQueue,
+}
+
+impl SearchCache {
+    /// Takes the cached index, or creates an empty one if there is none that suits the search.
+    fn take_index(&self, for_words: bool) -> SearchIndex {
+        let cached = self.idle.lock().take();
+        match cached {
+            Some(index) if index.has_terms || !for_words => index,
+            _ => SearchIndex::new(for_words),
+        }
+    }
+
+    /// Restarts the timer that drops an unused index.
+    fn postpone_eviction(&self) {
+        let idle = self.idle.clone();
+        let eviction = tokio::spawn(async move {
+            sleep(IDLE_TIMEOUT).await;
+            idle.lock().take();
+        });
+        if let Some(earlier) = self.eviction.lock().replace(eviction.abort_handle()) {
+            earlier.abort();
+        }
+    }
 }
 
 /// A search whose result type is erased, so that spawning is compiled only once.
@@ -54,41 +75,33 @@ impl Ops {
     /// Waits for the caller's turn, updates or builds the index, and runs the search on a blocking
     /// thread. Restarts the timer that drops an unused index. This is the non-generic part of
     /// [`Ops::with_index`].
-    async fn run_search(
-        self: &Arc<Self>,
-        principal: &Principal,
+    fn run_search<'a>(
+        self: &'a Arc<Self>,
+        principal: &'a Principal,
         for_words: bool,
         run: ErasedSearch,
-    ) -> Result<Box<dyn Any + Send>, OpsError> {
-        let turn = self.search.queue.turn(principal.party()).await;
-        let idle = self
-            .search
-            .idle
-            .lock()
-            .take()
-            .filter(|search| search.has_terms || !for_words);
-        let ops = self.clone();
-        let mut search = idle.unwrap_or_else(|| SearchIndex::new(for_words));
-        // The turn lasts as long as the work, even if nobody waits for the result any more.
-        let result = spawn_blocking(move || {
-            let _turn = turn;
-            let views = ops.unfiltered()?;
-            search.follow(views);
-            if let Some(recorder) = &ops.recorder {
-                recorder.read_losses(|losses, views| search.follow_losses(losses, views));
-            }
-            let result = run(&search, views);
-            *ops.search.idle.lock() = Some(search);
-            Ok(result)
-        });
-        let idle = self.search.idle.clone();
-        let eviction = tokio::spawn(async move {
-            sleep(IDLE_TIMEOUT).await;
-            idle.lock().take();
-        });
-        if let Some(earlier) = self.search.eviction.lock().replace(eviction.abort_handle()) {
-            earlier.abort();
-        }
-        result.await.map_err(|_| OpsError::Search)?
+    ) -> BoxFuture<'a, Result<Box<dyn Any + Send>, OpsError>> {
+        Box::pin(async move {
+            let turn = self.search.queue.turn(principal.party()).await;
+            let mut search = self.search.take_index(for_words);
+
+            let ops = self.clone();
+            let result = run_blocking(move || {
+                // The turn lasts as long as the work, even if nobody waits for the result any more.
+                let _turn = turn;
+                let views = ops.unfiltered()?;
+                search.follow(views);
+                if let Some(recorder) = &ops.recorder {
+                    recorder.read_losses(|losses, views| search.follow_losses(losses, views));
+                }
+
+                let result = run(&search, views);
+                *ops.search.idle.lock() = Some(search);
+                Ok(result)
+            });
+
+            self.search.postpone_eviction();
+            result.await.map_err(|_| OpsError::Search)?
+        })
     }
 }

@@ -68,6 +68,14 @@ impl IndexEntry {
         })
     }
 
+    /// The entry of a service in a search without words.
+    fn without_term(service: &Arc<ServiceKey>) -> Self {
+        Self {
+            term: "".into(),
+            service: service.clone(),
+        }
+    }
+
     /// The sort key: namespace, term and service.
     fn parts(&self) -> (&str, &str, &ServiceKey) {
         (&self.service.namespace, &self.term, &self.service)
@@ -110,7 +118,7 @@ pub(super) struct TermIndex {
     /// Whether terms are indexed, which is most of the work. Lists and totals do not need them.
     has_terms: bool,
     services: BTreeMap<Arc<ServiceKey>, IndexedService>,
-    places: BTreeSet<IndexEntry>,
+    postings: BTreeSet<IndexEntry>,
     /// Services with instances of which clients call none.
     failing: BTreeSet<Arc<ServiceKey>>,
     /// Services with unhealthy instances.
@@ -121,6 +129,20 @@ pub(super) struct TermIndex {
     pub(super) long: BTreeSet<Arc<ServiceKey>>,
     /// Numbers of each namespace.
     totals: BTreeMap<CompactString, ServiceTotals>,
+}
+
+/// Corrects a count after one item has changed, which may have counted before and may count now.
+fn recount(count: &mut usize, counted_before: bool, counts_now: bool) {
+    *count = *count + usize::from(counts_now) - usize::from(counted_before);
+}
+
+/// Adds a service to a set, or removes it.
+fn set_membership(set: &mut BTreeSet<Arc<ServiceKey>>, service: &Arc<ServiceKey>, is_member: bool) {
+    if is_member {
+        set.insert(service.clone());
+    } else {
+        set.remove(service);
+    }
 }
 
 impl TermIndex {
@@ -151,25 +173,26 @@ impl TermIndex {
 
     /// Makes this an index of exactly these services, without instances. The map says whether each
     /// is failing.
-    pub(super) fn replace(&mut self, all: &BTreeMap<Arc<ServiceKey>, bool>) {
+    pub(super) fn replace(&mut self, wanted: &BTreeMap<Arc<ServiceKey>, bool>) {
+        // A service whose state has changed is removed too, and added again below.
         let stale = self
             .services
             .keys()
-            .filter(|service| all.get(*service) != Some(&self.is_failing(service)));
+            .filter(|service| wanted.get(*service) != Some(&self.is_failing(service)));
         let stale: Vec<_> = stale.cloned().collect();
         for service in &stale {
             self.remove(service);
         }
-        for (service, is_failing) in all {
-            if !self.has(service) {
-                self.add(service);
-                if *is_failing {
-                    self.failing.insert(service.clone());
-                }
-                self.totals
-                    .entry(service.namespace.clone())
-                    .or_default()
-                    .failing += usize::from(*is_failing);
+
+        for (service, is_failing) in wanted {
+            if self.has(service) {
+                continue;
+            }
+            self.add(service);
+            if *is_failing {
+                self.failing.insert(service.clone());
+                let totals = self.totals.entry(service.namespace.clone()).or_default();
+                totals.failing += 1;
             }
         }
     }
@@ -181,25 +204,27 @@ impl TermIndex {
     /// Removes a service with its instances and terms, and subtracts it from the totals. Does
     /// nothing if it is unknown.
     pub(super) fn remove(&mut self, service: &Arc<ServiceKey>) {
-        let Some(known) = self.services.remove(service) else {
+        let Some(indexed) = self.services.remove(service) else {
             return;
         };
+
         self.long.remove(service);
         self.unhealthy.remove(service);
         self.empty.remove(service);
-        for term in known.terms.into_keys() {
-            self.places.remove(&IndexEntry {
+        for term in indexed.terms.into_keys() {
+            self.postings.remove(&IndexEntry {
                 term,
                 service: service.clone(),
             });
         }
+
         let totals = self
             .totals
             .get_mut(&service.namespace)
             .expect("a namespace with a service");
         totals.services -= 1;
-        totals.instances -= known.instances.len();
-        totals.healthy -= known.healthy;
+        totals.instances -= indexed.instances.len();
+        totals.healthy -= indexed.healthy;
         totals.failing -= usize::from(self.failing.remove(service));
         if totals.services == 0 {
             self.totals.remove(&service.namespace);
@@ -217,92 +242,96 @@ impl TermIndex {
         if !self.services.contains_key(service) {
             self.add(service);
         }
-        let known = self.services.get_mut(service).expect("added above");
-        let before = known.instances.remove(&address);
-        let had = before.is_some();
-        let was_failing = self.failing.contains(service);
-        let before = before.unwrap_or_default();
-        let new = instance.filter(|_| self.has_terms);
-        let new = new.map_or_else(Vec::new, |instance| terms::of_instance(&address, instance));
-        let healthy = instance.is_some_and(|it| it.healthy);
+
+        // Take out the old instance.
+        let indexed = self.services.get_mut(service).expect("added above");
+        let old = indexed.instances.remove(&address);
+        let existed = old.is_some();
+        let old = old.unwrap_or_default();
+
+        let new_terms = match instance {
+            Some(instance) if self.has_terms => terms::of_instance(&address, instance),
+            _ => Vec::new(),
+        };
+        let texts = self.replace_terms(service, &old.texts, new_terms);
+
+        // Put in the new instance.
+        let healthy = instance.is_some_and(|instance| instance.healthy);
         let callable = instance.is_some_and(Instance::is_callable);
-        let texts = self.replace_terms(service, &before.texts, new);
-        let known = self.services.get_mut(service).expect("added above");
+        let indexed = self.services.get_mut(service).expect("added above");
         if instance.is_some() {
-            known.instances.insert(
-                address,
-                IndexedInstance {
-                    healthy,
-                    callable,
-                    texts,
-                },
-            );
+            let new = IndexedInstance {
+                healthy,
+                callable,
+                texts,
+            };
+            indexed.instances.insert(address, new);
         }
-        known.healthy = known.healthy + usize::from(healthy) - usize::from(before.healthy);
-        known.callable = known.callable + usize::from(callable) - usize::from(before.callable);
-        let is_empty = known.instances.is_empty();
-        let is_failing = known.callable == 0 && !is_empty;
-        let is_unhealthy = known.healthy < known.instances.len();
-        for (services, has_it) in [
-            (&mut self.failing, is_failing),
-            (&mut self.empty, is_empty),
-            (&mut self.unhealthy, is_unhealthy),
-        ] {
-            if has_it {
-                services.insert(service.clone());
-            } else {
-                services.remove(service);
-            }
-        }
+        recount(&mut indexed.healthy, old.healthy, healthy);
+        recount(&mut indexed.callable, old.callable, callable);
+
+        // Classify the service anew.
+        let was_failing = self.failing.contains(service);
+        let is_empty = indexed.instances.is_empty();
+        let is_failing = indexed.callable == 0 && !is_empty;
+        let is_unhealthy = indexed.healthy < indexed.instances.len();
+        set_membership(&mut self.failing, service, is_failing);
+        set_membership(&mut self.empty, service, is_empty);
+        set_membership(&mut self.unhealthy, service, is_unhealthy);
+
         let totals = self
             .totals
             .get_mut(&service.namespace)
             .expect("a namespace with a service");
-        totals.instances = totals.instances + usize::from(instance.is_some()) - usize::from(had);
-        totals.healthy = totals.healthy + usize::from(healthy) - usize::from(before.healthy);
-        totals.failing = totals.failing + usize::from(is_failing) - usize::from(was_failing);
+        recount(&mut totals.instances, existed, instance.is_some());
+        recount(&mut totals.healthy, old.healthy, healthy);
+        recount(&mut totals.failing, was_failing, is_failing);
     }
 
-    /// Replaces the terms `before` of a service by `now`, and returns the new terms as shared
+    /// Replaces the `old_terms` of a service by `new_terms`, and returns the latter as shared
     /// strings. Terms are reference-counted, because several instances may have the same one.
     fn replace_terms(
         &mut self,
         service: &Arc<ServiceKey>,
-        before: &[Arc<str>],
-        now: Vec<String>,
+        old_terms: &[Arc<str>],
+        new_terms: Vec<String>,
     ) -> Box<[Arc<str>]> {
         let terms = &mut self
             .services
             .get_mut(service)
             .expect("a known service")
             .terms;
-        let mut kept = Vec::with_capacity(now.len());
-        for term in now {
-            let term = terms
-                .get_key_value(term.as_str())
-                .map_or_else(|| term.into(), |(term, _)| term.clone());
+
+        // Add first, so that a term which stays is never removed from the postings.
+        let mut shared_terms = Vec::with_capacity(new_terms.len());
+        for term in new_terms {
+            let term = match terms.get_key_value(term.as_str()) {
+                Some((shared, _)) => shared.clone(),
+                None => term.into(),
+            };
             let uses = terms.entry(term.clone()).or_default();
             *uses += 1;
             if *uses == 1 {
-                self.places.insert(IndexEntry {
+                self.postings.insert(IndexEntry {
                     term: term.clone(),
                     service: service.clone(),
                 });
             }
-            kept.push(term);
+            shared_terms.push(term);
         }
-        for term in before {
+
+        for term in old_terms {
             let uses = terms.get_mut(term).expect("a text that is in use");
             *uses -= 1;
             if *uses == 0 {
                 terms.remove(term);
-                self.places.remove(&IndexEntry {
+                self.postings.remove(&IndexEntry {
                     term: term.clone(),
                     service: service.clone(),
                 });
             }
         }
-        kept.into()
+        shared_terms.into()
     }
 
     /// The candidates for a query after the cursor, in page order: the entries whose term begins
@@ -314,47 +343,59 @@ impl TermIndex {
         word: Option<&'a String>,
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
-        let first = query
-            .namespace
-            .clone()
-            .or_else(|| after.as_ref().map(|after| after.service.namespace.clone()));
-        let namespaces = self
-            .totals
-            .range(first.unwrap_or_default()..)
-            .map(|(namespace, _)| namespace);
-        let namespaces =
-            namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
-        namespaces
-            .filter(|it| !query.skipped.contains(*it))
-            .flat_map(move |namespace| {
-                let from = after
-                    .clone()
-                    .filter(|it| it.service.namespace == *namespace);
-                let start = word.map_or("", |it| it);
-                let from = from.map_or_else(
-                    || Bound::Included(IndexEntry::first(namespace, start)),
-                    Bound::Excluded,
-                );
-                let services = (from.clone().map(|from| from.service), Bound::Unbounded);
-                let entry = |service: &Arc<ServiceKey>| IndexEntry {
-                    term: "".into(),
-                    service: service.clone(),
-                };
-                let all: Box<dyn Iterator<Item = IndexEntry>> = match word {
-                    Some(_) => Box::new(self.places.range((from, Bound::Unbounded)).cloned()),
-                    None if query.failing => Box::new(self.failing.range(services).map(entry)),
-                    None if query.unhealthy => Box::new(self.unhealthy.range(services).map(entry)),
-                    None => Box::new(
-                        self.services
-                            .range(services)
-                            .map(|(service, _)| service)
-                            .map(entry),
-                    ),
-                };
-                all.take_while(move |it| {
-                    it.service.namespace == *namespace && it.term.starts_with(start)
-                })
+        let first_namespace = if let Some(namespace) = &query.namespace {
+            namespace.clone()
+        } else if let Some(cursor) = &after {
+            cursor.service.namespace.clone()
+        } else {
+            CompactString::default()
+        };
+
+        self.totals
+            .range(first_namespace..)
+            .map(|(namespace, _)| namespace)
+            .take_while(|namespace| {
+                query
+                    .namespace
+                    .as_ref()
+                    .is_none_or(|wanted| *namespace == wanted)
             })
+            .filter(|namespace| !query.skipped.contains(*namespace))
+            .flat_map(move |namespace| self.entries_in(namespace, query, word, after.clone()))
+    }
+
+    /// The part of [`Self::entries`] that is in one namespace.
+    fn entries_in<'a>(
+        &'a self,
+        namespace: &'a str,
+        query: &'a SearchQuery,
+        word: Option<&'a String>,
+        after: Option<IndexEntry>,
+    ) -> impl Iterator<Item = IndexEntry> {
+        let prefix = word.map(String::as_str).unwrap_or_default();
+        let start = match after {
+            Some(cursor) if cursor.service.namespace == namespace => Bound::Excluded(cursor),
+            _ => Bound::Included(IndexEntry::first(namespace, prefix)),
+        };
+
+        // Read the smallest collection that has all candidates.
+        let entries: Box<dyn Iterator<Item = IndexEntry>> = if word.is_some() {
+            Box::new(self.postings.range((start, Bound::Unbounded)).cloned())
+        } else {
+            let range = (start.map(|entry| entry.service), Bound::Unbounded);
+            if query.failing {
+                Box::new(self.failing.range(range).map(IndexEntry::without_term))
+            } else if query.unhealthy {
+                Box::new(self.unhealthy.range(range).map(IndexEntry::without_term))
+            } else {
+                let services = self.services.range(range).map(|(service, _)| service);
+                Box::new(services.map(IndexEntry::without_term))
+            }
+        };
+
+        entries.take_while(move |entry| {
+            entry.service.namespace == namespace && entry.term.starts_with(prefix)
+        })
     }
 
     /// The namespaces that have at least one service in the index, sorted.
@@ -389,29 +430,30 @@ impl TermIndex {
         &self,
         service: &ServiceKey,
     ) -> impl Iterator<Item = &Address> {
-        let all = self
+        let instances = self
             .services
             .get(service)
             .into_iter()
-            .flat_map(|known| &known.instances);
-        all.filter(|(_, instance)| !instance.healthy)
+            .flat_map(|indexed| &indexed.instances);
+        instances
+            .filter(|(_, instance)| !instance.healthy)
             .map(|(address, _)| address)
     }
 
     /// Builds the search hit for an entry, with the service's instance counts. The caller fills in
     /// `lost` and `unhealthy`.
-    pub(super) fn found(&self, place: &IndexEntry) -> SearchHit {
-        let known = self.services.get(&place.service);
+    pub(super) fn found(&self, entry: &IndexEntry) -> SearchHit {
+        let indexed = self.services.get(&entry.service);
         SearchHit {
-            is_listed: known.is_some(),
-            is_failing: self.is_failing(&place.service),
+            is_listed: indexed.is_some(),
+            is_failing: self.is_failing(&entry.service),
             lost: 0,
             unhealthy: Vec::new(),
-            service: place.service.clone(),
-            instances: known.map_or(0, |known| known.instances.len()),
-            healthy: known.map_or(0, |known| known.healthy),
-            callable: known.map_or(0, |known| known.callable),
-            matching: Some(&place.term)
+            service: entry.service.clone(),
+            instances: indexed.map_or(0, |indexed| indexed.instances.len()),
+            healthy: indexed.map_or(0, |indexed| indexed.healthy),
+            callable: indexed.map_or(0, |indexed| indexed.callable),
+            matching: Some(&entry.term)
                 .filter(|term| !term.is_empty())
                 .map(|term| term.to_string()),
         }
@@ -419,12 +461,12 @@ impl TermIndex {
 
     /// Sums up the numbers of the namespaces that `is_wanted` selects.
     pub(super) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
-        let all = self.totals.iter().filter(|(name, _)| is_wanted(name));
-        all.fold(ServiceTotals::default(), |sum, (_, one)| ServiceTotals {
-            services: sum.services + one.services,
-            failing: sum.failing + one.failing,
-            instances: sum.instances + one.instances,
-            healthy: sum.healthy + one.healthy,
+        let namespaces = self.totals.iter().filter(|(name, _)| is_wanted(name));
+        namespaces.fold(ServiceTotals::default(), |sum, (_, totals)| ServiceTotals {
+            services: sum.services + totals.services,
+            failing: sum.failing + totals.failing,
+            instances: sum.instances + totals.instances,
+            healthy: sum.healthy + totals.healthy,
         })
     }
 }

@@ -6,9 +6,9 @@
 
 mod cache;
 mod index;
-#[cfg(test)]
-mod search_test;
 mod terms;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -145,17 +145,18 @@ impl SearchIndex {
         word: Option<&'a String>,
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
-        let absent = (word.is_some() || query.failing)
-            .then(|| self.absent.entries(query, word, after.clone()));
+        let absent = if word.is_some() || query.failing {
+            Some(self.absent.entries(query, word, after.clone()))
+        } else {
+            None
+        };
         let mut listed = self.index.entries(query, word, after).peekable();
         let mut absent = absent.into_iter().flatten().peekable();
+
+        // Both sources are sorted. Take the smaller head, from both if they are equal.
         std::iter::from_fn(move || {
-            let next = listed
-                .peek()
-                .into_iter()
-                .chain(absent.peek())
-                .min()?
-                .clone();
+            let heads = [listed.peek(), absent.peek()];
+            let next = heads.into_iter().flatten().min()?.clone();
             listed.next_if_eq(&next);
             absent.next_if_eq(&next);
             Some(next)
@@ -211,57 +212,85 @@ impl SearchIndex {
         query: &SearchQuery,
         may_read: impl Fn(&ServiceKey) -> bool,
     ) -> Result<SearchPage, CursorError> {
+        self.find_page(query, &may_read)
+    }
+
+    /// The part of [`Self::find`] that is not generic.
+    fn find_page(
+        &self,
+        query: &SearchQuery,
+        may_read: &dyn Fn(&ServiceKey) -> bool,
+    ) -> Result<SearchPage, CursorError> {
         let words = terms::words(&query.text);
-        let after = query
-            .after
-            .as_deref()
-            .map(|after| IndexEntry::parse(after).ok_or(CursorError))
-            .transpose()?;
+        let after = match &query.after {
+            Some(cursor) => Some(IndexEntry::parse(cursor).ok_or(CursorError)?),
+            None => None,
+        };
         let size = query.size.clamp(1, limits::FOUND);
-        let mut page = SearchPage::default();
+
         // The cursor shows an entry, so nothing below may see one that the caller may not read.
         let readable = self
             .entries(query, words.first(), after)
             .filter(|entry| may_read(&entry.service));
+
+        let mut page = SearchPage::default();
         for (scanned, entry) in readable.enumerate() {
-            let service = &entry.service;
-            let terms = if self.index.has(service) {
-                &self.index
-            } else {
-                &self.absent
-            };
-            let is_failing = self.index.is_failing(service) || self.is_lost(service);
-            // A service may have several terms that match. It is found by the first one.
-            let is_match = words
-                .first()
-                .is_none_or(|word| terms.first_like(service, word) == Some(&entry.term))
-                && words
-                    .iter()
-                    .skip(1)
-                    .all(|word| terms.first_like(service, word).is_some())
-                && (!query.failing || is_failing)
-                && (!query.unhealthy || self.index.is_unhealthy(service));
+            let is_match = self.matches_words(&entry, &words)
+                && (!query.failing || self.is_failing(&entry.service))
+                && (!query.unhealthy || self.index.is_unhealthy(&entry.service));
             if is_match {
-                let named = self
-                    .index
-                    .unhealthy_instances(service)
-                    .take(if query.unhealthy { MAX_UNHEALTHY } else { 0 });
-                let mut unhealthy: Vec<Address> = named.cloned().collect();
-                unhealthy.sort_by_cached_key(|one| numeric_order(&one.ip, one.port));
-                let lost = self.lost.get(service).copied().unwrap_or_default();
-                page.found.push(SearchHit {
-                    is_failing,
-                    lost,
-                    unhealthy,
-                    ..self.index.found(&entry)
-                });
+                page.found.push(self.build_hit(&entry, query));
             }
+
             if page.found.len() == size || scanned + 1 == limits::SEARCHED {
                 page.next = Some(entry.to_string());
                 break;
             }
         }
         Ok(page)
+    }
+
+    /// Whether the service of an entry has a term for each word.
+    fn matches_words(&self, entry: &IndexEntry, words: &[String]) -> bool {
+        let Some((first_word, other_words)) = words.split_first() else {
+            return true;
+        };
+        let service = &entry.service;
+        let terms = if self.index.has(service) {
+            &self.index
+        } else {
+            &self.absent
+        };
+
+        // A service has an entry for each term that matches. Only the first counts, so that the
+        // service is found once.
+        terms.first_like(service, first_word) == Some(&entry.term)
+            && other_words
+                .iter()
+                .all(|word| terms.first_like(service, word).is_some())
+    }
+
+    /// Whether clients call none of the instances of a service, or it lost all of them.
+    fn is_failing(&self, service: &Arc<ServiceKey>) -> bool {
+        self.index.is_failing(service) || self.is_lost(service)
+    }
+
+    /// Describes the service of an entry that matches the query.
+    fn build_hit(&self, entry: &IndexEntry, query: &SearchQuery) -> SearchHit {
+        let service = &entry.service;
+        let mut unhealthy = Vec::new();
+        if query.unhealthy {
+            let addresses = self.index.unhealthy_instances(service);
+            unhealthy.extend(addresses.take(MAX_UNHEALTHY).cloned());
+            unhealthy.sort_by_cached_key(|address| numeric_order(&address.ip, address.port));
+        }
+
+        SearchHit {
+            is_failing: self.is_failing(service),
+            lost: self.lost.get(service).copied().unwrap_or_default(),
+            unhealthy,
+            ..self.index.found(entry)
+        }
     }
 
     /// Collects from all pages the services of all namespaces that match the words in `text`.
@@ -272,13 +301,13 @@ impl SearchIndex {
             size: limits::FOUND,
             ..SearchQuery::default()
         };
-        let mut all = Vec::new();
+        let mut services = Vec::new();
         loop {
             let SearchPage { found, next } = self.find(&query, |_| true).unwrap_or_default();
-            all.extend(found.into_iter().map(|found| found.service));
+            services.extend(found.into_iter().map(|found| found.service));
             query.after = next;
             if query.after.is_none() {
-                return all;
+                return services;
             }
         }
     }

@@ -56,7 +56,7 @@ fn in_steps<'a>(samples: impl Iterator<Item = &'a LoadSample>, step: Millis) -> 
 
 /// Merges the samples of all nodes into one for each time bucket. Connections and pushes add up. Of
 /// the instances the maximum counts, because every node has all of them.
-fn of_all_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
+fn merge_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
     let mut steps = BTreeMap::<Millis, LoadSample>::new();
     for sample in samples {
         let sum = steps.entry(sample.at).or_default();
@@ -98,6 +98,7 @@ impl Ops {
             push_millis: pushes.total.as_millis() as u64,
             slowest_push: pushes.longest.as_millis() as u64,
         };
+
         match samples.back_mut() {
             Some(last) if last.at / RESOLUTION == at / RESOLUTION => append(last, &sample),
             _ => samples.push_back(sample),
@@ -113,7 +114,11 @@ impl Ops {
         self.take_sample();
         LoadAnswer {
             samples: in_steps(
-                self.load.0.lock().iter().filter(|one| one.at >= since),
+                self.load
+                    .0
+                    .lock()
+                    .iter()
+                    .filter(|sample| sample.at >= since),
                 step.max(RESOLUTION),
             ),
         }
@@ -126,21 +131,22 @@ impl Ops {
         let since = now.saturating_sub(within);
         let step = (within / STEPS).next_multiple_of(RESOLUTION);
         let request = LoadRequest { since, step };
+
         let others = self.other_nodes();
-        let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
-            node.load(request).await
-        };
         let responses = others
-            .gather(request, call, |answer| Some(answer.samples))
+            .gather_with(request, |answer| Some(answer.samples))
             .await;
-        let all = others.merge(self.local_load(request).samples, responses);
-        let mut samples = of_all_nodes(all.entries.into_iter().map(|(_, sample)| sample));
+        let gathered = others.merge(self.local_load(request).samples, responses);
+        let mut samples = merge_nodes(gathered.entries.into_iter().map(|(_, sample)| sample));
+
         // The last step lasts until now.
-        samples.extend(samples.last().map(|last| LoadSample {
-            at: now.max(last.at),
-            ..*last
-        }));
-        (samples, all.silent)
+        if let Some(&last) = samples.last() {
+            samples.push(LoadSample {
+                at: now.max(last.at),
+                ..last
+            });
+        }
+        (samples, gathered.silent)
     }
 }
 
@@ -171,7 +177,7 @@ mod tests {
             10,
         );
         let other = in_steps([sample(15, 6, 4, 20)].iter(), 10);
-        let all = of_all_nodes(one.into_iter().chain(other));
+        let all = merge_nodes(one.into_iter().chain(other));
         let first = LoadSample {
             at: 10,
             instances: 7,

@@ -13,7 +13,7 @@ use roster_engine::{
 };
 use roster_model::{Address, ClientId, Event, EventKind, Language, Millis, ServiceKey};
 
-use crate::{Ops, OpsError, recorder::EventFilter, trend::STEPS};
+use crate::{Ops, OpsError, blocking::run_blocking, recorder::EventFilter, trend::STEPS};
 
 /// The most events that are read. With more, the trend begins later.
 const MAX_EVENTS: usize = 100_000;
@@ -44,12 +44,12 @@ struct AddressState {
 }
 
 impl AddressState {
-    /// What this address adds to the numbers of all and of healthy instances: 0 or 1 each.
-    fn counts(&self) -> (usize, usize) {
-        (
-            usize::from(!self.clients.is_empty()),
-            usize::from(!self.clients.is_empty() && !self.is_unhealthy),
-        )
+    fn is_registered(&self) -> bool {
+        !self.clients.is_empty()
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.is_registered() && !self.is_unhealthy
     }
 
     /// Rewinds the state to before an event. `is_renewal` says that a registration only repeated an
@@ -57,7 +57,7 @@ impl AddressState {
     fn undo(&mut self, kind: &EventKind, is_renewal: bool) {
         match kind {
             EventKind::Registered { client, .. } if !is_renewal => {
-                drop(self.clients.remove(client))
+                self.clients.remove(client);
             }
             EventKind::Ended {
                 client, healthy, ..
@@ -68,7 +68,7 @@ impl AddressState {
                 self.clients.insert(client.clone());
             }
             EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => {
-                self.is_unhealthy = *healthy
+                self.is_unhealthy = *healthy;
             }
             _ => {}
         }
@@ -78,19 +78,37 @@ impl AddressState {
 /// The current clients and health of each address of a service, from which the trend is computed
 /// backwards. Instances of linked sites are not counted as clients.
 fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
-    let mut all = BTreeMap::<Address, AddressState>::new();
+    let mut states = BTreeMap::<Address, AddressState>::new();
     let publishers = view.iter().flat_map(|view| view.publications.values());
     for publisher in publishers.filter(|publisher| publisher.client.id.site().is_none()) {
         for instance in publisher.instances() {
-            let state = all.entry(address(instance)).or_default();
+            let state = states.entry(address(instance)).or_default();
             state.clients.insert(publisher.client.id.clone());
             state.is_unhealthy = true;
         }
     }
     for (instance, _) in view.into_iter().flat_map(ServiceView::healthy) {
-        all.entry(address(instance)).or_default().is_unhealthy = false;
+        states.entry(address(instance)).or_default().is_unhealthy = false;
     }
-    all
+    states
+}
+
+/// For each event, whether it is a registration that only repeats an existing one.
+fn find_renewals(events: &[Event]) -> Vec<bool> {
+    let mut registered = BTreeSet::new();
+    let mut renewals = vec![false; events.len()];
+    for (event, is_renewal) in events.iter().zip(&mut renewals) {
+        match &event.kind {
+            EventKind::Registered { client, .. } => {
+                *is_renewal = !registered.insert((&event.address, client));
+            }
+            EventKind::Ended { client, .. } => {
+                registered.remove(&(&event.address, client));
+            }
+            _ => {}
+        }
+    }
+    renewals
 }
 
 /// Undoes the events, starting from the current `states`, to find the instance counts at `begins`
@@ -100,43 +118,43 @@ fn counts(
     events: &[Event],
     begins: Millis,
 ) -> Vec<InstanceCount> {
-    let mut registered = BTreeSet::new();
-    let renewals = events.iter().map(|event| match &event.kind {
-        EventKind::Registered { client, .. } => !registered.insert((&event.address, client)),
-        EventKind::Ended { client, .. } => registered.remove(&(&event.address, client)),
-        _ => false,
-    });
-    let renewals: Vec<bool> = renewals.collect();
-    let (mut instances, mut healthy) = states
+    let mut instances = states
         .values()
-        .map(AddressState::counts)
-        .fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
-    let mut all = Vec::new();
-    for (event, is_renewal) in events.iter().zip(renewals).rev() {
+        .filter(|state| state.is_registered())
+        .count();
+    let mut healthy = states.values().filter(|state| state.is_healthy()).count();
+
+    let mut counts = Vec::new();
+    for (event, is_renewal) in events.iter().zip(find_renewals(events)).rev() {
         let Some(address) = &event.address else {
             continue;
         };
+        let after_event = InstanceCount {
+            at: wall_time(event).max(begins),
+            instances,
+            healthy,
+        };
+
+        // Take the address out of the totals, and count it again as it was before the event.
         let state = states.entry(address.clone()).or_default();
-        let after = state.counts();
+        instances -= usize::from(state.is_registered());
+        healthy -= usize::from(state.is_healthy());
         state.undo(&event.kind, is_renewal);
-        let before = state.counts();
-        if before != after {
-            all.push(InstanceCount {
-                at: wall_time(event).max(begins),
-                instances,
-                healthy,
-            });
-            instances = instances + before.0 - after.0;
-            healthy = healthy + before.1 - after.1;
+        instances += usize::from(state.is_registered());
+        healthy += usize::from(state.is_healthy());
+
+        if instances != after_event.instances || healthy != after_event.healthy {
+            counts.push(after_event);
         }
     }
-    all.push(InstanceCount {
+
+    counts.push(InstanceCount {
         at: begins,
         instances,
         healthy,
     });
-    all.reverse();
-    all
+    counts.reverse();
+    counts
 }
 
 /// The wall time of an event, in milliseconds since 1970.
@@ -146,19 +164,61 @@ fn wall_time(event: &Event) -> Millis {
 
 /// Downsamples the counts for a graph. Keeps the very first, and of each `step` milliseconds the
 /// last and the one with the fewest healthy instances, so that a short outage stays visible.
-fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
-    let steps = all
+fn thinned(counts: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
+    let steps = counts
         .get(1..)
         .unwrap_or_default()
         .chunk_by(|a, b| a.at / step == b.at / step);
     let kept = steps
-        .flat_map(|step| [step.iter().min_by_key(|one| one.healthy), step.last()])
+        .flat_map(|step| [step.iter().min_by_key(|count| count.healthy), step.last()])
         .flatten();
-    let mut kept: Vec<InstanceCount> = all.first().into_iter().chain(kept).copied().collect();
+    let mut kept: Vec<InstanceCount> = counts.first().into_iter().chain(kept).copied().collect();
     kept.dedup();
     // The clock may have been set back.
-    kept.sort_by_key(|one| one.at);
+    kept.sort_by_key(|count| count.at);
     kept
+}
+
+/// The points of the graph from `begins` until `now`, for a service that is now as in `view`.
+fn graph_points(
+    view: Option<&ServiceView>,
+    events: &[Event],
+    begins: Millis,
+    now: Millis,
+) -> Vec<InstanceCount> {
+    let step = ((now - begins) / STEPS).max(1);
+    let mut points = thinned(&counts(states(view), events, begins), step);
+
+    // The last count lasts until now.
+    if let Some(&last) = points.last() {
+        points.push(InstanceCount {
+            at: now.max(last.at),
+            ..last
+        });
+    }
+    points
+}
+
+/// The time and the description of the newest [`MAX_MARKS`] changes by people, the oldest first.
+fn describe_manual_changes(language: Language, events: &[Event]) -> Vec<(Millis, String)> {
+    let mut changes = Vec::new();
+    for event in events.iter().rev() {
+        if event.kind.requester().is_some()
+            && let Some(operation) = describe_operation(language, &event.kind)
+        {
+            let text = match &event.address {
+                Some(address) => format!("{}: {operation}", address.host_port()),
+                None => operation,
+            };
+            changes.push((wall_time(event), text));
+        }
+        if changes.len() == MAX_MARKS {
+            break;
+        }
+    }
+
+    changes.reverse();
+    changes
 }
 
 impl Ops {
@@ -175,54 +235,34 @@ impl Ops {
         let runtime = self.connections.runtime();
         let _turn = self.scans.turn(principal.party()).await;
         let view = self.service(service)?.map(|(_, view)| view);
-        let time = runtime.time();
+        let hybrid_now = runtime.time();
         let now = runtime.clock().now().wall;
-        let since = time.saturating_sub(within);
+
+        let since = hybrid_now.saturating_sub(within);
         let filter = EventFilter {
             service: Some(ServiceKey::clone(service)),
             since,
             limit: MAX_EVENTS,
             ..Default::default()
         };
-        let mut found = self.local_events(filter).await?;
-        let known = found
-            .events
-            .first()
-            .filter(|_| found.is_cut)
-            .map_or(found.begins.max(since), |first| first.at.millis());
-        let begins = now.saturating_sub(time.saturating_sub(known));
-        // Later events are not in the view.
-        found
-            .events
-            .retain(|event| view.as_ref().is_none_or(|view| event.at <= view.revision));
-        let computed = tokio::task::spawn_blocking(move || {
-            let mut counts = thinned(
-                &counts(states(view.as_ref()), &found.events, begins),
-                ((now - begins) / STEPS).max(1),
-            );
-            counts.extend(counts.last().map(|last| InstanceCount {
-                at: now.max(last.at),
-                ..*last
-            }));
-            let by_people = found
-                .events
-                .iter()
-                .rev()
-                .filter(|event| event.kind.requester().is_some());
-            let marks = by_people.filter_map(|event| {
-                let text = describe_operation(language, &event.kind)?;
-                let address = event.address.as_ref();
-                Some((
-                    wall_time(event),
-                    address.map_or_else(
-                        || text.clone(),
-                        |one| format!("{}: {text}", one.host_port()),
-                    ),
-                ))
-            });
-            let mut marks: Vec<_> = marks.take(MAX_MARKS).collect();
-            marks.reverse();
-            ServiceTrend { counts, marks }
+        let recorded = self.local_events(filter).await?;
+        let mut events = recorded.events;
+
+        // The trend begins where the events are complete, converted to the wall clock.
+        let complete_since = match events.first() {
+            Some(first) if recorded.is_cut => first.at.millis(),
+            _ => recorded.begins.max(since),
+        };
+        let begins = now.saturating_sub(hybrid_now.saturating_sub(complete_since));
+
+        // Later events are not in the view, so they must not be undone.
+        if let Some(view) = &view {
+            events.retain(|event| event.at <= view.revision);
+        }
+
+        let computed = run_blocking(move || ServiceTrend {
+            counts: graph_points(view.as_ref(), &events, begins, now),
+            marks: describe_manual_changes(language, &events),
         });
         computed.await.map_err(|_| OpsError::Search)
     }
@@ -258,6 +298,7 @@ mod tests {
             zone: "".into(),
             healthy,
         };
+
         let events = [
             (2, registered("a")),
             (2, registered("a")),
@@ -282,6 +323,7 @@ mod tests {
             kind,
         };
         let events: Vec<Event> = (1..).zip(events).map(event).collect();
+
         let now = [(
             at(2),
             AddressState {
@@ -289,15 +331,20 @@ mod tests {
                 is_unhealthy: false,
             },
         )];
-        let all = counts(now.into(), &events, 0);
-        let numbers = |all: &[InstanceCount]| {
-            all.iter()
-                .map(|one| (one.at, one.instances, one.healthy))
+        let trend = counts(now.into(), &events, 0);
+
+        let numbers = |trend: &[InstanceCount]| {
+            trend
+                .iter()
+                .map(|count| (count.at, count.instances, count.healthy))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(numbers(&all), [(0, 1, 1), (1, 2, 2), (3, 2, 1), (4, 1, 1)]);
         assert_eq!(
-            numbers(&thinned(&all, 10)),
+            numbers(&trend),
+            [(0, 1, 1), (1, 2, 2), (3, 2, 1), (4, 1, 1)]
+        );
+        assert_eq!(
+            numbers(&thinned(&trend, 10)),
             [(0, 1, 1), (3, 2, 1), (4, 1, 1)],
             "the worst and the last"
         );

@@ -33,19 +33,20 @@ fn the_exports_of_nacos_are_read_and_written_again() {
         Some("库存"),
         Some(long),
     ];
+
     for (zip, format, descriptions) in [
         (
-            &include_bytes!("fixtures/2.5.1-export.zip")[..],
+            &include_bytes!("../fixtures/2.5.1-export.zip")[..],
             IndexFormat::Lines,
             [None; 3],
         ),
         (
-            include_bytes!("fixtures/2.5.1-exportV2.zip"),
+            include_bytes!("../fixtures/2.5.1-exportV2.zip"),
             IndexFormat::Yaml,
             described,
         ),
         (
-            include_bytes!("fixtures/3.0.3-export.zip"),
+            include_bytes!("../fixtures/3.0.3-export.zip"),
             IndexFormat::Yaml,
             described,
         ),
@@ -54,6 +55,7 @@ fn the_exports_of_nacos_are_read_and_written_again() {
             configs,
             unrecognized,
         } = parse(zip).expect("readable");
+
         let shown = configs.iter().map(
             |Config {
                  key,
@@ -84,6 +86,7 @@ fn the_exports_of_nacos_are_read_and_written_again() {
                 .map(|config| config.attributes.description.as_deref())
                 .eq(descriptions)
         );
+
         assert_eq!(
             parse(&write(&configs, format).expect("written"))
                 .expect("readable")
@@ -95,7 +98,7 @@ fn the_exports_of_nacos_are_read_and_written_again() {
 
 #[test]
 fn a_damaged_zip_is_refused_or_has_the_same_contents() {
-    let zip = include_bytes!("fixtures/2.5.1-exportV2.zip");
+    let zip = include_bytes!("../fixtures/2.5.1-exportV2.zip");
     let contents = |archive: ConfigArchive| {
         archive
             .configs

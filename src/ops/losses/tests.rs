@@ -152,7 +152,7 @@ impl Fleet {
         let of = |loss: Loss| ServiceLoss {
             causes: causes(&self.tracker, &loss),
             loss,
-            reserve: None,
+            standby_site: None,
             dependencies: Default::default(),
         };
         incidents(self.tracker.losses().map(of).collect())
@@ -209,6 +209,7 @@ fn rolling_updates_and_a_scale_in_are_no_losses() {
                 }
             }
             assert_eq!(fleet.wait(1_000), [], "{cause:?} {is_surge} {pause}");
+
             fleet.stop("orders", 11, KILLED);
             assert_eq!(
                 fleet.wait(0),
@@ -217,10 +218,11 @@ fn rolling_updates_and_a_scale_in_are_no_losses() {
             );
         }
     }
+
+    // A scale-in.
     let mut fleet = Fleet::of(&["orders"], &[1, 2, 3]);
-    [1, 2]
-        .into_iter()
-        .for_each(|host| fleet.stop("orders", host, Cause::Client));
+    fleet.stop("orders", 1, Cause::Client);
+    fleet.stop("orders", 2, Cause::Client);
     assert_eq!(fleet.wait(MINUTE), []);
 }
 
@@ -315,7 +317,7 @@ fn losses_with_a_common_cause_are_one_incident() {
         services.iter().for_each(|service| {
             hosts
                 .iter()
-                .for_each(|host| fleet.stop(service, *host, cause.clone()))
+                .for_each(|host| fleet.stop(service, *host, cause.clone()));
         });
         fleet.incidents()
     };
@@ -349,7 +351,7 @@ fn losses_with_a_common_cause_are_one_incident() {
     ["a", "b"].iter().for_each(|service| {
         [1, 2]
             .into_iter()
-            .for_each(|host| fleet.stop(service, host, KILLED))
+            .for_each(|host| fleet.stop(service, host, KILLED));
     });
     assert_eq!(
         fleet.incidents().len(),

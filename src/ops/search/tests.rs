@@ -93,11 +93,9 @@ fn expected(views: &Views, query: &SearchQuery) -> BTreeSet<Arc<ServiceKey>> {
 
 #[test]
 fn pages_have_each_service_that_matches_once() {
-    let (mut registry, mut search, mut chance) = (
-        registry(),
-        SearchIndex::new(true),
-        fastrand::Rng::with_seed(7),
-    );
+    let mut registry = registry();
+    let mut search = SearchIndex::new(true);
+    let mut rng = fastrand::Rng::with_seed(7);
     let texts = [
         "",
         "order",
@@ -110,18 +108,15 @@ fn pages_have_each_service_that_matches_once() {
         "b2",
         "none",
     ];
-    let mut some = 0;
+
+    let mut total_hits = 0;
     for round in 0..300 {
-        for _ in 0..chance.usize(1..8) {
-            let namespace = ["", "prod"][chance.usize(..2)];
-            let service = ServiceKey::new(
-                namespace,
-                GROUPS[chance.usize(..2)],
-                NAMES[chance.usize(..6)],
-            );
-            let count = chance.usize(0..4);
-            let published = Published::Batch((0..count).map(|_| instance(&mut chance)).collect());
-            let client = format!("client{}", chance.u8(..3)).as_str().into();
+        for _ in 0..rng.usize(1..8) {
+            let namespace = ["", "prod"][rng.usize(..2)];
+            let service = ServiceKey::new(namespace, GROUPS[rng.usize(..2)], NAMES[rng.usize(..6)]);
+            let count = rng.usize(0..4);
+            let published = Published::Batch((0..count).map(|_| instance(&mut rng)).collect());
+            let client = format!("client{}", rng.u8(..3)).as_str().into();
             registry.replicate(
                 &client,
                 &service.expect("legal"),
@@ -129,22 +124,19 @@ fn pages_have_each_service_that_matches_once() {
             );
         }
         search.follow(registry.views());
-        let text = format!(
-            "{} {}",
-            texts[chance.usize(..10)],
-            texts[chance.usize(..10)]
-        );
-        let namespace =
-            [None, Some("public".into()), Some("prod".into())][chance.usize(..3)].clone();
+
+        let text = format!("{} {}", texts[rng.usize(..10)], texts[rng.usize(..10)]);
+        let namespace = [None, Some("public".into()), Some("prod".into())][rng.usize(..3)].clone();
         let query = SearchQuery {
             namespace,
             text,
-            failing: chance.u8(..4) == 0,
-            unhealthy: chance.u8(..4) == 0,
+            failing: rng.u8(..4) == 0,
+            unhealthy: rng.u8(..4) == 0,
             after: None,
             skipped: BTreeSet::new(),
-            size: chance.usize(1..5),
+            size: rng.usize(1..5),
         };
+
         let found = all(&search, &query);
         let names: BTreeSet<_> = found.iter().map(|found| found.service.clone()).collect();
         assert_eq!(names.len(), found.len(), "no service twice: {query:?}");
@@ -153,7 +145,8 @@ fn pages_have_each_service_that_matches_once() {
             expected(registry.views(), &query),
             "round {round}: {query:?}"
         );
-        some += found.len();
+        total_hits += found.len();
+
         for SearchHit {
             service,
             instances,
@@ -174,7 +167,11 @@ fn pages_have_each_service_that_matches_once() {
             );
         }
     }
-    assert!(some > 500, "the searches find something: {some}");
+    assert!(
+        total_hits > 500,
+        "the searches find something: {total_hits}"
+    );
+
     let everything = all(
         &search,
         &SearchQuery {
@@ -216,6 +213,7 @@ fn a_request_looks_at_a_limited_number_of_entries() {
     }
     let mut search = SearchIndex::new(true);
     search.follow(registry.views());
+
     let query = SearchQuery {
         size: 100,
         text: "s".into(),
@@ -227,6 +225,7 @@ fn a_request_looks_at_a_limited_number_of_entries() {
         page.found.is_empty() && page.next.is_some(),
         "the rest is on the next page"
     );
+
     let next = SearchQuery {
         after: page.next,
         ..query
@@ -236,6 +235,7 @@ fn a_request_looks_at_a_limited_number_of_entries() {
         Ok(SearchPage::default()),
         "the last page"
     );
+
     assert_eq!(
         search.find(
             &SearchQuery {
