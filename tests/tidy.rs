@@ -58,9 +58,9 @@ fn http_handlers_cannot_read_without_a_proof() {
     let handlers = [
         "src/api/http",
         "src/api/nacos/http",
-        "src/api/native",
         "src/api/pages",
         "src/api/router",
+        "src/native-api",
         "src/ops",
     ]
     .into_iter()

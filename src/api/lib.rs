@@ -15,17 +15,19 @@
 //! - `router/` takes each request to its protocol.
 //! - `nacos/` serves Nacos clients over gRPC, HTTP and UDP. To follow a registration, start at
 //!   `nacos/grpc/request.rs`.
-//! - `native/` is Roster's own API below `/roster/v1`, for the command line and the console.
-//!   `native/routes.rs` lists it.
-//! - `xds/` and `dns/` serve programs without a Nacos client. `pages/` has the public pages.
+//! - `xds/`, `dns/` and `watch_grpc.rs` serve programs without a Nacos client. `pages/` has the
+//!   public pages.
 //! - `http/` has what all HTTP routes share, and `watcher.rs` what the watches over gRPC share.
+//!
+//! The handlers of Roster's own API below `/roster/v1` are in `roster-native-api`, which builds on
+//! `http/`. The server passes their routes to [`router::http_routes`].
 
 pub mod dns;
 pub mod http;
 pub mod nacos;
-mod native;
 mod pages;
 pub mod router;
+mod watch_grpc;
 mod watcher;
 pub mod xds;
 

@@ -4,8 +4,8 @@
 //!
 //! Follow a drain. [`endpoints::DRAIN_INSTANCE`] says that it takes a [`DrainRequest`], and returns
 //! a [`DrainResponse`]. `roster instance drain` calls that endpoint, and the route table in
-//! `roster-api` gives it a handler. Neither compiles with other types. If the node refuses, the
-//! command gets an [`ErrorResponse`], and reads its [`ErrorCode`].
+//! `roster-native-api` gives it a handler. Neither compiles with other types. If the node refuses,
+//! the command gets an [`ErrorResponse`], and reads its [`ErrorCode`].
 //!
 //! Start in `endpoints.rs`. `params.rs` has the queries, and the files named by topic have the
 //! bodies. `endpoint.rs` and `query.rs` encode and decode them.

@@ -270,7 +270,7 @@ impl Server {
         let api = Api::new(
             ops.clone(),
             watches,
-            http_routes(),
+            http_routes(roster_native_api::ROUTES),
             process,
             settings.http.clone(),
         );

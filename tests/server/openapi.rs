@@ -14,7 +14,7 @@ use crate::{
     support::{HttpRequest, Node, Session},
 };
 
-const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/native/examples.json");
+const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/native-api/examples.json");
 /// In this order, one example prepares the next one.
 const METHODS: [&str; 5] = ["post", "put", "patch", "get", "delete"];
 /// Members whose values differ between runs.

@@ -73,7 +73,8 @@ impl Handlers {
             log: None,
             recorder: None,
         };
-        let api = Api::new(ops, watches, http_routes(), process, settings.http);
+        let routes = http_routes(roster_native_api::ROUTES);
+        let api = Api::new(ops, watches, routes, process, settings.http);
         let router = http_router(&api);
         (
             Self {

@@ -38,12 +38,16 @@ use crate::http::{
 };
 
 /// A request whose sender is known, and whose parameters are read.
-pub(crate) struct Context {
-    pub(crate) api: Arc<Api>,
-    pub(crate) head: Parts,
+pub struct Context {
+    /// The node that serves the request.
+    pub api: Arc<Api>,
+    /// The method, the URI and the headers.
+    pub head: Parts,
     pub(crate) caller: CallerHeaders,
-    pub(crate) params: Params,
-    pub(crate) principal: Principal,
+    /// The parameters from the path, the query and the body.
+    pub params: Params,
+    /// The sender.
+    pub principal: Principal,
     pub(crate) operation: OperationId,
     /// Whether the request is for Roster's own API, whose errors have another form.
     is_native: bool,
@@ -226,6 +230,11 @@ impl Context {
             .await
     }
 
+    /// Name and version of the sender's software.
+    pub fn agent(&self) -> &str {
+        &self.caller.agent
+    }
+
     /// The trimmed value of a header. Empty if it is missing.
     pub(crate) fn header(&self, name: &str) -> &str {
         caller::text(&self.head.headers, name)
@@ -234,7 +243,7 @@ impl Context {
     /// Checks that the sender may perform the request's operation on `value`, and returns the
     /// proof. For an audited operation, the first successful call also begins the audit entry, with
     /// `value` as its target.
-    pub(crate) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, AuthError> {
+    pub fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, AuthError> {
         tracing::debug!(
             operation = self.operation.name(),
             about = %Quoted(&value.target()),
@@ -251,14 +260,14 @@ impl Context {
 
     /// Returns the sender, and marks the request as authorized without checking anything. For
     /// operations on several configs: the caller must check the permission for each of them.
-    pub(crate) fn authorize_each(&self) -> Principal {
+    pub fn authorize_each(&self) -> Principal {
         self.is_authorized.store(true, Relaxed);
         self.principal.clone()
     }
 
     /// Begins the audit entry of this request with `value` as its target, unless one was begun
     /// already.
-    pub(crate) fn audit(&self, value: &impl Protected) {
+    pub fn audit(&self, value: &impl Protected) {
         self.change
             .lock()
             .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
@@ -266,14 +275,14 @@ impl Context {
 
     /// Authorizes the operation for the server as a whole, and returns the reader of the registry.
     /// For operations that are not about certain services or configs.
-    pub(crate) fn reader(&self) -> Result<&Reader, AuthError> {
+    pub fn reader(&self) -> Result<&Reader, AuthError> {
         Ok(self.api.reader(&self.authorize(AccessTarget::Server)?))
     }
 
     /// Proposes a change to the Raft group, and waits until it is applied. Adds the details of the
     /// change to the request's audit entry. Fails if the sender has too many proposals in progress,
     /// or if the group rejects the change or cannot commit it.
-    pub(crate) async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
+    pub async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
         // Clients deregister their own instances all the time, but only people and tools remove
         // persistent ones.
         if self.operation == OperationId::DeregisterInstance {
@@ -301,7 +310,7 @@ impl Context {
     }
 
     /// The language for explanations and errors in the response.
-    pub(crate) fn language(&self) -> Language {
+    pub fn language(&self) -> Language {
         language(&self.head.headers)
     }
 

@@ -11,7 +11,7 @@ use crate::http::json_response;
 
 /// A version of the Nacos API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ApiVersion {
+pub enum ApiVersion {
     /// Responses are plain text or JSON without a wrapper.
     V1,
     /// JSON responses are wrapped in an object with `code`, `message` and `data`.

@@ -18,21 +18,21 @@ use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
 use roster_model::{AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError};
-use roster_ops::{OpsError, configs::batch::BatchError};
+use roster_ops::{OpsError, configs::batch::BatchError, watch::WatchError};
 use roster_runtime::connection::BudgetError;
-use roster_schema::{ErrorCode, ErrorResponse, SyntaxError};
+use roster_schema::{ErrorCode, ErrorResponse, QueryParamError, SyntaxError};
 
 use crate::{CATALOG, http::json_response};
 
 /// The result of a handler of Roster's own API.
-pub(crate) type ApiResult<T> = Result<T, ApiError>;
+pub type ApiResult<T> = Result<T, ApiError>;
 
 /// The detail of a general code that holds the English text of the error.
 const MESSAGE: &str = "message";
 
 /// An error of Roster's own API.
 #[derive(Debug)]
-pub(crate) struct ApiError {
+pub struct ApiError {
     pub(super) status: StatusCode,
     code: ErrorCode,
     /// The values for the variables in the message of the code.
@@ -42,7 +42,7 @@ pub(crate) struct ApiError {
 impl ApiError {
     /// An error without details yet. Add those that the message of `code` needs with
     /// [`ApiError::with`].
-    pub(crate) fn new(status: StatusCode, code: ErrorCode) -> Self {
+    pub fn new(status: StatusCode, code: ErrorCode) -> Self {
         Self {
             status,
             code,
@@ -51,28 +51,28 @@ impl ApiError {
     }
 
     /// An error with status 400.
-    pub(crate) fn invalid(code: ErrorCode) -> Self {
+    pub fn invalid(code: ErrorCode) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code)
     }
 
     /// An error with status 404.
-    pub(crate) fn not_found(code: ErrorCode) -> Self {
+    pub fn not_found(code: ErrorCode) -> Self {
         Self::new(StatusCode::NOT_FOUND, code)
     }
 
     /// An error with status 409.
-    pub(crate) fn conflict(code: ErrorCode) -> Self {
+    pub fn conflict(code: ErrorCode) -> Self {
         Self::new(StatusCode::CONFLICT, code)
     }
 
     /// The error with status 503 for a request that the caller may repeat later, or at another
     /// node.
-    pub(crate) fn unavailable(why: impl Display) -> Self {
+    pub fn unavailable(why: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable).because(why)
     }
 
     /// The error for a number that is not from `min` to `max`.
-    pub(crate) fn out_of_range(name: &str, min: impl Display, max: impl Display) -> Self {
+    pub fn out_of_range(name: &str, min: impl Display, max: impl Display) -> Self {
         Self::invalid(ErrorCode::OutOfRange)
             .with("name", name)
             .with("min", min)
@@ -80,18 +80,18 @@ impl ApiError {
     }
 
     /// Adds a detail.
-    pub(crate) fn with(mut self, name: &'static str, value: impl Display) -> Self {
+    pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
         self.details.push((name, value.to_string()));
         self
     }
 
     /// Adds the English text for a general code.
-    pub(crate) fn because(self, text: impl Display) -> Self {
+    pub fn because(self, text: impl Display) -> Self {
         self.with(MESSAGE, text)
     }
 
     /// The body of the response, with the message in `language`.
-    pub(crate) fn body(self, language: Language) -> ErrorResponse {
+    pub fn body(self, language: Language) -> ErrorResponse {
         let values: Vec<_> = self
             .details
             .iter()
@@ -122,7 +122,7 @@ impl ApiError {
 }
 
 /// An error with status 400 and the general code, with `fault` as its text.
-pub(crate) fn bad_request(fault: impl Display) -> ApiError {
+pub fn bad_request(fault: impl Display) -> ApiError {
     ApiError::invalid(ErrorCode::InvalidRequest).because(fault)
 }
 
@@ -252,7 +252,7 @@ impl From<GroupError> for ApiError {
 
 impl ApiError {
     /// The status and the general code for an error of the Raft group. The caller adds the text.
-    pub(crate) fn of_group(error: &GroupError) -> Self {
+    pub fn of_group(error: &GroupError) -> Self {
         let code = match error {
             GroupError::Rejected(NodeError::Registry(_)) => ErrorCode::Conflict,
             GroupError::Rejected(NodeError::TooLong(_)) => ErrorCode::LimitReached,
@@ -333,6 +333,18 @@ impl From<BatchError> for ApiError {
                 Self::new(why.status(), ErrorCode::OutcomeUnknown).because(&error)
             }
         }
+    }
+}
+
+impl From<QueryParamError> for ApiError {
+    fn from(QueryParamError(message): QueryParamError) -> Self {
+        bad_request(message)
+    }
+}
+
+impl From<WatchError> for ApiError {
+    fn from(refusal: WatchError) -> Self {
+        Self::unavailable(refusal)
     }
 }
 

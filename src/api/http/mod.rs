@@ -7,7 +7,7 @@
 mod audit;
 pub(crate) mod browser;
 pub(crate) mod caller;
-pub(crate) mod context;
+pub mod context;
 pub(crate) mod cors;
 mod dialect;
 mod error;
@@ -31,10 +31,11 @@ pub use browser::{BrowserRules, is_from_own_page};
 pub use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
 use compact_str::CompactString;
 pub use cors::{WebOrigin, WebOriginError, cors};
-pub(crate) use dialect::{ApiVersion, enveloped, error_object};
-pub use error::overloaded;
-pub(crate) use error::{ApiError, ApiResult, bad_request};
+pub use dialect::ApiVersion;
+pub(crate) use dialect::{enveloped, error_object};
+pub use error::{ApiError, ApiResult, bad_request, overloaded};
 pub use handler::BoxHandler;
+pub use params::Params;
 pub use process::Process;
 use roster_auth::{AuthError, Authorized, PasswordError, oidc::OidcError};
 use roster_cluster::{
@@ -81,13 +82,16 @@ pub struct Api {
     /// The operations of this node.
     pub ops: Arc<Ops>,
     pub(super) process: Process,
-    pub(super) settings: HttpSettings,
-    pub(super) watches: Watches,
-    pub(super) routes: RouteTable,
+    /// The settings of the HTTP API.
+    pub settings: HttpSettings,
+    /// The watches of services, which are shared with the gRPC services.
+    pub watches: Watches,
+    /// All routes that the router serves.
+    pub routes: RouteTable,
     /// Lets one paged list be computed at a time, so that large pages do not starve other requests.
     pub(super) pages: FairQueue,
     /// The OpenAPI description, created by the first request for it.
-    pub(super) description: OnceLock<Bytes>,
+    pub description: OnceLock<Bytes>,
 }
 
 impl Deref for Api {
@@ -148,7 +152,7 @@ impl Api {
     /// responsible node, and the resulting state is stored here too, so that the caller reads its
     /// own write. If that node cannot be reached in time, this node makes the change itself and
     /// becomes the owner. The newer state wins later.
-    pub(super) async fn write(&self, input: Authorized<Input>) -> Result<Reply, NodeError> {
+    pub async fn write(&self, input: Authorized<Input>) -> Result<Reply, NodeError> {
         let runtime = self.connections.runtime();
         let write = match input.into_inner() {
             Input::Write(write) if write.client.is_address() => write,
@@ -186,7 +190,7 @@ impl Api {
 
     /// For a strong read, waits until this node has applied all that Raft has committed, and fails
     /// without a majority. Returns at once for a local read.
-    pub(super) async fn catch_up(&self, consistency: Consistency) -> Result<(), GroupError> {
+    pub async fn catch_up(&self, consistency: Consistency) -> Result<(), GroupError> {
         match consistency {
             Consistency::Local => Ok(()),
             Consistency::Strong => self.group.catch_up().await,
@@ -212,7 +216,7 @@ pub(super) fn timed_out() -> Response {
 }
 
 /// A response with a JSON body.
-pub(super) fn json_response(body: &impl Serialize) -> Response {
+pub fn json_response(body: &impl Serialize) -> Response {
     json_bytes(
         serde_json::to_vec(body)
             .expect("the keys of all maps are strings")
@@ -221,7 +225,7 @@ pub(super) fn json_response(body: &impl Serialize) -> Response {
 }
 
 /// A response with a body that is JSON already.
-pub(super) fn json_bytes(body: Bytes) -> Response {
+pub fn json_bytes(body: Bytes) -> Response {
     let mut response = Response::new(body.into());
     response
         .headers_mut()

@@ -44,7 +44,7 @@ const EXPECTED: usize = 16;
 /// The parameters of a request. If a name is given twice, the first value counts, in this order:
 /// path, query, body.
 #[derive(Clone, Default)]
-pub(crate) struct Params {
+pub struct Params {
     pairs: Vec<(CompactString, CompactString)>,
     /// The body if it is JSON, or why it cannot be parsed.
     json: Option<Result<Value, String>>,
@@ -119,7 +119,7 @@ impl From<ParamsError> for ApiError {
 impl Params {
     /// The first value of the parameter `name`, from the path, the query or a form. Members of a
     /// JSON body are not searched.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.pairs
             .iter()
             .find(|(key, _)| key == name)
@@ -146,7 +146,7 @@ impl Params {
 
     /// The parsed JSON body. `None` if the body is empty or of another format, and the parser's
     /// message if it is malformed.
-    pub(crate) fn json(&self) -> Result<Option<&Value>, &String> {
+    pub fn json(&self) -> Result<Option<&Value>, &String> {
         self.json.as_ref().map(Result::as_ref).transpose()
     }
 
@@ -157,7 +157,7 @@ impl Params {
     }
 
     /// The names of the parameters, without those in a JSON body.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.pairs.iter().map(|(name, _)| name.as_str())
     }
 

@@ -15,7 +15,7 @@ pub struct RouteTable(pub(crate) Vec<&'static Route>);
 
 impl RouteTable {
     /// All routes, also those that the settings switch off.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &'static Route> {
+    pub fn iter(&self) -> impl Iterator<Item = &'static Route> {
         self.0.iter().copied()
     }
 
@@ -26,7 +26,7 @@ impl RouteTable {
 }
 
 /// An operation of the Nacos API, which serves routes in several versions of that API.
-pub(crate) trait VersionedHandler: Sync {
+pub trait VersionedHandler: Sync {
     /// Runs the operation to its end, and renders its result or its error for this version.
     fn respond<'a>(
         &'a self,
@@ -45,46 +45,49 @@ pub(crate) trait VersionedHandler: Sync {
 
 /// An operation at its path.
 #[derive(Clone, Copy)]
-pub(crate) struct Route {
-    pub(crate) method: Method,
+pub struct Route {
+    /// The HTTP method.
+    pub method: Method,
     /// Paths of the Nacos API are below the context path.
-    pub(crate) path: &'static str,
-    pub(crate) operation: OperationId,
+    pub path: &'static str,
+    /// Decides which permission the sender needs, and whether the request is audited.
+    pub operation: OperationId,
     /// A POST of Roster's own API has `request` instead.
-    pub(crate) params: &'static [Param],
+    pub params: &'static [Param],
     /// Roster's own API: the schema of the JSON body, if the operation takes one.
-    pub(crate) request: Option<SchemaSource>,
+    pub request: Option<SchemaSource>,
     /// Roster's own API: the schema of a successful response.
-    pub(crate) response: SchemaSource,
-    pub(crate) handler: RouteHandler,
+    pub response: SchemaSource,
+    /// What answers the request.
+    pub handler: RouteHandler,
     /// How long it may take, if that is longer than the usual timeout.
-    pub(crate) timeout: Duration,
+    pub timeout: Duration,
     /// The largest body, in bytes.
-    pub(crate) body_bytes: usize,
+    pub body_bytes: usize,
     /// Roster's own API: the media type of the response.
-    pub(crate) content_type: &'static str,
+    pub content_type: &'static str,
     /// Roster's own API: whether it is served while the node is loading. For the Nacos API, its
     /// `guard.rs` decides.
-    pub(crate) while_loading: bool,
+    pub while_loading: bool,
 }
 
 /// Derives the schema of a type, and adds the types that it refers to to the generator.
-pub(crate) type SchemaSource = fn(&mut SchemaGenerator) -> Schema;
+pub type SchemaSource = fn(&mut SchemaGenerator) -> Schema;
 
 /// The function that answers a route.
 #[derive(Clone, Copy)]
-pub(crate) enum RouteHandler {
+pub enum RouteHandler {
     /// An operation in a version of the Nacos API.
     Nacos(ApiVersion, &'static dyn VersionedHandler),
     /// An operation of Roster's own API.
-    Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult<Response>>),
+    Native(for<'a> fn(&'a Context, &'a Route) -> BoxFuture<'a, ApiResult<Response>>),
     /// A page that needs no authentication and has no parameters.
     Public(fn(&Api, &Request) -> Response),
 }
 
 impl Route {
     /// A route without parameters and with the usual timeout.
-    pub(crate) const fn new(
+    pub const fn new(
         method: Method,
         path: &'static str,
         operation: OperationId,
@@ -114,7 +117,7 @@ impl Route {
 
     /// The schema of the JSON body as one object, without references to other schemas. `None` if
     /// there is no body.
-    pub(crate) fn request_schema(&self) -> Option<Schema> {
+    pub fn request_schema(&self) -> Option<Schema> {
         let settings =
             SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
         self.request
@@ -165,10 +168,14 @@ impl Method {
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ParamKind {
+pub enum ParamKind {
+    /// Any string.
     Text,
+    /// A whole number.
     Integer,
+    /// A number that may have a fraction.
     Number,
+    /// `true` or `false`.
     Boolean,
     /// JSON, as a string in a query or a form.
     Json,
@@ -178,32 +185,36 @@ pub(crate) enum ParamKind {
 
 /// A parameter in the query or in a form.
 #[derive(Clone, Copy)]
-pub(crate) struct Param {
-    pub(crate) name: &'static str,
-    pub(crate) kind: ParamKind,
-    pub(crate) required: bool,
+pub struct Param {
+    /// The name in the request.
+    pub name: &'static str,
+    /// The type of its value.
+    pub kind: ParamKind,
+    /// Whether a request must have it.
+    pub required: bool,
     /// Description for the OpenAPI description.
-    pub(crate) about: &'static str,
+    pub about: &'static str,
     /// A valid value, which the OpenAPI description and its test use.
-    pub(crate) example: &'static str,
+    pub example: &'static str,
     /// The API versions that have this parameter. Empty for all.
-    pub(crate) only: &'static [ApiVersion],
+    pub only: &'static [ApiVersion],
     /// Whether another value than the example changes the schema of the response.
-    pub(crate) reshapes: bool,
+    pub reshapes: bool,
 }
 
 /// Defines a constructor for each type of parameter.
 macro_rules! constructors {
-    ($($function:ident: $kind:ident),*) => {
-        $(pub(crate) const fn $function(
+    ($($function:ident: $kind:ident),*) => {$(
+        /// An optional parameter of this type, in all API versions.
+        pub const fn $function(
             name: &'static str,
             example: &'static str,
             about: &'static str,
         ) -> Self {
             let kind = ParamKind::$kind;
             Self { name, kind, required: false, about, example, only: &[], reshapes: false }
-        })*
-    };
+        }
+    )*};
 }
 
 impl Param {

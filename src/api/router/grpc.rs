@@ -16,7 +16,7 @@ use tower::Service;
 
 use crate::{
     nacos::grpc::NacosGrpc,
-    native::watch_grpc::ServiceWatch,
+    watch_grpc::ServiceWatch,
     watcher,
     xds::{self, Xds},
 };

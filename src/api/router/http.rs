@@ -13,18 +13,19 @@ use roster_engine::acl::{Need, Scope};
 use roster_model::{ContextPath, Language};
 use roster_runtime::metrics::UNKNOWN;
 use roster_schema::ErrorCode;
+use roster_wire::peer::Phase;
 use tokio::time::timeout;
 
 use crate::{
     http::{
-        Api, ApiError, ApiVersion, BoxHandler, TIMED_OUT,
+        Api, ApiError, ApiResult, ApiVersion, BoxHandler, STARTING, TIMED_OUT,
         context::{Context, language},
         params::BodyFormat,
         route::{Route, RouteHandler, RouteTable},
         timed_out,
     },
     nacos::http as nacos,
-    native, pages,
+    pages,
 };
 
 /// Metrics label for paths that do not belong to a version of the Nacos API.
@@ -33,10 +34,11 @@ const NO_GENERATION: &str = "none";
 /// How long a read of configs waits for changes that other nodes have acknowledged.
 const LEADER_WAIT: Duration = Duration::from_millis(500);
 
-/// All routes of the HTTP API, for [`Api::new`].
-pub fn http_routes() -> RouteTable {
+/// All routes of the HTTP API, for [`Api::new`]. The caller passes those of Roster's own API,
+/// because their crate depends on this one.
+pub fn http_routes(native: &'static [Route]) -> RouteTable {
     let mut routes: Vec<&Route> = nacos::routes().collect();
-    routes.extend(native::ROUTES);
+    routes.extend(native);
     routes.extend(pages::ROUTES);
     RouteTable(routes)
 }
@@ -140,7 +142,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     let format = match route.handler {
         RouteHandler::Public(page) => return page(&api, &request),
         RouteHandler::Nacos(..) => BodyFormat::of(request.headers()),
-        RouteHandler::Native(_) => match native::refuse_while_loading(&api, route) {
+        RouteHandler::Native(_) => match refuse_while_loading(&api, route) {
             Ok(()) => Some(BodyFormat::Json),
             Err(error) => return error.response(language(request.headers())),
         },
@@ -163,15 +165,21 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
             operation.respond(&context, route, version).await
         }
         RouteHandler::Native(run) => {
-            let result = match native::check_names(&context, route) {
-                Ok(()) => run(&context).await,
-                Err(error) => Err(error),
-            };
+            let result = run(&context, route).await;
             result.unwrap_or_else(|error| error.response(context.language()))
         }
         RouteHandler::Public(_) => unreachable!("answered above"),
     };
     context.close(response).await
+}
+
+/// Fails with status 503 while the node is loading the instances of the others, unless the route is
+/// marked `while_loading`.
+fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
+    if !route.while_loading && api.cluster().phase == Phase::Loading {
+        return Err(ApiError::unavailable(STARTING));
+    }
+    Ok(())
 }
 
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the

@@ -2,6 +2,12 @@
 //! takes and returns. `routes.rs` adds the handlers, and the router and the OpenAPI description are
 //! made from that.
 //!
+//! Follow one request: an operator publishes a config. The router of `roster-api`, to which the
+//! server has passed [`ROUTES`], authenticates the sender and reads the body. The entry in
+//! `routes.rs` checks the names of the parameters, decodes them, and calls `configs::publish`. That
+//! handler gets an `Authorized` key from the permission check, and proposes the change to Raft. Its
+//! output is encoded as JSON, and the router writes the audit entry.
+//!
 //! A POST has its parameters in a JSON object, and other requests have them in the query. Each has
 //! one spelling. A request with a parameter that its operation does not have is refused, so nothing
 //! is ignored in silence.
@@ -24,7 +30,6 @@ mod probes;
 mod routes;
 mod search;
 mod service_instances;
-pub(crate) mod watch_grpc;
 mod watch_sse;
 
 use std::{
@@ -35,22 +40,20 @@ use std::{
 
 use axum::{body::Bytes, response::Response};
 use compact_str::CompactString;
-use roster_auth::Authorized;
-use roster_model::{ConfigKey, ParamError, ServiceKey};
-use roster_schema::{
-    ConfigReference, Endpoint, EndpointInput, ErrorCode, QueryParamError, RawBody, ServiceReference,
-};
-use roster_wire::peer::Phase;
-pub(super) use routes::ROUTES;
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Map, Value};
-
-use crate::http::{
-    Api, ApiError, ApiResult, STARTING, bad_request,
+use roster_api::http::{
+    ApiError, ApiResult, bad_request,
     context::Context,
     json_bytes, json_response,
     route::{Method, Route},
 };
+use roster_auth::Authorized;
+use roster_model::{ConfigKey, ParamError, ServiceKey};
+use roster_schema::{
+    ConfigReference, Endpoint, EndpointInput, ErrorCode, RawBody, ServiceReference,
+};
+pub use routes::ROUTES;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Map, Value};
 
 /// What the handler of an endpoint with the output `O` may return.
 trait ResponseBody<O> {
@@ -70,7 +73,7 @@ impl<T: Serialize> ResponseBody<T> for T {
 
 /// The JSON of a `T` that is encoded already, because it is cached or too large to encode on a
 /// worker.
-pub(crate) struct EncodedJson<T>(Bytes, PhantomData<T>);
+struct EncodedJson<T>(Bytes, PhantomData<T>);
 
 impl<T: Serialize> EncodedJson<T> {
     fn of(value: &T) -> Self {
@@ -91,17 +94,11 @@ impl<T> ResponseBody<T> for EncodedJson<T> {
 
 /// A response that no schema describes: a stream of events, a file, or the OpenAPI description
 /// itself.
-pub(crate) struct RawResponse(pub(crate) Response);
+struct RawResponse(Response);
 
 impl ResponseBody<RawBody> for RawResponse {
     fn into_response(self) -> Response {
         self.0
-    }
-}
-
-impl From<QueryParamError> for ApiError {
-    fn from(QueryParamError(message): QueryParamError) -> Self {
-        bad_request(message)
     }
 }
 
@@ -111,15 +108,6 @@ fn transcode<T: DeserializeOwned>(value: &impl Serialize) -> T {
     serde_json::to_value(value)
         .and_then(T::deserialize)
         .expect("both types describe the same JSON")
-}
-
-/// Fails with status 503 while the node is loading the instances of the others, unless the route is
-/// marked `while_loading`.
-pub(super) fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
-    if !route.while_loading && api.cluster().phase == Phase::Loading {
-        return Err(ApiError::unavailable(STARTING));
-    }
-    Ok(())
 }
 
 /// The names of the members of each JSON body, by the path of its operation.
@@ -136,9 +124,9 @@ static BODY_MEMBERS: LazyLock<BTreeMap<&str, Vec<String>>> = LazyLock::new(|| {
 });
 
 /// Refuses parameters that are unknown, in the wrong place, or repeated.
-pub(super) fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
+fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
     let takes_body = route.method == Method::Post;
-    let body = context.members()?;
+    let body = body_members(context)?;
 
     let mut seen = BTreeSet::new();
     for name in context.params.names() {
@@ -202,41 +190,45 @@ fn not_blank<'a>(name: &'static str, value: &'a str) -> ApiResult<&'a str> {
     }
 }
 
-impl Context {
-    /// The members of the JSON body. `None` without a body, and an error if it is no JSON object.
-    fn members(&self) -> ApiResult<Option<&Map<String, Value>>> {
-        match self.params.json().map_err(bad_request)? {
-            None => Ok(None),
-            Some(Value::Object(members)) => Ok(Some(members)),
-            Some(_) => Err(bad_request("the body must be a JSON object")),
-        }
+/// The members of the JSON body. `None` without a body, and an error if it is no JSON object.
+fn body_members(context: &Context) -> ApiResult<Option<&Map<String, Value>>> {
+    match context.params.json().map_err(bad_request)? {
+        None => Ok(None),
+        Some(Value::Object(members)) => Ok(Some(members)),
+        Some(_) => Err(bad_request("the body must be a JSON object")),
     }
+}
 
-    /// Reads the input of an endpoint from the query or the body. No body is like an empty object.
-    fn decode_input<I: EndpointInput, O>(&self, _: Endpoint<I, O>) -> ApiResult<I> {
-        let no_members = Map::new();
-        let body = self.members()?.unwrap_or(&no_members);
-        I::decode(&self.query_lookup(), body).map_err(bad_request)
-    }
+/// Reads the input of an endpoint from the query or the body. No body is like an empty object.
+fn decode_input<I: EndpointInput, O>(context: &Context, _: Endpoint<I, O>) -> ApiResult<I> {
+    let no_members = Map::new();
+    let body = body_members(context)?.unwrap_or(&no_members);
+    I::decode(&query_lookup(context), body).map_err(bad_request)
+}
 
-    /// Finds parameters by name. Inside `decode_input`, it would be compiled for each endpoint.
-    fn query_lookup<'a>(&'a self) -> impl Fn(&str) -> Option<&'a str> {
-        |name| self.params.get(name)
-    }
+/// Finds parameters by name. Inside `decode_input`, it would be compiled for each endpoint.
+fn query_lookup<'a>(context: &'a Context) -> impl Fn(&str) -> Option<&'a str> {
+    |name| context.params.get(name)
+}
 
-    /// Validates the names of a service, and checks the sender's permission for it. The service
-    /// need not exist.
-    fn service(&self, names: &ServiceReference) -> ApiResult<Authorized<ServiceKey>> {
-        let name = not_blank("service", &names.service)?;
-        let key = ServiceKey::new(&names.namespace, &names.group, name)?;
-        Ok(self.authorize(key)?)
-    }
+/// Validates the names of a service, and checks the sender's permission for it. The service
+/// need not exist.
+fn authorize_service(
+    context: &Context,
+    names: &ServiceReference,
+) -> ApiResult<Authorized<ServiceKey>> {
+    let name = not_blank("service", &names.service)?;
+    let key = ServiceKey::new(&names.namespace, &names.group, name)?;
+    Ok(context.authorize(key)?)
+}
 
-    /// Validates the names of a config, and checks the sender's permission for it. The config need
-    /// not exist.
-    fn config(&self, names: &ConfigReference) -> ApiResult<Authorized<ConfigKey>> {
-        Ok(self.authorize(config_key(names)?)?)
-    }
+/// Validates the names of a config, and checks the sender's permission for it. The config need
+/// not exist.
+fn authorize_config(
+    context: &Context,
+    names: &ConfigReference,
+) -> ApiResult<Authorized<ConfigKey>> {
+    Ok(context.authorize(config_key(names)?)?)
 }
 
 /// Validates the names of a config.

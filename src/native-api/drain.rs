@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_model::Proposal;
 use roster_ops::{
     drain::{DrainReport, DrainTarget},
@@ -10,10 +11,10 @@ use roster_ops::{
 };
 use roster_schema::{DrainProgress, DrainRequest, DrainResponse, WaitingClient};
 
-use crate::http::{ApiResult, bad_request, context::Context};
+use crate::authorize_service;
 
 /// The longest time that a caller can ask a drain to take.
-pub(super) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
+pub(crate) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_GRACE: Duration = Duration::from_secs(60);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,7 +24,7 @@ const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 /// response names the clients that still may. With `undo` it puts the instance back.
 pub(crate) async fn drain(context: &Context, request: DrainRequest) -> ApiResult<DrainResponse> {
     let target = DrainTarget {
-        service: context.service(&request.service)?,
+        service: authorize_service(context, &request.service)?,
         ip: &request.ip,
         port: request.port,
     };

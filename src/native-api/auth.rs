@@ -2,6 +2,7 @@
 //! tokens.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::{Authorizer, IssuedToken, KEY_BYTES, audit::AuditFilter, oidc::DevicePoll};
 use roster_ops::audit::AuditReport;
 use roster_schema::{
@@ -9,7 +10,7 @@ use roster_schema::{
     LoginRequest, LoginResponse, LogoutResponse, NoInput, RefusedRequests, TokenKeyRequest,
 };
 
-use crate::http::{ApiError, ApiResult, bad_request, context::Context};
+use crate::accounts::change_access;
 
 /// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first.
 /// With `auth = observe`, these are the requests that would have been refused.
@@ -70,9 +71,7 @@ pub(crate) async fn change_key(
         ));
     }
 
-    context
-        .change_access(api.authorizer.new_key(key, request.revoke))
-        .await
+    change_access(context, api.authorizer.new_key(key, request.revoke)).await
 }
 
 /// Whether `key` is the current key for tokens, or a previous one that is still stored.
@@ -95,7 +94,7 @@ pub(crate) async fn log_out(context: &Context, _: NoInput) -> ApiResult<LogoutRe
         return Err(ApiError::conflict(ErrorCode::Conflict)
             .because("this request was not authorized by a token"));
     };
-    context.change_access(logout).await?;
+    change_access(context, logout).await?;
     Ok(LogoutResponse { logged_out: true })
 }
 

@@ -9,20 +9,18 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
+use roster_api::http::{
+    ApiResult, ApiVersion,
+    context::Context,
+    json_bytes,
+    route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
+};
 use roster_schema::{ErrorResponse, NoInput};
 use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    http::{
-        ApiResult, ApiVersion,
-        context::Context,
-        json_bytes,
-        route::{Method, Param, ParamKind, Route, RouteHandler, RouteTable},
-    },
-    native::{ROUTES, RawResponse},
-};
+use crate::{ROUTES, RawResponse};
 
 /// The response to the example request of an operation.
 #[derive(Deserialize)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use compact_str::CompactString;
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::{AuthError, check_new_password};
 use roster_engine::acl::{AccessRules, AccessTarget};
 use roster_model::{
@@ -19,32 +20,28 @@ use roster_schema::{
     RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission,
 };
 
-use crate::{
-    http::{ApiError, ApiResult, bad_request, context::Context},
-    native::{namespace_id, not_blank},
-};
+use crate::{namespace_id, not_blank};
 
-impl Context {
-    /// Authorizes a change of users, roles, permissions or tokens, proposes it to Raft, and waits
-    /// until it is applied.
-    pub(super) async fn change_access(
-        &self,
-        operation: AccessOperation,
-    ) -> ApiResult<ChangeResponse> {
-        self.propose(self.authorize(Proposal::Access(operation))?)
-            .await?;
-        Ok(CHANGED)
-    }
+/// Authorizes a change of users, roles, permissions or tokens, proposes it to Raft, and waits
+/// until it is applied.
+pub(crate) async fn change_access(
+    context: &Context,
+    operation: AccessOperation,
+) -> ApiResult<ChangeResponse> {
+    context
+        .propose(context.authorize(Proposal::Access(operation))?)
+        .await?;
+    Ok(CHANGED)
+}
 
-    /// Checks a new password, and hashes it for a user.
-    async fn user_with(&self, name: &str, password: &str) -> ApiResult<User> {
-        check_new_password(password)?;
-        Ok(self
-            .api
-            .authorizer
-            .user_with(name, password, &self.principal)
-            .await?)
-    }
+/// Checks a new password, and hashes it for a user.
+async fn user_with_password(context: &Context, name: &str, password: &str) -> ApiResult<User> {
+    check_new_password(password)?;
+    Ok(context
+        .api
+        .authorizer
+        .user_with(name, password, &context.principal)
+        .await?)
 }
 
 /// The users, roles and permissions, including all changes that any node has acknowledged.
@@ -74,7 +71,7 @@ fn parse_permission(role: &str, resource: &str, action: &str) -> ApiResult<Permi
 }
 
 /// `GET /roster/v1/access/accounts`: all users, roles and permissions.
-pub(super) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList> {
+pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList> {
     let rules = context.reader()?.committed_access()?;
     let mut accounts = AccountList::default();
     accounts.users.extend(rules.users().cloned());
@@ -108,31 +105,30 @@ pub(super) async fn list(context: &Context, _: NoInput) -> ApiResult<AccountList
 }
 
 /// `POST /roster/v1/access/admin`: creates the first admin. Fails if there is one.
-pub(super) async fn create_first_admin(
+pub(crate) async fn create_first_admin(
     context: &Context,
     request: FirstAdminRequest,
 ) -> ApiResult<ChangeResponse> {
-    let admin = context.user_with(FIRST_ADMIN, &request.password).await?;
-    context
-        .change_access(AccessOperation::CreateFirstAdmin(admin))
-        .await
+    let admin = user_with_password(context, FIRST_ADMIN, &request.password).await?;
+    change_access(context, AccessOperation::CreateFirstAdmin(admin)).await
 }
 
 /// `POST /roster/v1/access/users`: creates a user without roles.
-pub(super) async fn create_user(
+pub(crate) async fn create_user(
     context: &Context,
     request: CreateUserRequest,
 ) -> ApiResult<ChangeResponse> {
-    let user = context
-        .user_with(&account_name("user", request.user)?, &request.password)
-        .await?;
-    context
-        .change_access(AccessOperation::CreateUser(user))
-        .await
+    let user = user_with_password(
+        context,
+        &account_name("user", request.user)?,
+        &request.password,
+    )
+    .await?;
+    change_access(context, AccessOperation::CreateUser(user)).await
 }
 
 /// `DELETE /roster/v1/access/users?user=`: deletes a user, and takes away its roles.
-pub(super) async fn delete_user(
+pub(crate) async fn delete_user(
     context: &Context,
     params: DeleteUserParams,
 ) -> ApiResult<ChangeResponse> {
@@ -140,13 +136,11 @@ pub(super) async fn delete_user(
     if current_rules(context).await?.password(user).is_none() {
         return Err(ApiError::not_found(ErrorCode::UserNotFound).with("user", user));
     }
-    context
-        .change_access(AccessOperation::DeleteUser(user.into()))
-        .await
+    change_access(context, AccessOperation::DeleteUser(user.into())).await
 }
 
 /// `POST /roster/v1/access/roles`: gives a role to a user.
-pub(super) async fn add_role(
+pub(crate) async fn add_role(
     context: &Context,
     RoleAssignment { role, username }: RoleAssignment,
 ) -> ApiResult<ChangeResponse> {
@@ -154,13 +148,11 @@ pub(super) async fn add_role(
         role: account_name("role", role)?,
         user: account_name("username", username)?,
     };
-    context
-        .change_access(AccessOperation::AddRole(member))
-        .await
+    change_access(context, AccessOperation::AddRole(member)).await
 }
 
 /// `DELETE /roster/v1/access/roles?role=&username=`: takes a role from a user.
-pub(super) async fn remove_role(
+pub(crate) async fn remove_role(
     context: &Context,
     params: RemoveRoleParams,
 ) -> ApiResult<ChangeResponse> {
@@ -177,23 +169,25 @@ pub(super) async fn remove_role(
             .with("user", user));
     }
 
-    context
-        .change_access(AccessOperation::RemoveRole(role.into(), Some(user.into())))
-        .await
+    change_access(
+        context,
+        AccessOperation::RemoveRole(role.into(), Some(user.into())),
+    )
+    .await
 }
 
 /// `POST /roster/v1/access/permissions`: lets the users of a role do something.
-pub(super) async fn add_permission(
+pub(crate) async fn add_permission(
     context: &Context,
     request: RolePermission,
 ) -> ApiResult<ChangeResponse> {
     let permission = parse_permission(&request.role, &request.resource, &request.action)?;
     let operation = context.api.authorizer.add_permission(permission);
-    context.change_access(operation).await
+    change_access(context, operation).await
 }
 
 /// `DELETE /roster/v1/access/permissions?role=&resource=&action=`: takes a permission from a role.
-pub(super) async fn remove_permission(
+pub(crate) async fn remove_permission(
     context: &Context,
     params: RemovePermissionParams,
 ) -> ApiResult<ChangeResponse> {
@@ -209,14 +203,12 @@ pub(super) async fn remove_permission(
         );
     }
 
-    context
-        .change_access(AccessOperation::RemovePermission(permission))
-        .await
+    change_access(context, AccessOperation::RemovePermission(permission)).await
 }
 
 /// `POST /roster/v1/access/password`: sets the password of a user, which ends all its logins. Users
 /// must know their old one.
-pub(super) async fn set_password(
+pub(crate) async fn set_password(
     context: &Context,
     request: PasswordRequest,
 ) -> ApiResult<ChangeResponse> {
@@ -246,17 +238,15 @@ pub(super) async fn set_password(
         }
     }
 
-    let user = context.user_with(&request.user, &request.password).await?;
-    context
-        .change_access(AccessOperation::SetPassword(user))
-        .await
+    let user = user_with_password(context, &request.user, &request.password).await?;
+    change_access(context, AccessOperation::SetPassword(user)).await
 }
 
 /// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With
 /// a password the user is created. It replaces what the role could do with the whole namespace
 /// before. These are several changes. If one fails, the request can be repeated without the
 /// password.
-pub(super) async fn grant(context: &Context, request: GrantRequest) -> ApiResult<ChangeResponse> {
+pub(crate) async fn grant(context: &Context, request: GrantRequest) -> ApiResult<ChangeResponse> {
     if request.role == ADMIN_ROLE {
         return Err(ApiError::invalid(ErrorCode::AdminRole).with("role", request.role));
     }
@@ -269,7 +259,7 @@ pub(super) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
 
     let mut changes = Vec::new();
     if !request.password.is_empty() {
-        let user = context.user_with(&member.user, &request.password).await?;
+        let user = user_with_password(context, &member.user, &request.password).await?;
         changes.push(AccessOperation::CreateUser(user));
     }
 
@@ -288,7 +278,7 @@ pub(super) async fn grant(context: &Context, request: GrantRequest) -> ApiResult
     }
 
     for change in changes {
-        context.change_access(change).await?;
+        change_access(context, change).await?;
     }
     Ok(CHANGED)
 }

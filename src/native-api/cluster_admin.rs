@@ -2,6 +2,7 @@
 
 use axum::{body::Body, http::header, response::IntoResponse};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use roster_api::http::{Api, ApiError, ApiResult, bad_request, context::Context};
 use roster_cluster::raft::{Backup, GroupError, MemberChange};
 use roster_model::{HostPort, Proposal, Suffrage};
 use roster_ops::configs::batch::BatchError;
@@ -12,10 +13,7 @@ use roster_schema::{
 };
 use roster_wire::raft::decode_values;
 
-use crate::{
-    http::{Api, ApiError, ApiResult, bad_request, context::Context},
-    native::RawResponse,
-};
+use crate::{RawResponse, config_copies::batch_sender};
 
 /// Validates and normalizes the `host:port` of a node.
 fn address(text: &str) -> Result<String, ApiError> {
@@ -128,7 +126,7 @@ pub(crate) async fn restore(
         .map_err(bad_request)?;
     let values = decode_values(&encoded).map_err(bad_request)?;
 
-    let sender = context.batch_sender("restored from a backup");
+    let sender = batch_sender(context, "restored from a backup");
     let result = context
         .api
         .restore_values(&sender, &request.namespace, values, request.apply)

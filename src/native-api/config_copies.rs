@@ -2,6 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use compact_str::CompactString;
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_engine::acl::OperationId;
 use roster_model::ChangedBy;
 use roster_ops::configs::{
@@ -14,24 +15,19 @@ use roster_schema::{
     SkippedConfig,
 };
 
-use crate::{
-    http::{ApiError, ApiResult, bad_request, context::Context},
-    native::{config_key, configs::find_current},
-};
+use crate::{config_key, configs::find_current};
 
-impl Context {
-    /// The sender of an operation on several values, which checks the permission for each of them.
-    /// `message` is the reason that the history of a config shows.
-    pub(super) fn batch_sender(&self, message: &str) -> BatchSender {
-        let by = ChangedBy {
-            message: message.into(),
-            ..self.principal.author()
-        };
-        BatchSender {
-            principal: self.authorize_each(),
-            agent: self.caller.agent.clone(),
-            by,
-        }
+/// The sender of an operation on several values, which checks the permission for each of them.
+/// `message` is the reason that the history of a config shows.
+pub(crate) fn batch_sender(context: &Context, message: &str) -> BatchSender {
+    let by = ChangedBy {
+        message: message.into(),
+        ..context.principal.author()
+    };
+    BatchSender {
+        principal: context.authorize_each(),
+        agent: context.agent().into(),
+        by,
     }
 }
 
@@ -45,7 +41,7 @@ fn policy(overwrite: bool) -> ConflictPolicy {
 
 /// `POST /roster/v1/configs/clone`: copies a config. The sender must be allowed to read it, and to
 /// write the copy.
-pub(super) async fn clone(context: &Context, request: CloneRequest) -> ApiResult<ChangeResponse> {
+pub(crate) async fn clone(context: &Context, request: CloneRequest) -> ApiResult<ChangeResponse> {
     let key = context
         .principal
         .authorize(OperationId::GetConfig, config_key(&request.config)?)?;
@@ -57,7 +53,7 @@ pub(super) async fn clone(context: &Context, request: CloneRequest) -> ApiResult
     } else {
         &request.to_namespace
     };
-    let sender = context.batch_sender(&format!("cloned from {key}"));
+    let sender = batch_sender(context, &format!("cloned from {key}"));
     let copies = vec![(source.serial, request.to_group, request.to_data_id)];
     let report = context
         .api
@@ -100,11 +96,11 @@ async fn unpack(
 
 /// `POST /roster/v1/configs/import/preview`: what an import would do with each config. Changes
 /// nothing.
-pub(super) async fn preview_import(
+pub(crate) async fn preview_import(
     context: &Context,
     request: ImportRequest,
 ) -> ApiResult<ImportPreview> {
-    let sender = context.batch_sender("");
+    let sender = batch_sender(context, "");
     let overwrite = request.overwrite;
     let (namespace, archive) = unpack(context, &sender, request).await?;
     let configs =
@@ -119,8 +115,8 @@ pub(super) async fn preview_import(
 
 /// `POST /roster/v1/configs/import`: publishes the configs of a zip file, after checking all of
 /// them.
-pub(super) async fn import(context: &Context, request: ImportRequest) -> ApiResult<ImportResponse> {
-    let sender = context.batch_sender("imported");
+pub(crate) async fn import(context: &Context, request: ImportRequest) -> ApiResult<ImportResponse> {
+    let sender = batch_sender(context, "imported");
     let policy = policy(request.overwrite);
     let (namespace, archive) = unpack(context, &sender, request).await?;
     let report = context

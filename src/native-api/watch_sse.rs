@@ -4,27 +4,19 @@ use std::convert::Infallible;
 
 use axum::response::{IntoResponse, Sse, sse::Event};
 use futures_util::stream;
+use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::registry::WatchScope;
 use roster_model::{Address, Millis, ServiceKey};
-use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart};
+use roster_ops::watch::{ServiceUpdate, WatchMessage, WatchStart};
 use roster_schema::WatchParams;
 use roster_wire::{HostJson, MetadataJson};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::{
-    http::{ApiError, ApiResult, bad_request, context::Context},
-    native::RawResponse,
-};
+use crate::RawResponse;
 
 /// The header in which a client that was disconnected repeats the last revision.
 const LAST_EVENT: &str = "Last-Event-ID";
-
-impl From<WatchError> for ApiError {
-    fn from(refusal: WatchError) -> Self {
-        Self::unavailable(refusal)
-    }
-}
 
 /// The name of a service.
 #[derive(Serialize)]

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use compact_str::CompactString;
+use roster_api::http::{Api, ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::Authorized;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
@@ -16,14 +17,11 @@ use roster_schema::{
     RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
-use crate::{
-    http::{Api, ApiError, ApiResult, bad_request, context::Context},
-    native::{EncodedJson, not_blank},
-};
+use crate::{EncodedJson, authorize_config, not_blank};
 
 /// Finds the current version of a config, or that of the gray release `gray` unless that is empty.
 /// Fails with status 404 if there is none.
-pub(super) fn find_current(
+pub(crate) fn find_current(
     api: &Api,
     key: &Authorized<ConfigKey>,
     gray: &str,
@@ -101,7 +99,7 @@ pub(crate) async fn get(
     context: &Context,
     params: ConfigContentParams,
 ) -> ApiResult<ConfigDocument> {
-    let key = context.config(&params.config)?;
+    let key = authorize_config(context, &params.config)?;
     let config = match params.revision.parse()? {
         Some(revision) => find_revision(&context.api, &key, revision)?,
         None => find_current(&context.api, &key, &params.gray)?,
@@ -118,7 +116,9 @@ pub(crate) async fn history(
     context: &Context,
     params: ConfigParams,
 ) -> ApiResult<Vec<HistoricalVersion>> {
-    let history = context.api.versions(&context.config(&params.config)?)?;
+    let history = context
+        .api
+        .versions(&authorize_config(context, &params.config)?)?;
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
         version: (&config).into(),
         current: end.is_none(),
@@ -136,7 +136,7 @@ pub(crate) async fn listeners(
     context: &Context,
     params: ConfigParams,
 ) -> ApiResult<ConfigListenerList> {
-    let key = context.config(&params.config)?;
+    let key = authorize_config(context, &params.config)?;
     Ok(context.api.config_listeners(&key).await?)
 }
 
@@ -159,26 +159,24 @@ fn chosen_format(name: &str, known: ConfigFormat, key: &ConfigKey) -> ApiResult<
     })
 }
 
-impl Context {
-    /// The sender as the author of a change, with `message` as the reason for the history.
-    fn author(&self, message: CompactString) -> ChangedBy {
-        ChangedBy {
-            message,
-            ..self.principal.author()
-        }
+/// The sender as the author of a change, with `message` as the reason for the history.
+fn changed_by(context: &Context, message: CompactString) -> ChangedBy {
+    ChangedBy {
+        message,
+        ..context.principal.author()
     }
+}
 
-    /// Proposes a change of the authorized config to Raft, and waits until it is applied.
-    async fn change_config(
-        &self,
-        key: &Authorized<ConfigKey>,
-        operation: ConfigOperation,
-    ) -> Result<(), ApiError> {
-        Ok(self
-            .propose(key.clone().map(|_| Proposal::Config(operation)))
-            .await
-            .map(drop)?)
-    }
+/// Proposes a change of the authorized config to Raft, and waits until it is applied.
+async fn change_config(
+    context: &Context,
+    key: &Authorized<ConfigKey>,
+    operation: ConfigOperation,
+) -> Result<(), ApiError> {
+    Ok(context
+        .propose(key.clone().map(|_| Proposal::Config(operation)))
+        .await
+        .map(drop)?)
 }
 
 /// `POST /roster/v1/configs/content`: sets the content of a config, or starts a gray release.
@@ -188,8 +186,8 @@ pub(crate) async fn publish(
     context: &Context,
     request: PublishRequest,
 ) -> ApiResult<PublishResponse> {
-    let key = context.config(&request.config)?;
-    let author = context.author(request.message.clone());
+    let key = authorize_config(context, &request.config)?;
+    let author = changed_by(context, request.message.clone());
     let audience = parse_audience(&request.beta_ips, &request.tag)?;
     let attributes = published_attributes(&context.api, &key, &request)?;
 
@@ -213,7 +211,7 @@ pub(crate) async fn publish(
         md5: config.md5.clone(),
     };
     let operation = ConfigOperation::publish(config).expecting(precondition(request.expected_md5));
-    context.change_config(&key, operation).await?;
+    change_config(context, &key, operation).await?;
     Ok(response)
 }
 
@@ -261,7 +259,7 @@ pub(crate) async fn compare_draft(
     context: &Context,
     draft: CompareRequest,
 ) -> ApiResult<EncodedJson<DraftComparison>> {
-    let key = context.config(&draft.config)?;
+    let key = authorize_config(context, &draft.config)?;
     let current = context.api.config(&key, "")?;
     let stored_format = match &current {
         Some(config) => config.attributes.format,
@@ -291,7 +289,7 @@ pub(crate) async fn restore(
     context: &Context,
     request: RestoreConfigRequest,
 ) -> ApiResult<RestoreConfigResponse> {
-    let key = context.config(&request.config)?;
+    let key = authorize_config(context, &request.config)?;
     let revision = request.revision;
     let mut former = find_revision(&context.api, &key, revision)?;
     if former.audience != Audience::All {
@@ -303,10 +301,10 @@ pub(crate) async fn restore(
     // A missing application or tags would keep their current values, so make them empty.
     former.attributes.app.get_or_insert_default();
     former.attributes.tags.get_or_insert_default();
-    former.changed = context.author(request.message);
+    former.changed = changed_by(context, request.message);
 
     let operation = ConfigOperation::publish(former).expecting(precondition(request.expected_md5));
-    context.change_config(&key, operation).await?;
+    change_config(context, &key, operation).await?;
     Ok(RestoreConfigResponse {
         restored: key.to_string(),
         revision,
@@ -320,8 +318,8 @@ pub(crate) async fn promote(
     context: &Context,
     request: PromoteRequest,
 ) -> ApiResult<PublishResponse> {
-    let key = context.config(&request.config)?;
-    let author = context.author(request.message);
+    let key = authorize_config(context, &request.config)?;
+    let author = changed_by(context, request.message);
     not_blank("gray", &request.gray)?;
 
     context.api.group.catch_up().await?;
@@ -338,12 +336,12 @@ pub(crate) async fn promote(
         config.attributes = promoted_attributes(config.attributes, replaced.attributes);
     }
     let publish = ConfigOperation::publish(config).expecting(precondition(request.replaced_md5));
-    context.change_config(&key, publish).await?;
+    change_config(context, &key, publish).await?;
 
     // Stop the gray release, unless somebody has given it another content meanwhile.
     let stop = ConfigOperation::remove(ConfigKey::clone(&key), &request.gray, author)
         .expecting(Precondition::Md5OrAbsent(md5.clone()));
-    context.change_config(&key, stop).await?;
+    change_config(context, &key, stop).await?;
 
     Ok(PublishResponse {
         published: key.to_string(),
@@ -371,9 +369,9 @@ pub(crate) async fn remove(
     context: &Context,
     params: RemoveConfigParams,
 ) -> ApiResult<RemoveConfigResponse> {
-    let key = context.config(&params.config)?;
+    let key = authorize_config(context, &params.config)?;
     let gray = params.gray.as_str();
-    let author = context.author(params.message.as_str().into());
+    let author = changed_by(context, params.message.as_str().into());
 
     context.api.group.catch_up().await?;
     let existed = context.api.versions(&key)?.iter().any(|(config, end)| {
@@ -383,6 +381,6 @@ pub(crate) async fn remove(
 
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
         .expecting(precondition(params.expected_md5.optional()));
-    context.change_config(&key, operation).await?;
+    change_config(context, &key, operation).await?;
     Ok(RemoveConfigResponse { removed: existed })
 }

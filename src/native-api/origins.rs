@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_bridge::{blocker::BlockerKind, nacos::check::SourceInventory};
 use roster_model::{
     MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, Remote, SiteLink,
@@ -16,10 +17,10 @@ use roster_schema::{
 };
 use strum::VariantNames;
 
-use crate::http::{ApiError, ApiResult, bad_request, context::Context};
+use crate::authorize_service;
 
 /// A check and each later step read all of Nacos.
-pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Fails with status 400 and the text `rule` unless the condition holds.
 fn require(holds: bool, rule: &str) -> Result<(), ApiError> {
@@ -172,7 +173,7 @@ async fn propose(context: &Context, operation: OriginOperation) -> ApiResult<Cha
 /// `GET /roster/v1/origins`: the status of all registries from which instances are imported,
 /// gathered from all nodes. With `clients` it also has their clients, failovers and blockers. Fails
 /// while this node does not have all data.
-pub(super) async fn list(
+pub(crate) async fn list(
     context: &Context,
     params: OriginListParams,
 ) -> ApiResult<Vec<OriginStatus>> {
@@ -188,7 +189,7 @@ pub(super) async fn list(
 
 /// `POST /roster/v1/migration/check`: reads what a migration would copy from Nacos, without
 /// starting one.
-pub(super) async fn check(
+pub(crate) async fn check(
     context: &Context,
     request: MigrationRequest,
 ) -> ApiResult<SourceInventory> {
@@ -200,7 +201,7 @@ pub(super) async fn check(
 
 /// `POST /roster/v1/migration/start`: starts a migration from Nacos, or changes the settings of the
 /// running one.
-pub(super) async fn start(
+pub(crate) async fn start(
     context: &Context,
     request: MigrationRequest,
 ) -> ApiResult<MigrationStartResponse> {
@@ -217,7 +218,7 @@ pub(super) async fn start(
 
 /// `POST /roster/v1/migration/switch-config`: makes Roster the side on which configs are changed,
 /// or Nacos with `back`.
-pub(super) async fn switch_configs(
+pub(crate) async fn switch_configs(
     context: &Context,
     request: SwitchConfigsRequest,
 ) -> ApiResult<ChangeResponse> {
@@ -227,7 +228,7 @@ pub(super) async fn switch_configs(
 }
 
 /// `POST /roster/v1/migration/finish`: completes the migration, unless a blocker remains.
-pub(super) async fn finish(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
+pub(crate) async fn finish(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
     let operation = context
         .api
         .finish_migration(&parse_waiver(&request)?)
@@ -236,7 +237,7 @@ pub(super) async fn finish(context: &Context, request: BlockerWaiver) -> ApiResu
 }
 
 /// `POST /roster/v1/migration/abort`: gives up the migration, unless a blocker remains.
-pub(super) async fn abort(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
+pub(crate) async fn abort(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
     let operation = context
         .api
         .abort_migration(&parse_waiver(&request)?)
@@ -246,7 +247,7 @@ pub(super) async fn abort(context: &Context, request: BlockerWaiver) -> ApiResul
 
 /// `POST /roster/v1/sites`: links another site, whose instances are then imported, or changes its
 /// link.
-pub(super) async fn link(context: &Context, request: SiteLinkRequest) -> ApiResult<ChangeResponse> {
+pub(crate) async fn link(context: &Context, request: SiteLinkRequest) -> ApiResult<ChangeResponse> {
     let link = parse_site_link(&request)?;
     let waiver = parse_waiver(&request.waiver)?;
     let operation = context.api.link_site(&request.site, &link, &waiver).await?;
@@ -254,7 +255,7 @@ pub(super) async fn link(context: &Context, request: SiteLinkRequest) -> ApiResu
 }
 
 /// `DELETE /roster/v1/sites`: ends the link to a site, unless a blocker remains.
-pub(super) async fn unlink(
+pub(crate) async fn unlink(
     context: &Context,
     params: UnlinkSiteParams,
 ) -> ApiResult<ChangeResponse> {
@@ -266,11 +267,11 @@ pub(super) async fn unlink(
 
 /// `POST /roster/v1/services/sites`: sets when the callers of a service get the instances of linked
 /// sites. The policy is stored as a label in the service's metadata.
-pub(super) async fn set_policy(
+pub(crate) async fn set_policy(
     context: &Context,
     SitePolicyRequest { service, policy }: SitePolicyRequest,
 ) -> ApiResult<ChangeResponse> {
-    let service = context.service(&service)?;
+    let service = authorize_service(context, &service)?;
     require(
         policy.len() <= 16 && SitePolicy::parse(&policy).is_some(),
         "the policy must be reserve, reserve:N, local or merge",

@@ -1,5 +1,6 @@
 //! Losses, dependencies and trends: what broke, whom it hurts, and how it developed.
 
+use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::Millis;
 use roster_ops::{
     dependencies::Dependency,
@@ -12,7 +13,7 @@ use roster_schema::{
     ServiceTrendParams, ServiceTrendPoint, ServiceTrendReport, TrendMark,
 };
 
-use crate::http::{ApiError, ApiResult, context::Context};
+use crate::authorize_service;
 
 /// By default, a trend covers this time until now.
 const HOUR: Millis = 3_600_000;
@@ -81,7 +82,7 @@ pub(crate) async fn dependencies(
     context: &Context,
     params: ServiceParams,
 ) -> ApiResult<DependencyList> {
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let (dependencies, silent_nodes) = context
         .api
         .dependencies(&context.principal, service)
@@ -111,7 +112,7 @@ pub(crate) async fn service_trend(
     context: &Context,
     params: ServiceTrendParams,
 ) -> ApiResult<ServiceTrendReport> {
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let within = parse_period(&params.within)?;
     let trend = context
         .api

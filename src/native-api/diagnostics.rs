@@ -1,6 +1,7 @@
 //! Doctor, explain, and the searches for clients and subscribers. Responses name the nodes that did
 //! not respond.
 
+use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::timeline::{Timeline, TimelineEvent};
 use roster_model::{ClientId, EventKind, Millis};
 use roster_ops::{
@@ -14,7 +15,7 @@ use roster_schema::{
     ServiceParams, ServiceSubscriber, SubscriberList,
 };
 
-use crate::http::{ApiResult, bad_request, context::Context};
+use crate::authorize_service;
 
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
@@ -53,7 +54,7 @@ pub(crate) async fn explain(
     let service = if params.service.service.is_empty() {
         None
     } else {
-        Some(context.service(&params.service)?)
+        Some(authorize_service(context, &params.service)?)
     };
     let query = ExplainQuery {
         service,
@@ -189,7 +190,7 @@ pub(crate) async fn subscribers(
     context: &Context,
     params: ServiceParams,
 ) -> ApiResult<SubscriberList> {
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let status = context.api.push_status(&service).await?;
 
     let mut subscribers = Vec::new();

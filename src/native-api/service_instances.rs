@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use roster_api::http::{Api, ApiError, ApiResult, context::Context};
 use roster_engine::{
     membership::Cluster,
     node::{Input, NodeError, Reply},
@@ -18,10 +19,7 @@ use roster_schema::{
 };
 use roster_wire::SelectorJson;
 
-use crate::{
-    http::{Api, ApiError, ApiResult, context::Context},
-    native::transcode,
-};
+use crate::{authorize_service, transcode};
 
 /// The most instances on a page, and the default.
 const MAX_PAGE_SIZE: usize = 1_000;
@@ -137,7 +135,7 @@ impl<'a> InstancePageFilter<'a> {
 /// that the service lost.
 pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiResult<InstancePage> {
     let api = &context.api;
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let filter = InstancePageFilter::parse(&params)?;
 
     // A service that has vanished is still shown while it has lost instances.
@@ -152,7 +150,7 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
 
     let selected = filter.select(&view);
     let cluster = api.cluster();
-    let owners = api.owners(&service, &selected.on_page)?;
+    let owners = find_owners(api, &service, &selected.on_page)?;
     let mut instances = Vec::new();
     for paged in &selected.on_page {
         instances.push(instance_detail(&service, &view, &cluster, &owners, paged));
@@ -230,29 +228,27 @@ fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
         .map(|peer| peer.address.as_str())
 }
 
-impl Api {
-    /// Asks the engine which node owns each client's publication of `service`, for the clients of
-    /// `instances`. Clients of persistent instances have no owner, and are left out.
-    fn owners<'a>(
-        &self,
-        service: &ServiceKey,
-        instances: &'a [PagedInstance],
-    ) -> Result<BTreeMap<&'a ClientId, Incarnation>, NodeError> {
-        let service = Arc::new(service.clone());
-        let mut owners = BTreeMap::new();
-        for PagedInstance { client, .. } in instances {
-            if client.is_persistent() || owners.contains_key(client) {
-                continue;
-            }
-
-            let request = Input::State(PublicationId {
-                client: client.clone(),
-                service: service.clone(),
-            });
-            if let Reply::State(Some(state)) = self.connections.runtime().handle(request)? {
-                owners.insert(client, state.owner);
-            }
+/// Asks the engine which node owns each client's publication of `service`, for the clients of
+/// `instances`. Clients of persistent instances have no owner, and are left out.
+fn find_owners<'a>(
+    api: &Api,
+    service: &ServiceKey,
+    instances: &'a [PagedInstance],
+) -> Result<BTreeMap<&'a ClientId, Incarnation>, NodeError> {
+    let service = Arc::new(service.clone());
+    let mut owners = BTreeMap::new();
+    for PagedInstance { client, .. } in instances {
+        if client.is_persistent() || owners.contains_key(client) {
+            continue;
         }
-        Ok(owners)
+
+        let request = Input::State(PublicationId {
+            client: client.clone(),
+            service: service.clone(),
+        });
+        if let Reply::State(Some(state)) = api.connections.runtime().handle(request)? {
+            owners.insert(client, state.owner);
+        }
     }
+    Ok(owners)
 }

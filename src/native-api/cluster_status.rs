@@ -1,5 +1,6 @@
 //! The members of the cluster: as this node sees them, and what each says about itself.
 
+use roster_api::http::{ApiResult, context::Context};
 use roster_cluster::raft::{KnownMember, MemberStatus, Status};
 use roster_engine::{
     membership::{Cluster, Peer},
@@ -11,8 +12,6 @@ use roster_schema::{
     RaftGroupStatus, RaftMemberEntry, RaftMemberStatus, RaftProblem,
 };
 use roster_wire::peer::{MemberState, Phase};
-
-use crate::http::{ApiResult, context::Context};
 
 fn node_phase(phase: Phase) -> NodePhase {
     match phase {

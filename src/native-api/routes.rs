@@ -1,5 +1,6 @@
 //! Gives each endpoint of Roster's own API its handler, its permission and its limits.
 
+use roster_api::http::route::{Method, Param, Route, RouteHandler};
 use roster_engine::acl::OperationId;
 use roster_model::limits::{
     BATCH_TIMEOUT, CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT,
@@ -11,12 +12,9 @@ use roster_schema::{
 use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::{
-    http::route::{Method, Param, Route, RouteHandler},
-    native::{
-        accounts, auth, cluster_admin, cluster_status, config_copies, configs, diagnostics, drain,
-        insight, namespaces, naming, openapi, origins, overrides, probes, respond, search,
-        service_instances, watch_sse,
-    },
+    accounts, auth, check_names, cluster_admin, cluster_status, config_copies, configs,
+    decode_input, diagnostics, drain, insight, namespaces, naming, openapi, origins, overrides,
+    probes, respond, search, service_instances, watch_sse,
 };
 
 /// Limit for the bodies that anybody may send.
@@ -28,14 +26,18 @@ const LOGIN_BYTES: usize = 32 * 1024;
 macro_rules! routes {
     ($($endpoint:ident => $handler:path, $operation:ident $(, $field:ident: $value:expr)*;)*) => {
         /// The routes of all endpoints.
-        pub(crate) const ROUTES: &[Route] = &[$({
+        // A constant would have its handlers compiled in each crate that uses it.
+        pub static ROUTES: &[Route] = &[$({
             // The compiler checks each constant on its own. All async blocks in one constant need
             // 1.4 GB of its memory.
-            const HANDLER: RouteHandler = RouteHandler::Native(|context| Box::pin(async move {
-                let input = context.decode_input($endpoint)?;
-                let output = $handler(context, input).await?;
-                Ok(respond($endpoint, output))
-            }));
+            const HANDLER: RouteHandler = RouteHandler::Native(|context, route| {
+                Box::pin(async move {
+                    check_names(context, route)?;
+                    let input = decode_input(context, $endpoint)?;
+                    let output = $handler(context, input).await?;
+                    Ok(respond($endpoint, output))
+                })
+            });
             const PARAMS: [Param; $endpoint.params.len()] = route_params($endpoint.params);
             Route {
                 params: &PARAMS,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::Authorized;
 use roster_engine::registry::{ServiceView, address};
 use roster_model::{
@@ -12,10 +13,7 @@ use roster_model::{
 };
 use roster_schema::{ErrorCode, OverridableValues, OverrideRequest, OverrideResponse};
 
-use crate::{
-    http::{ApiError, ApiResult, bad_request, context::Context},
-    native::{naming::check_weight, probes},
-};
+use crate::{authorize_service, naming::check_weight, probes};
 
 /// Decides whether an override stays, is set to `wanted`, or is removed. In an undo, `restored` is
 /// the value that the client publishes. Returning to it removes the override, so that later values
@@ -62,7 +60,7 @@ pub(crate) async fn change(
     context: &Context,
     request: OverrideRequest,
 ) -> ApiResult<OverrideResponse> {
-    let service = context.service(&request.service)?;
+    let service = authorize_service(context, &request.service)?;
     if sets_nothing(&request) && !request.undo {
         return Err(bad_request("set weight, enabled or metadata"));
     }

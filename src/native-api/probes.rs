@@ -1,6 +1,7 @@
 //! Shows and replaces the health check of a cluster of a service.
 
 use compact_str::CompactString;
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::{
     ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, ProbePace,
     Proposal, check_param,
@@ -13,10 +14,7 @@ use roster_schema::{
 use roster_wire::{CheckerJson, decode_checker};
 use serde_json::{Map, Value};
 
-use crate::{
-    http::{ApiError, ApiResult, bad_request, context::Context},
-    native::transcode,
-};
+use crate::{authorize_service, transcode};
 
 /// Validates the name of a service's cluster. An empty name means the default cluster.
 pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
@@ -35,7 +33,7 @@ pub(crate) async fn show(
     context: &Context,
     params: HealthCheckParams,
 ) -> ApiResult<ClusterHealthCheck> {
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let cluster = cluster_name(&params.cluster)?;
     let settings = match context.api.service(&service)? {
         Some((_, view)) if view.listed => view.settings(&cluster),
@@ -65,7 +63,7 @@ pub(crate) async fn change(
     context: &Context,
     request: HealthCheckRequest,
 ) -> ApiResult<ChangeResponse> {
-    let service = context.service(&request.service)?;
+    let service = authorize_service(context, &request.service)?;
     let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
     let (checker, pace) = parse_checker(&request.checker)?;
 

@@ -1,5 +1,6 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
+use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_auth::Principal;
 use roster_engine::acl::OperationId;
 use roster_model::{Address, ResourceKind, limits};
@@ -12,10 +13,7 @@ use roster_schema::{
     ServiceTotals,
 };
 
-use crate::{
-    http::{ApiError, ApiResult, context::Context},
-    native::namespace_id,
-};
+use crate::namespace_id;
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;

@@ -1,5 +1,6 @@
 //! Lists, creates and removes namespaces.
 
+use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::{
     DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal, check_param,
     is_namespace, limits,
@@ -10,14 +11,11 @@ use roster_schema::{
 };
 use uuid::Uuid;
 
-use crate::{
-    http::{ApiError, ApiResult, context::Context},
-    native::not_blank,
-};
+use crate::not_blank;
 
 /// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the
 /// default one first.
-pub(super) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<NamespaceEntry>> {
+pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<NamespaceEntry>> {
     let mut entries = Vec::new();
     for (id, created) in context.api.visible_namespaces(&context.principal)? {
         let entry = match created {
@@ -45,7 +43,7 @@ pub(super) async fn list(context: &Context, _: NoInput) -> ApiResult<Vec<Namespa
 }
 
 /// `POST /roster/v1/namespaces`: creates a namespace, with a random id unless one is given.
-pub(super) async fn create(
+pub(crate) async fn create(
     context: &Context,
     request: CreateNamespaceRequest,
 ) -> ApiResult<ChangeResponse> {
@@ -79,7 +77,7 @@ pub(super) async fn create(
 
 /// `DELETE /roster/v1/namespaces?id=`: removes a namespace that somebody created. Its services and
 /// configs stay.
-pub(super) async fn remove(
+pub(crate) async fn remove(
     context: &Context,
     params: DeleteNamespaceParams,
 ) -> ApiResult<ChangeResponse> {

@@ -5,6 +5,7 @@
 
 use std::marker::PhantomData;
 
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_engine::{
     node::{Input, Reply, WriteOperation},
     registry::{Selection, ServiceView},
@@ -21,10 +22,7 @@ use roster_schema::{
 };
 use roster_wire::ServiceInfo;
 
-use crate::{
-    http::{ApiError, ApiResult, bad_request, context::Context},
-    native::{EncodedJson, namespace_id, not_blank, probes},
-};
+use crate::{EncodedJson, authorize_service, namespace_id, not_blank, probes};
 
 /// `GET /roster/v1/services?namespace=`: lists all services of a namespace.
 pub(crate) async fn services(
@@ -56,7 +54,7 @@ pub(crate) async fn instances(
     params: InstanceListParams,
 ) -> ApiResult<EncodedJson<InstanceList>> {
     let api = &context.api;
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let clusters = params.clusters.as_str();
     for cluster in clusters.split(',') {
         check_param(ParamName::Cluster, cluster)?;
@@ -106,7 +104,7 @@ fn add_health_statuses(encoded: &[u8], view: &ServiceView) -> EncodedJson<Instan
 }
 
 /// Fails unless an instance may have this weight.
-pub(super) fn check_weight(weight: f64) -> ApiResult<()> {
+pub(crate) fn check_weight(weight: f64) -> ApiResult<()> {
     let range = limits::WEIGHTS;
     if range.contains(&weight) {
         Ok(())
@@ -121,7 +119,7 @@ pub(crate) async fn register(
     context: &Context,
     request: RegistrationRequest,
 ) -> ApiResult<RegistrationResponse> {
-    let service = context.service(&request.service)?;
+    let service = authorize_service(context, &request.service)?;
     let is_ephemeral = request.ephemeral.unwrap_or(true);
     let instance = build_instance(context, request)?;
 
@@ -171,7 +169,7 @@ pub(crate) async fn deregister(
     context: &Context,
     params: DeregistrationParams,
 ) -> ApiResult<DeregistrationResponse> {
-    let service = context.service(&params.service)?;
+    let service = authorize_service(context, &params.service)?;
     let ip = params.ip.required()?;
     check_param(ParamName::Ip, ip)?;
     let port = check_port(params.port.parse_required()?)?;
@@ -203,7 +201,7 @@ pub(crate) async fn protect(
     context: &Context,
     ProtectionRequest { service, threshold }: ProtectionRequest,
 ) -> ApiResult<ProtectionResponse> {
-    let service = context.service(&service)?;
+    let service = authorize_service(context, &service)?;
     if threshold.is_some_and(|threshold| !(0.0..=1.0).contains(&threshold)) {
         return Err(ApiError::out_of_range("threshold", 0, 1));
     }
