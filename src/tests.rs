@@ -69,7 +69,7 @@ fn all_settings_are_documented() {
     let mut lines = Vec::new();
     let mut section = None;
     for setting in
-        <roster::server::settings::RawSettings as clap::Args>::augment_args(Command::new("server"))
+        <roster_settings::RawSettings as clap::Args>::augment_args(Command::new("server"))
             .get_arguments()
     {
         let heading = setting.get_help_heading().unwrap_or("Basics");

@@ -1,5 +1,5 @@
 //! Fixed limits, each with its reason. Limits that operators may change are settings
-//! (`server/settings/`).
+//! (`src/settings/`).
 
 use std::time::Duration;
 /// Longest namespace id in UTF-16 units, as Java counts (Nacos `ParamCheckRule`).

@@ -11,6 +11,7 @@ use roster_cluster::{
 use roster_engine::node::{Input, Output};
 use roster_model::{Address, HostPort, InstanceHealth, PEER_OFFSET, limits};
 use roster_runtime::{DataDir, Runtime, connection::Connections, probe::Prober};
+use roster_settings::{RoutedMember, ServerSettings};
 use roster_wire::peer::Phase;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +20,6 @@ use tonic::service::Routes;
 use crate::server::{
     Signals, StartError,
     own_entry::OwnEntry,
-    settings::{RoutedMember, ServerSettings},
     tasks::BackgroundTasks,
     tls::{CertificateWatch, load_for_nodes},
 };

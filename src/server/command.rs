@@ -9,12 +9,10 @@ use roster_auth::AuthMode;
 use roster_platform::process::{StopSignals, restart};
 use roster_process::terminal::{print, say};
 use roster_runtime::Log;
+use roster_settings::{LogFormat, RawSettings, ServerSettings};
 use tokio_util::sync::CancellationToken;
 
-use crate::server::{
-    Server, StopCause,
-    settings::{LogFormat, RawSettings, ServerSettings},
-};
+use crate::server::{Server, StopCause};
 
 const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable \
                        (ROSTER_PUSH_WINDOW=1s),

@@ -6,7 +6,6 @@
 //! response leaves in one write. Then the engine produces outputs, and `cluster.rs` routes them:
 //! pushes to the connections of the subscribers, and Distro messages to the other nodes.
 //!
-//! - `settings/`: flags, environment and file. `settings/raw.rs` lists all settings.
 //! - `ports.rs` binds the ports. `parts.rs` lists the background tasks, and `tasks.rs` runs them.
 //! - `listen.rs`, `tls/`, `transport.rs`: accept connections, and pass their requests to `api/`.
 //!   `executor.rs` and `coalesce.rs` make that cheap, and `connection_job.rs` fair.
@@ -24,7 +23,6 @@ mod own_entry;
 mod parts;
 mod ports;
 mod request_log;
-pub mod settings;
 mod tasks;
 mod tls;
 mod transport;
@@ -64,6 +62,7 @@ use roster_runtime::{
     CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections,
     metrics::Metrics, probe::Prober,
 };
+use roster_settings::ServerSettings;
 use thiserror::Error;
 use tokio::{task::JoinError, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -73,7 +72,6 @@ use crate::server::{
     own_entry::OwnEntry,
     parts::NodeParts,
     ports::{BoundPorts, reachable},
-    settings::ServerSettings,
     tasks::BackgroundTasks,
     tls::ClientTls,
     transport::App,
@@ -532,8 +530,9 @@ fn start_dns(
 #[cfg(test)]
 mod tests {
     use clap::{Args, FromArgMatches};
+    use roster_settings::RawSettings;
 
-    use super::{settings::RawSettings, *};
+    use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_panic_of_a_background_task_stops_the_node() {

@@ -14,7 +14,7 @@ use roster_model::HostPort;
 use thiserror::Error;
 use tokio::task::JoinSet;
 
-use crate::server::settings::ClusterSettings;
+use roster_settings::ClusterSettings;
 
 /// Time limit for resolving the host names of all peers.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -203,7 +203,7 @@ async fn resolve(entries: &[HostPort]) -> HashMap<CompactString, Vec<IpAddr>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::RawSettings;
+    use roster_settings::RawSettings;
 
     /// The result for a machine with the address 10.0.0.2 and the name n2. The name n9 cannot be
     /// resolved.

@@ -8,11 +8,11 @@ use roster_bridge::Bridges;
 use roster_cluster::raft::Group;
 use roster_ops::{Ops, recorder::FlightRecorder};
 use roster_runtime::{DataDir, Runtime, connection::Connections};
+use roster_settings::ServerSettings;
 
 use crate::server::{
     Signals,
     cluster_log::log_changes,
-    settings::ServerSettings,
     tasks::{BackgroundTasks, notify_watchdog, record_events, redirect_clients, sample_statistics},
 };
 

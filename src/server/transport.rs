@@ -44,9 +44,10 @@ use tracing::Instrument;
 
 use super::connection_job::{ConnectionJob, charge_after_turn};
 use crate::server::{
-    coalesce::CoalescingStream, executor::EagerExecutor, request_log, settings::ServerSettings,
-    tls::ClientStream, unread_body::ReadToEnd,
+    coalesce::CoalescingStream, executor::EagerExecutor, request_log, tls::ClientStream,
+    unread_body::ReadToEnd,
 };
+use roster_settings::ServerSettings;
 
 /// How long a connection stays open after its streams were ended, so that the client receives the
 /// end.

@@ -4,8 +4,9 @@
 //! that have grown. If a change is worth its cost, or makes a call cheaper, write the new figures
 //! into [`BUDGETS`].
 
-use roster::server::{Server, settings::RawSettings};
+use roster::server::Server;
 use roster_model::GRPC_OFFSET;
+use roster_settings::RawSettings;
 
 /// The workload, and the allocations and their bytes for one operation.
 const BUDGETS: [(&str, f64, f64); 6] = [

@@ -10,9 +10,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster::server::settings::RawSettings;
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use roster_runtime::metrics::names;
+use roster_settings::RawSettings;
 use serde_json::Value;
 
 use crate::support::{RunningNode, roster};

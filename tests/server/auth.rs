@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use roster::server::settings::RawSettings;
 use roster_auth::PASSWORD_FILE;
+use roster_settings::RawSettings;
 use serde_json::{Value, json};
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Zero and the largest value of each setting: the node works, or refuses to start.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use roster::server::settings::RawSettings;
+use roster_settings::RawSettings;
 use serde_json::json;
 
 use crate::support::{Node, Session};

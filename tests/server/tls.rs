@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use roster::server::settings::RawSettings;
+use roster_settings::RawSettings;
 use serde_json::json;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

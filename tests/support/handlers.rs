@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use axum::Router;
 use parking_lot::Mutex;
-use roster::server::settings::RawSettings;
 use roster_api::{
     http::{Api, Process},
     router::{http_router, http_routes},
@@ -22,6 +21,7 @@ use roster_engine::{
 use roster_model::{ExpiredValue, NodeId, Proposal, ProposalId};
 use roster_ops::{Ops, watch::Watches};
 use roster_runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics};
+use roster_settings::RawSettings;
 use tempfile::TempDir;
 
 /// The handlers of a node, and what must live as long as they do.

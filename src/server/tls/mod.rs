@@ -11,6 +11,7 @@ use parking_lot::RwLock;
 pub(super) use renewal::{CertificateWatch, load_for_nodes};
 use roster_net::tls::{TlsCredentials, TlsError};
 use roster_runtime::{FairLimit, LogLimit, Runtime};
+use roster_settings::{ServerSettings, TlsSettings};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -19,10 +20,7 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::either::Either;
 
-use crate::server::{
-    settings::{ServerSettings, TlsSettings},
-    tls::{failures::Problem, renewal::Port},
-};
+use crate::server::tls::{failures::Problem, renewal::Port};
 
 /// The connection of a client, with or without TLS.
 pub(super) type ClientStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;

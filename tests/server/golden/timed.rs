@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use roster::server::settings::RawSettings;
+use roster_settings::RawSettings;
 use roster_wire::proto::Payload;
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster::server::settings::RawSettings;
 use roster_net::tls::{self, TlsFiles};
+use roster_settings::RawSettings;
 use tempfile::TempDir;
 use tokio_rustls::{TlsConnector, rustls::ClientConfig};
 

@@ -15,7 +15,7 @@ use ring::{
     rand::SystemRandom,
     signature::{Ed25519KeyPair, KeyPair},
 };
-use roster::server::settings::RawSettings;
+use roster_settings::RawSettings;
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::JoinSet};
 

@@ -1,12 +1,10 @@
 //! A node in the process of the test, with free ports and its own data directory.
 
-use roster::server::{
-    Server,
-    settings::{RawSettings, ServerSettings},
-};
+use roster::server::Server;
 use roster_api::dns::DnsSettings;
 use roster_engine::node::Stats;
 use roster_model::ClientId;
+use roster_settings::{RawSettings, ServerSettings};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -45,7 +45,7 @@ impl FromStr for SdkLeaseSetting {
 
 /// Returns `defaults`, with the lease of each SDK that `given` names replaced. If an SDK is named
 /// twice, the last entry wins.
-pub(super) fn override_leases(defaults: SdkLeases, given: &[SdkLeaseSetting]) -> SdkLeases {
+pub(crate) fn override_leases(defaults: SdkLeases, given: &[SdkLeaseSetting]) -> SdkLeases {
     given.iter().fold(defaults, |leases, given| {
         leases.with(given.sdk, given.lease)
     })

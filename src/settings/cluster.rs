@@ -38,14 +38,14 @@ pub struct ClusterSettings {
 impl ClusterSettings {
     /// Whether a secret or a certificate is set, with which other nodes must prove that they belong
     /// to the cluster.
-    pub(crate) fn is_protected(&self) -> bool {
+    pub fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
     }
 
     /// Checks the settings for a rolling change of credentials: `peer_previous_secret` needs a new
     /// secret or certificates, and `peer_tls_optional` needs both certificates and a secret. An
     /// error names the setting, and says what to do.
-    pub(super) fn check_transition(&self) -> Result<(), (&'static str, String)> {
+    pub(crate) fn check_transition(&self) -> Result<(), (&'static str, String)> {
         if self.previous_secret.is_some() && !self.is_protected() {
             Err((
                 "peer_previous_secret",
@@ -65,7 +65,7 @@ impl ClusterSettings {
 
     /// Fails, with advice, if strangers could join: other nodes are configured, the listening
     /// address `host` is not loopback, and there is neither a secret nor a certificate.
-    pub(super) fn check_protection(&self, host: IpAddr) -> Result<(), String> {
+    pub(crate) fn check_protection(&self, host: IpAddr) -> Result<(), String> {
         let has_others = self.peers.len() > 1 || !self.join.is_empty();
         if !has_others || host.is_loopback() || self.is_protected() {
             return Ok(());
@@ -84,7 +84,7 @@ pub struct SecretSetting(String);
 
 impl SecretSetting {
     /// The secret in plain text. Do not log it.
-    pub(crate) fn reveal(&self) -> &str {
+    pub fn reveal(&self) -> &str {
         &self.0
     }
 }
@@ -240,7 +240,7 @@ impl<'de, T: FromStr<Err: fmt::Display>> de::Visitor<'de> for ListReader<T> {
 
 /// Fails, with a message for the operator, if a main address is listed twice, or its port leaves no
 /// room for the gRPC and cluster ports above it.
-pub(super) fn check_addresses(addresses: &[HostPort]) -> Result<(), String> {
+pub(crate) fn check_addresses(addresses: &[HostPort]) -> Result<(), String> {
     for (position, address) in addresses.iter().enumerate() {
         if address.port > u16::MAX - PEER_OFFSET {
             return Err(format!(

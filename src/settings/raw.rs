@@ -41,7 +41,7 @@ use roster_runtime::{
 use serde::Deserialize;
 
 use super::lease::{SdkLeaseSetting, override_leases};
-use crate::server::settings::{
+use crate::{
     ClusterSettings, ListSetting, MemberRoute, OptionalSetting, SecretSetting, ServerSettings,
     SettingsError, TlsMode, TlsSettings,
     certificates::{NodeFiles, peer_files},

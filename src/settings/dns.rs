@@ -4,21 +4,21 @@ use compact_str::CompactString;
 use roster_api::dns::{DnsSettings, ZoneName};
 use roster_model::{ParamName, check_param};
 
-use crate::server::settings::duration_setting::DurationSetting;
+use crate::duration_setting::DurationSetting;
 
 /// The settings as they were given.
-pub(super) struct RawDnsSettings {
-    pub(super) port: u16,
-    pub(super) namespaces: Vec<CompactString>,
-    pub(super) zone: ZoneName,
-    pub(super) ttl: DurationSetting,
-    pub(super) queries_per_ip: u32,
+pub(crate) struct RawDnsSettings {
+    pub(crate) port: u16,
+    pub(crate) namespaces: Vec<CompactString>,
+    pub(crate) zone: ZoneName,
+    pub(crate) ttl: DurationSetting,
+    pub(crate) queries_per_ip: u32,
 }
 
 impl RawDnsSettings {
     /// Validates the DNS settings, even if DNS is off. Returns `None` if it is off (port 0). An
     /// error names the setting and says what is wrong.
-    pub(super) fn check(self) -> Result<Option<DnsSettings>, (&'static str, String)> {
+    pub(crate) fn check(self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         if self.namespaces.is_empty() {
             return Err((
                 "dns_namespaces",

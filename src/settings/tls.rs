@@ -47,17 +47,17 @@ impl FromStr for TlsMode {
 
 /// The files that were given.
 #[derive(Default)]
-pub(super) struct RawTlsFiles {
-    pub(super) certificate: Option<PathBuf>,
-    pub(super) key: Option<PathBuf>,
-    pub(super) client_ca: Option<PathBuf>,
+pub(crate) struct RawTlsFiles {
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+    pub(crate) client_ca: Option<PathBuf>,
 }
 
 impl TlsSettings {
     /// Checks that the TLS settings for clients fit together, and combines them, without reading
     /// the files. `None` if TLS is off. Without a `mode`, a certificate means that clients with and
     /// without TLS are accepted. An error names the wrong setting and what is wrong with it.
-    pub(super) fn new(
+    pub(crate) fn new(
         files: RawTlsFiles,
         mode: Option<TlsMode>,
         requires_certificate: bool,

@@ -34,7 +34,7 @@ pub struct SettingsError {
 /// The settings from the file and the environment, by name: the value, and its origin for error
 /// messages. [`SettingSources::read`] takes the value out.
 #[derive(Default)]
-pub(super) struct SettingSources(BTreeMap<String, (Option<GivenValue>, String)>);
+pub(crate) struct SettingSources(BTreeMap<String, (Option<GivenValue>, String)>);
 
 enum GivenValue {
     /// A value of the file, which has a type.
@@ -77,7 +77,7 @@ impl GivenValue {
 impl SettingSources {
     /// Adds the values of a TOML settings file. Fails if it cannot be read or parsed; names and
     /// types are checked later.
-    pub(super) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
+    pub(crate) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
         let refused = |problem: &dyn Display| {
             error("config", &format!("the file {}", path.display()), problem)
         };
@@ -96,7 +96,7 @@ impl SettingSources {
 
     /// Adds each variable `ROSTER_NAME` as the setting `name`, in place of a value from the file.
     /// Skips the variables of other commands.
-    pub(super) fn add_environment(&mut self) {
+    pub(crate) fn add_environment(&mut self) {
         for (variable, text) in env::vars_os() {
             let variable = variable.to_string_lossy();
             let text = text.to_string_lossy();
@@ -112,7 +112,7 @@ impl SettingSources {
     /// The value of a setting: `flag` if it is given, or else from the environment or the file.
     /// `None` if none has it. Consumes the stored value, so that [`Self::unread`] finds unknown
     /// names. Fails if it cannot be parsed.
-    pub(super) fn read<T: DeserializeOwned>(
+    pub(crate) fn read<T: DeserializeOwned>(
         &mut self,
         name: &str,
         flag: Option<T>,
@@ -133,7 +133,7 @@ impl SettingSources {
 
     /// Fails if the `value` of the setting `name` is outside of `range`. The error names the range,
     /// and the flag, variable or file that the value came from.
-    pub(super) fn check<T: PartialOrd + Display>(
+    pub(crate) fn check<T: PartialOrd + Display>(
         &self,
         name: &str,
         value: &T,
@@ -154,7 +154,7 @@ impl SettingSources {
 
     /// The first name whose value [`Self::read`] has not consumed. After all settings are read,
     /// that is an unknown setting.
-    pub(super) fn unread(&self) -> Option<&str> {
+    pub(crate) fn unread(&self) -> Option<&str> {
         self.0
             .iter()
             .find_map(|(name, (value, _))| value.is_some().then_some(name.as_str()))
@@ -162,7 +162,7 @@ impl SettingSources {
 
     /// Builds the error for a setting, which names the flag, variable or file that its value came
     /// from.
-    pub(super) fn error(&self, setting: &str, problem: &dyn Display) -> SettingsError {
+    pub(crate) fn error(&self, setting: &str, problem: &dyn Display) -> SettingsError {
         error(
             setting,
             self.0
@@ -193,7 +193,7 @@ fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::cluster::{ListSetting, OptionalSetting};
+    use crate::cluster::{ListSetting, OptionalSetting};
 
     fn parse<T: DeserializeOwned>(text: &str) -> T {
         GivenValue::Text(text.into()).parse().expect(text)

@@ -8,20 +8,20 @@ use std::{
 
 use roster_net::tls::TlsFiles;
 
-use crate::server::settings::tls::RawTlsFiles;
+use crate::tls::RawTlsFiles;
 
 /// The files for this node that `roster cert` created.
-pub(super) struct NodeFiles {
-    pub(super) certificate: PathBuf,
-    pub(super) key: PathBuf,
-    pub(super) ca: PathBuf,
+pub(crate) struct NodeFiles {
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+    pub(crate) ca: PathBuf,
 }
 
 impl NodeFiles {
     /// Finds the only `NAME.key` in `dir` other than `ca.key`, and derives the paths `NAME.pem` and
     /// `ca.pem`, which need not exist. Fails with a message for the operator if there is no such
     /// key, or several.
-    pub(super) fn find(dir: &Path) -> Result<Self, String> {
+    pub(crate) fn find(dir: &Path) -> Result<Self, String> {
         let unreadable = |cause| format!("cannot read {}: {cause}", dir.display());
         let mut keys = Vec::new();
         for entry in fs::read_dir(dir).map_err(unreadable)? {
@@ -55,7 +55,7 @@ impl NodeFiles {
 
 /// Combines `peer_certificate`, `peer_key` and `peer_ca`. `None` if none is set. If only some are,
 /// the error has the name of one that is set, and says which is missing.
-pub(super) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
+pub(crate) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
     let (setting, missing) = match (files.certificate, files.key, files.client_ca) {
         (None, None, None) => return Ok(None),
         (Some(certificate), Some(key), Some(ca)) => {
@@ -90,7 +90,7 @@ pub(super) fn peer_files(files: RawTlsFiles) -> Result<Option<TlsFiles>, (&'stat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::{RawSettings, ServerSettings, SettingsError};
+    use crate::{RawSettings, ServerSettings, SettingsError};
 
     #[test]
     fn a_directory_has_the_files_of_one_node() {

@@ -12,11 +12,11 @@ pub struct DurationSetting(pub Duration);
 const YEAR: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 /// For intervals and timeouts.
-pub(super) const POSITIVE: RangeInclusive<DurationSetting> = millis(1)..=millis(24 * 3_600_000);
+pub(crate) const POSITIVE: RangeInclusive<DurationSetting> = millis(1)..=millis(24 * 3_600_000);
 /// For times during which requests or other nodes wait.
-pub(super) const SHORT: RangeInclusive<DurationSetting> = millis(0)..=millis(600_000);
+pub(crate) const SHORT: RangeInclusive<DurationSetting> = millis(0)..=millis(600_000);
 /// For both.
-pub(super) const SHORT_POSITIVE: RangeInclusive<DurationSetting> = *POSITIVE.start()..=*SHORT.end();
+pub(crate) const SHORT_POSITIVE: RangeInclusive<DurationSetting> = *POSITIVE.start()..=*SHORT.end();
 
 const fn millis(millis: u64) -> DurationSetting {
     DurationSetting(Duration::from_millis(millis))

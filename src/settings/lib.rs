@@ -31,7 +31,7 @@ use roster_engine::node;
 use roster_model::NamespaceQuotas;
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{connection, probe::ProbeTargets};
-pub(crate) use sources::SettingsError;
+pub use sources::SettingsError;
 pub(crate) use tls::TlsMode;
 pub use tls::TlsSettings;
 
