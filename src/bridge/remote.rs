@@ -1,6 +1,6 @@
 //! One server of an origin: HTTP, gRPC, TLS, the login, and the limit on requests.
 
-use std::{future::ready, io, path::Path, sync::OnceLock, time::Duration};
+use std::{path::Path, sync::OnceLock, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -11,14 +11,14 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
 use roster_cluster::raft::GroupError;
 use roster_model::Remote;
-use roster_net::{http::client_builder, tls};
+use roster_net::{channel::Connector, http::client_builder, tls};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
-use tower::{ServiceExt, service_fn};
+use tower::ServiceExt;
 
 /// Timeout for a response.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -292,17 +292,10 @@ impl RemoteServer {
             .await
             .map_err(anyhow::Error::from_boxed)?;
 
-        // tonic reconnects through its connector. This one has a single stream to hand out.
-        let mut unused_stream = Some(stream);
-        let connector = service_fn(move |_| {
-            let stream = unused_stream.take();
-            ready(stream.ok_or_else(|| io::Error::other("the connection has ended")))
-        });
-
         let endpoint = Endpoint::from_static("http://connected")
             .origin(uri)
             .user_agent(&self.agent)?;
-        Ok(endpoint.connect_with_connector(connector).await?)
+        Ok(Connector::once(stream).connect(endpoint).await?)
     }
 
     /// Sends one rate-limited HTTP request without logging in, and returns status and body, also

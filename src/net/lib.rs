@@ -8,11 +8,13 @@
 //! generated gRPC client. From then on a task acknowledges each push of the server, and passes it
 //! to the bridge's callback.
 //!
+//! - `channel.rs` opens gRPC channels.
 //! - `grpc.rs`: the generated clients and servers of all gRPC services.
 //! - `nacos.rs`: the client's side of the Nacos gRPC handshake.
 //! - `http.rs`: the settings that all HTTP clients share.
 //! - `tls/` loads certificates.
 
+pub mod channel;
 pub mod grpc;
 pub mod http;
 pub mod nacos;

@@ -9,6 +9,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use prost::Message;
 use roster_wire::{
     envelope::{open, payload},
@@ -102,6 +103,12 @@ pub struct ServerRequest {
     pub size: usize,
 }
 
+/// Receives each request that the server sends on the stream.
+pub type RequestCallback = Box<dyn Fn(ServerRequest) + Send + Sync>;
+
+/// Receives the reason why the stream has ended.
+pub type StreamEndCallback = Box<dyn FnOnce(NacosClientError) + Send>;
+
 /// One HTTP/2 connection to a Nacos server, with the limits of its client.
 #[derive(Clone)]
 pub struct NacosChannel {
@@ -153,11 +160,21 @@ impl NacosChannel {
     /// From then on a task acknowledges the server's requests and passes them to `on_request`,
     /// which must not block. If the stream ends before the [`PushStream`] is dropped, `on_end` gets
     /// the reason.
-    pub async fn handshake(
+    pub fn handshake(
         &self,
         options: HandshakeOptions,
-        on_request: impl Fn(ServerRequest) + Send + Sync + 'static,
-        on_end: impl FnOnce(NacosClientError) + Send + 'static,
+        on_request: RequestCallback,
+        on_end: StreamEndCallback,
+    ) -> BoxFuture<'_, Result<PushStream, NacosClientError>> {
+        Box::pin(self.set_up(options, on_request, on_end))
+    }
+
+    /// The steps of [`Self::handshake`]: the server check, the stream, and the first health check.
+    async fn set_up(
+        &self,
+        options: HandshakeOptions,
+        on_request: RequestCallback,
+        on_end: StreamEndCallback,
     ) -> Result<PushStream, NacosClientError> {
         let checked = self
             .call(
@@ -234,14 +251,19 @@ impl NacosChannel {
                 .insert("accessToken".to_owned(), token);
         }
 
+        let response = timeout(self.timeout, self.unary(request)).await;
+        let response = response.map_err(|_| NacosClientError::Timeout(self.timeout))??;
+        Ok(open(response))
+    }
+
+    /// Makes one gRPC call. The box keeps tonic's client code out of the callers' crates.
+    fn unary(&self, request: Payload) -> BoxFuture<'static, Result<Payload, Status>> {
         let mut grpc = RequestClient::new(self.channel.clone())
             .max_decoding_message_size(self.max_message_bytes);
         if self.accepts_gzip {
             grpc = grpc.accept_compressed(CompressionEncoding::Gzip);
         }
-        let response = timeout(self.timeout, grpc.request(request)).await;
-        let response = response.map_err(|_| NacosClientError::Timeout(self.timeout))??;
-        Ok(open(response.into_inner()))
+        Box::pin(async move { Ok(grpc.request(request).await?.into_inner()) })
     }
 
     /// Opens the stream for pushes and sends the set-up on it. Then acknowledges each known request

@@ -135,7 +135,10 @@ impl GrpcClient {
             token: Some(token.to_owned()),
             poll_interval: POLL_PAUSE,
         };
-        let stream = nacos.handshake(options, drop, drop).await.expect("set up");
+        let stream = nacos
+            .handshake(options, Box::new(drop), Box::new(drop))
+            .await
+            .expect("set up");
         Self {
             nacos,
             token: token.to_owned(),

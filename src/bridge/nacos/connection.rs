@@ -63,10 +63,10 @@ impl NacosConnection {
         let stream = channel
             .handshake(
                 options,
-                move |request| receive(&request.body),
-                move |error: NacosClientError| {
+                Box::new(move |request| receive(&request.body)),
+                Box::new(move |error: NacosClientError| {
                     end_sender.send_replace(error.to_string());
-                },
+                }),
             )
             .await
             .map_err(|error| bridge_error(remote, error))?;

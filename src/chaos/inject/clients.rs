@@ -6,9 +6,8 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use reqwest::Method;
 use roster_harness::client::{ClientInstance, NacosClient, ServerEndpoint, flood, ignore_pushes};
-use roster_model::{GRPC_OFFSET, PEER_OFFSET};
-use roster_net::grpc::request_client::RequestClient;
-use roster_wire::envelope::payload;
+use roster_model::{GRPC_OFFSET, PEER_OFFSET, limits};
+use roster_net::nacos::NacosChannel;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy},
     net::{TcpListener, TcpStream},
@@ -185,7 +184,12 @@ impl Injector {
             return 0;
         };
         let endpoint = endpoint.connect_timeout(CALL_TIMEOUT).timeout(CALL_TIMEOUT);
-        let mut client = RequestClient::new(endpoint.connect_lazy());
+        let client = NacosChannel {
+            channel: endpoint.connect_lazy(),
+            timeout: CALL_TIMEOUT,
+            max_message_bytes: limits::CLIENT_MESSAGE_BYTES,
+            accepts_gzip: false,
+        };
 
         let mut answered = 0;
         for kind in [
@@ -198,7 +202,7 @@ impl Injector {
             for length in [0, 7, 5_000] {
                 let mut noise = vec![0; length];
                 self.rng.fill(&mut noise);
-                if client.request(payload(kind, noise)).await.is_ok() {
+                if client.send(kind, noise.into(), None).await.is_ok() {
                     answered += 1;
                 }
             }

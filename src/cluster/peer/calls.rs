@@ -5,9 +5,10 @@
 
 use hyper::Uri;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use roster_net::channel::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
-use tower::{BoxError, Service, ServiceExt, service_fn};
+use tower::{BoxError, Service, ServiceExt};
 
 use crate::peer::{
     AddressError, Peers,
@@ -47,7 +48,7 @@ impl Peers {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let credentials = self.credentials.clone();
-        let connect = service_fn(move |target| {
+        let authenticating = Connector::new(move |target| {
             let credentials = credentials.clone();
             let connector = connector.clone();
             async move {
@@ -57,7 +58,7 @@ impl Peers {
             }
         });
 
-        Ok(self.endpoint(address)?.connect_with_connector_lazy(connect))
+        Ok(authenticating.connect_lazy(&self.endpoint(address)?))
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::ready,
-    io,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -13,6 +11,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_engine::node::{Input, Write};
 use roster_model::{Incarnation, NodeId, Suffrage};
+use roster_net::channel::Connector;
 use roster_net::grpc::peer_client::PeerClient;
 use roster_runtime::{LogLimit, metrics::names, propagate_panic};
 use roster_wire::{peer::Message, proto::peer::AuthorizeRequest};
@@ -23,7 +22,7 @@ use tokio::{
     time::timeout,
 };
 use tonic::{Code, Request, transport::Endpoint};
-use tower::{BoxError, service_fn};
+use tower::BoxError;
 use tracing::Instrument;
 
 use crate::peer::{
@@ -351,13 +350,8 @@ impl Peers {
         let peer = answering.incarnation;
 
         // The channel never reconnects, because another node may answer then.
-        let mut socket = Some(socket);
-        let once = service_fn(move |_| {
-            let not_connected = io::Error::from(io::ErrorKind::NotConnected);
-            ready(socket.take().ok_or(not_connected))
-        });
-        let channel = endpoint
-            .connect_with_connector(once)
+        let channel = Connector::once(socket)
+            .connect(endpoint)
             .await
             .map_err(BoxError::from)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);

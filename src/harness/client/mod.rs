@@ -22,11 +22,13 @@ use std::{
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
 use roster_model::limits;
-use roster_net::nacos::{HandshakeOptions, NacosChannel, PushStream, ServerRequest};
+use roster_net::{
+    channel::Connector,
+    nacos::{HandshakeOptions, NacosChannel, NacosClientError, PushStream, ServerRequest},
+};
 use tokio::{net::TcpStream, task::JoinHandle, time};
 use tokio_util::io::InspectReader;
 use tonic::transport::{Endpoint, Uri};
-use tower::service_fn;
 
 use self::message::{ClientAction, ServerResponse};
 pub use self::{
@@ -114,10 +116,9 @@ impl NacosClient {
         };
         let is_reset = Arc::new(AtomicBool::new(false));
         let on_request = request_handler(Arc::clone(&tally), on_push, Arc::clone(&is_reset));
+        let on_end = Box::new(move |error: NacosClientError| tally.error(&error.to_string()));
         let stream = channel
-            .handshake(options, on_request, move |error| {
-                tally.error(&error.to_string());
-            })
+            .handshake(options, Box::new(on_request), on_end)
             .await;
         let stream = stream.map_err(|error| {
             CallError::Failed(format!("handshake with {}: {error}", address.uri))
@@ -290,10 +291,9 @@ async fn open_channel(
     let endpoint = Endpoint::from_shared(uri.clone())
         .map_err(|error| CallError::Failed(format!("{uri}: {error}")))?;
 
-    let connector = service_fn(move |uri| connect_counted(uri, Arc::clone(&tally)));
-    let channel = endpoint
-        .connect_timeout(address.timeout)
-        .connect_with_connector(connector)
+    let connector = Connector::new(move |uri| connect_counted(uri, Arc::clone(&tally)));
+    let channel = connector
+        .connect(endpoint.connect_timeout(address.timeout))
         .await
         .map_err(|error| CallError::Failed(format!("connect to {uri}: {}", chain(error))))?;
 

@@ -72,7 +72,9 @@ impl RawClient {
             calls,
             pushed,
             redirected,
-            _stream: channel.handshake(options, on_request, drop).await?,
+            _stream: channel
+                .handshake(options, Box::new(on_request), Box::new(drop))
+                .await?,
         })
     }
 
