@@ -3,6 +3,7 @@
 import itertools
 import json
 import re
+import socket
 import time
 from dataclasses import dataclass
 
@@ -10,7 +11,7 @@ from harness import HOST, ROOT
 from harness.node import GRPC, free_port
 from harness.process import ClientProcess, Process
 from harness.sdks import Sdk
-from harness.waiting import PAUSE, lock
+from harness.waiting import PAUSE, lock, wait_until
 
 SERVICE = "orders"
 PROVIDERS = 4  # of each SDK
@@ -29,8 +30,8 @@ class Proxy:
     """HAProxy with the configuration that operators get, on other addresses."""
 
     def __init__(self, directory, nodes):
-        port = free_port()
-        self.address = f"{HOST}:{port}"
+        self.port = free_port()
+        self.address = f"{HOST}:{self.port}"
         self.directory = directory
         self.process = None
 
@@ -39,7 +40,7 @@ class Proxy:
             grpc_server = f"{HOST}:{node.port + GRPC} port {node.port}"
             text = text.replace(f"192.0.2.{number}:9848 port 8848", grpc_server)
             text = text.replace(f"192.0.2.{number}:8848", node.address)
-        shift = port - 8848
+        shift = self.port - 8848
         text = re.sub(r"bind :(\d+)", lambda match: f"bind {HOST}:{int(match[1]) + shift}", text)
 
         directory.mkdir()
@@ -48,6 +49,10 @@ class Proxy:
     def start(self):
         argv = ["haproxy", "-db", "-n", "1000", "-f", "haproxy.cfg"]
         self.process = Process("haproxy", argv, self.directory)
+
+    def is_listening(self):
+        with socket.socket() as probe:
+            return probe.connect_ex((HOST, self.port)) == 0
 
     def kill(self):
         if self.process:
@@ -67,6 +72,7 @@ class Installation:
         if behind_proxy:
             self.proxy = stage.own(Proxy(stage.path("proxy"), self.nodes))
             self.proxy.start()
+            wait_until(self.proxy.is_listening, START, "HAProxy")
             self.servers = self.proxy.address
 
         self.subscribers = [self.start_client(sdk, "watch") for sdk in sdks]

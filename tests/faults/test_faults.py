@@ -103,6 +103,9 @@ def test_reset(installation, observer, subtests):
 
 
 def test_rebalance(installation, observer, subtests):
+    if not any(sdk in OBEY_RESETS for sdk in installation.sdks):
+        pytest.skip(f"needs one of {OBEY_RESETS}")
+
     # After its restart, one node has no connections.
     nodes = installation.nodes
     observer.hit(nodes[1], injection.killed, kills=False)
