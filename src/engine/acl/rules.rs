@@ -182,26 +182,35 @@ impl AccessRules {
     /// Whether a session is still valid. It ends when its user is deleted, the password changes,
     /// the key of its token is dropped, or it is logged out.
     pub fn is_valid(&self, session: &Session) -> bool {
-        let logouts = match &session.user {
-            Account::External(identity) => self.external_logouts.get(&identity.name),
+        match &session.user {
+            Account::External(identity) => {
+                self.accepts_token(session, self.external_logouts.get(&identity.name))
+            }
             Account::Local(name) => {
                 let Some(user) = self.users.get(name) else {
                     return false;
                 };
-                let has_same_password = match session.password {
-                    Some(password) => password == Session::fingerprint(&user.password),
-                    None => self
-                        .keys
-                        .as_ref()
-                        .is_some_and(|keys| !keys.changed_users.contains(name)),
-                };
-                if !has_same_password {
-                    return false;
-                }
-                Some(&user.logouts)
+                self.has_current_password(session, user)
+                    && self.accepts_token(session, Some(&user.logouts))
             }
-        };
+        }
+    }
 
+    /// Whether `user` still has the password with which the session began.
+    fn has_current_password(&self, session: &Session, user: &User) -> bool {
+        if let Some(fingerprint) = session.password {
+            return fingerprint == Session::fingerprint(&user.password);
+        }
+
+        // A token of Nacos does not say which password it is for, so any change ends it.
+        let Some(keys) = &self.keys else { return false };
+        !keys.changed_users.contains(&user.name)
+    }
+
+    /// Whether the token of a session is not among the account's `logouts`, and its key is still
+    /// in use.
+    fn accepts_token(&self, session: &Session, logouts: Option<&Logouts>) -> bool {
+        // A request that had the password has no token to check.
         let Some((token, signed_with)) = session.token else {
             return true;
         };
@@ -209,7 +218,7 @@ impl AccessRules {
             return false;
         }
 
-        // Only a token of the provider can exist before the first key.
+        // Only a token of the single sign-on provider can exist before the first key.
         let Some(keys) = &self.keys else { return true };
         Session::fingerprint(&keys.current) == signed_with
             || keys

@@ -113,19 +113,20 @@ impl Configs {
         }
     }
 
-    /// Stores or, for `None`, removes a config or its gray release `gray`, and updates indexes and
-    /// counts. Returns what the change means for clients.
+    /// Stores or, for `None`, removes a config or one of its gray releases. An empty `gray_name`
+    /// means the config itself. Updates indexes and counts, and returns what the change means for
+    /// clients.
     fn set(
         &mut self,
         key: &ConfigKey,
-        gray: CompactString,
+        gray_name: CompactString,
         new: Option<Arc<Config>>,
     ) -> ConfigChange {
-        let is_gray = !gray.is_empty();
-        let used_quota = self.uses_quota(key);
+        let is_gray = !gray_name.is_empty();
+        let used_quota_before = self.uses_quota(key);
         let old = match new.clone() {
-            Some(new) if is_gray => self.gray.insert((key.clone(), gray), new),
-            None if is_gray => self.gray.remove(&(key.clone(), gray)),
+            Some(new) if is_gray => self.gray.insert((key.clone(), gray_name), new),
+            None if is_gray => self.gray.remove(&(key.clone(), gray_name)),
             Some(new) => self.current.insert(key.clone(), new),
             None => self.current.remove(key),
         };
@@ -144,7 +145,7 @@ impl Configs {
         }
         let uses_quota = self.uses_quota(key);
         self.quota_usage
-            .update(&key.namespace, used_quota, uses_quota);
+            .update(&key.namespace, used_quota_before, uses_quota);
 
         match (old, new) {
             (Some(old), Some(new)) if old.md5 == new.md5 && old.audience == new.audience => {

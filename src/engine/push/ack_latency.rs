@@ -48,27 +48,28 @@ impl UnackedServices {
     /// recorder can tell when all have it. If an earlier push is still tracked, its measurement
     /// goes on with the new revision.
     pub(super) fn begin(&mut self, service: ServiceNo, revision: HybridTime) {
-        let late = self.all.entry(service).or_default();
-        if late.revision.is_none() {
+        let unacked = self.all.entry(service).or_default();
+        if unacked.revision.is_none() {
             // Receipts that are already settled belong to the first lists of new subscribers, not
             // to this change.
-            late.receipts
+            unacked
+                .receipts
                 .retain(|_, receipt| *receipt == Receipt::Awaited);
         }
-        late.revision = Some(revision);
-        late.is_fanning_out = true;
+        unacked.revision = Some(revision);
+        unacked.is_fanning_out = true;
     }
 
     /// Records that the fan-out has reached all subscribers. Emits `Pushed` once if acks are
     /// outstanding, and otherwise finishes the measurement.
     pub(super) fn end(&mut self, service: ServiceNo) {
-        let Some(late) = self.all.get_mut(&service) else {
+        let Some(unacked) = self.all.get_mut(&service) else {
             return;
         };
-        late.is_fanning_out = false;
-        if late.awaited > 0
-            && !std::mem::replace(&mut late.is_announced, true)
-            && let Some(revision) = late.revision
+        unacked.is_fanning_out = false;
+        if unacked.awaited > 0
+            && !std::mem::replace(&mut unacked.is_announced, true)
+            && let Some(revision) = unacked.revision
         {
             self.events.push((service, EventKind::Pushed { revision }));
         }
@@ -79,11 +80,11 @@ impl UnackedServices {
     /// missed. When no ack is outstanding and the fan-out is over, the flight recorder gets the
     /// `Acknowledged` event.
     pub(super) fn note(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
-        let late = self.all.entry(service).or_default();
-        late.awaited += usize::from(receipt == Receipt::Awaited);
-        late.awaited -=
-            usize::from(late.receipts.insert(client, receipt) == Some(Receipt::Awaited));
-        if late.awaited == 0 {
+        let unacked = self.all.entry(service).or_default();
+        unacked.awaited += usize::from(receipt == Receipt::Awaited);
+        unacked.awaited -=
+            usize::from(unacked.receipts.insert(client, receipt) == Some(Receipt::Awaited));
+        if unacked.awaited == 0 {
             self.finish(service);
         }
     }
@@ -95,7 +96,7 @@ impl UnackedServices {
             && self
                 .all
                 .get(&service)
-                .and_then(|late| late.receipts.get(&client))
+                .and_then(|unacked| unacked.receipts.get(&client))
                 == Some(&Receipt::Awaited)
         {
             self.note(service, client, receipt);
@@ -105,22 +106,22 @@ impl UnackedServices {
     /// Emits the `Acknowledged` event of a service and stops tracking it, unless acks are
     /// outstanding or its fan-out is in progress.
     fn finish(&mut self, service: ServiceNo) {
-        let Some(late) = self.all.get(&service) else {
+        let Some(unacked) = self.all.get(&service) else {
             return;
         };
-        if late.awaited > 0 || late.is_fanning_out {
+        if unacked.awaited > 0 || unacked.is_fanning_out {
             return;
         }
 
-        if let Some(revision) = late.revision
-            && !late.receipts.is_empty()
+        if let Some(revision) = unacked.revision
+            && !unacked.receipts.is_empty()
         {
-            let missed = late
+            let missed = unacked
                 .receipts
                 .values()
                 .filter(|receipt| **receipt == Receipt::Missed)
                 .count() as u32;
-            let subscribers = late.receipts.len() as u32 - missed;
+            let subscribers = unacked.receipts.len() as u32 - missed;
             self.events.push((
                 service,
                 EventKind::Acknowledged {
@@ -142,15 +143,15 @@ impl UnackedServices {
     /// Panics unless each service's count of awaited acks equals its awaited clients that still
     /// subscribe.
     pub(super) fn assert_invariants(&self, subscribes: impl Fn(ServiceNo, ClientNo) -> bool) {
-        for (service, late) in &self.all {
-            let awaited = late
+        for (service, unacked) in &self.all {
+            let awaited = unacked
                 .receipts
                 .iter()
                 .filter(|(_, receipt)| **receipt == Receipt::Awaited);
             let count = awaited
                 .filter(|(client, _)| subscribes(*service, **client))
                 .count();
-            assert_eq!(count, late.awaited, "late subscribers are counted");
+            assert_eq!(count, unacked.awaited, "late subscribers are counted");
         }
     }
 }

@@ -58,30 +58,36 @@ impl ListSource {
         }
     }
 
-    /// The list for one selection. Encodes it, unless this task or the `earlier` one has done so.
+    /// The list for one selection. Encodes it, unless this task or the previous one has done so.
     fn list_for(
         &mut self,
         now: Tick,
         views: &Views,
         key: ListKey,
-        earlier: &mut BTreeMap<ListKey, ListResult>,
+        previous_task_lists: &mut BTreeMap<ListKey, ListResult>,
         distinct: &mut DistinctLists,
     ) -> ListResult {
-        let list = self.lists.entry(key).or_insert_with_key(|key| {
-            let (selection, compression) = key;
-            let list = match earlier.remove(key) {
-                Some(list) => list?,
-                None => views.encoded(
-                    now,
-                    (&self.service, &self.view),
-                    selection,
-                    limits::LARGE_CLIENT_MESSAGE_BYTES,
-                    *compression,
-                )?,
-            };
-            Ok(distinct.share(list, *compression))
-        });
-        list.clone()
+        // Another subscriber of this task may have needed the same list.
+        if let Some(result) = self.lists.get(&key) {
+            return result.clone();
+        }
+
+        let (selection, compression) = &key;
+        let encoded = match previous_task_lists.remove(&key) {
+            Some(encoded) => encoded,
+            None => views.encoded(
+                now,
+                (&self.service, &self.view),
+                selection,
+                limits::LARGE_CLIENT_MESSAGE_BYTES,
+                *compression,
+            ),
+        };
+
+        // Different selections often give equal lists, which then share their memory.
+        let result = encoded.map(|list| distinct.share(list, *compression));
+        self.lists.insert(key, result.clone());
+        result
     }
 }
 
@@ -185,7 +191,8 @@ impl EncodeTask {
             return self.0;
         }
 
-        let mut earlier = std::mem::take(&mut source.lists);
+        // The source keeps only those lists of the previous task that this task uses again.
+        let mut previous_task_lists = std::mem::take(&mut source.lists);
         let mut distinct = DistinctLists::default();
         for (_, subscription) in subscribers.iter() {
             if distinct.bytes >= TASK_BYTES {
@@ -198,7 +205,7 @@ impl EncodeTask {
             };
             let selection = views.select_for(&subscription.client.id, &source.view, selection);
             let key = (selection, subscription.subscriber.compression);
-            lists.push(source.list_for(now, views, key, &mut earlier, &mut distinct));
+            lists.push(source.list_for(now, views, key, &mut previous_task_lists, &mut distinct));
         }
         self.0
     }
@@ -331,7 +338,8 @@ impl PushEngine {
         let client = *client;
         let topic = Topic::Service(service);
 
-        // A subscriber that has a newer list is part of the push to all that followed the change.
+        // Skip a subscriber that already has a newer list. The service has changed since this
+        // task began, and the fan-out for that change includes the subscriber.
         let last_stamp = self.last_stamp(service, client)?;
         if !task.is_current && last_stamp >= pushes.source.stamp {
             return None;
@@ -341,15 +349,14 @@ impl PushEngine {
         }
 
         // Without a list, or while pushes are turned off, the subscriber gets another task.
-        let list = match task.list(index) {
-            Some(list) if self.enabled => list,
-            _ => {
-                self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
-                if !registry.client(client).id.is_address() {
-                    self.acks.note(service, client, Receipt::Awaited);
-                }
-                return None;
+        let list = if self.enabled { task.list(index) } else { None };
+        let Some(list) = list else {
+            self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
+            let by_udp = registry.client(client).id.is_address();
+            if !by_udp {
+                self.acks.note(service, client, Receipt::Awaited);
             }
+            return None;
         };
 
         if let Some(list) = self.check_size(now.tick, task, index, list, warning)
@@ -406,6 +413,7 @@ impl PushEngine {
                 *warning = Some(large);
             }
 
+            // Near the limit, the rest of the message around the hosts counts too.
             let key = &registry.service(service).key;
             let limit = subscription.client.attributes().message_limit();
             if fits && bytes > limit / 2 {
@@ -444,7 +452,7 @@ impl PushEngine {
             self.end_in_flight(topic, client);
         }
 
-        let numbers = self.send(
+        let attempt = self.send(
             now,
             topic,
             client,
@@ -459,6 +467,6 @@ impl PushEngine {
         if let Some(pace) = self.paces.get_mut(&topic) {
             pace.sent(list.hosts.len());
         }
-        Some(numbers)
+        Some(attempt)
     }
 }

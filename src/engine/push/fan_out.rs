@@ -113,6 +113,7 @@ impl PushEngine {
                 if let Topic::Service(service) = topic {
                     self.acks.end(service);
                 }
+                // Changes that came during this fan-out get the next one.
                 if let Some(fan_out) = self.fan_outs.remove(&topic)
                     && let Some(later) = fan_out.later
                 {

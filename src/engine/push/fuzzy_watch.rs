@@ -45,7 +45,7 @@ pub(crate) struct FuzzyWatches {
 }
 
 /// Names that are compared with a pattern in the time of one push.
-const COMPARED: usize = 16;
+const COMPARISONS_PER_PUSH: usize = 16;
 
 /// The data from which fuzzy watch notifications are built.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +60,7 @@ pub(crate) struct WatchedSource<'a> {
 
 impl WatchedSource<'_> {
     /// Whether a name exists now, is absent, or is hidden from a user with this visibility.
-    fn known(&self, visibility: &Visibility, name: &WatchedName) -> ClientKnowledge {
+    fn knowledge_of(&self, visibility: &Visibility, name: &WatchedName) -> ClientKnowledge {
         match name {
             _ if !self.rules.shows(visibility, name) => ClientKnowledge::Hidden,
             WatchedName::Service(service) if self.registry.is_published(service) => {
@@ -101,7 +101,7 @@ impl FuzzyWatches {
         }
 
         // A pattern counts against the quota of the user who watches it first. A user gets three
-        // quarters of what the others leave.
+        // quarters of what the others leave, so it stops at three times what is still free.
         if !self.owners.contains_key(pattern) {
             let owned = self.owned.get(&visibility).copied().unwrap_or_default();
             let free = limits::PATTERNS - self.owners.len();
@@ -154,6 +154,7 @@ impl FuzzyWatches {
         }
         self.watches.remove(&(pattern.clone(), client));
 
+        // A pattern that has lost its last watcher no longer counts against its owner's quota.
         let next_watch = self
             .watches
             .range((pattern.clone(), ClientNo::FIRST)..)
@@ -215,22 +216,37 @@ impl FuzzyWatches {
     }
 
     /// Handles ack timeouts, and appends one batch of the due fuzzy watch notifications to `out`.
-    /// `number` allocates their push numbers.
+    /// `next_push_number` allocates their push numbers.
     pub(crate) fn poll<O: From<Push>>(
         &mut self,
         now: Tick,
-        watched: WatchedSource<'_>,
-        mut number: impl FnMut() -> PushNo,
+        source: WatchedSource<'_>,
+        next_push_number: impl FnMut() -> PushNo,
         out: &mut Vec<O>,
     ) {
+        // Each step has its own budget, because waking does not end while names change.
+        self.wake_watchers(now);
+        self.notify_due_watchers(now, source, next_push_number, out);
+    }
+
+    /// Marks the watchers whose patterns match a changed name as due, within one poll's budget.
+    fn wake_watchers(&mut self, now: Tick) {
         let mut cost = 0;
         while cost < limits::PUSHES_PER_POLL && self.woken < self.log.last() {
             self.wake_some(now, &mut cost);
         }
         steps::count(cost);
+    }
 
-        // Sending has its own budget, because waking does not end while names change.
-        cost = 0;
+    /// Appends the notifications of the watchers that are due to `out`, within one poll's budget.
+    fn notify_due_watchers<O: From<Push>>(
+        &mut self,
+        now: Tick,
+        source: WatchedSource<'_>,
+        mut next_push_number: impl FnMut() -> PushNo,
+        out: &mut Vec<O>,
+    ) {
+        let mut cost = 0;
         while cost < limits::PUSHES_PER_POLL
             && let Some((client, ())) = self.due.pop_due(now)
         {
@@ -238,16 +254,16 @@ impl FuzzyWatches {
             let Some(watcher) = self.watchers.get_mut(&client) else {
                 continue;
             };
-            watcher.time_out(now, &self.settings);
+            watcher.fail_overdue(now, &self.settings);
 
+            // Send the updates that the user may see, and keep each until its ack comes.
             let visibility = watcher.visibility.clone();
-            let known = |name: &WatchedName| watched.known(&visibility, name);
-            while let Some(update) = watcher.next(now, &self.log, known, &mut cost) {
-                let client = watched.registry.client(client).id.clone();
-                let number = number();
+            let knowledge_of = |name: &WatchedName| source.knowledge_of(&visibility, name);
+            while let Some(update) = watcher.next_update(now, &self.log, knowledge_of, &mut cost) {
+                let number = next_push_number();
                 watcher.sent.insert(number, (now, update.clone()));
                 let push = Push {
-                    client,
+                    client: source.registry.client(client).id.clone(),
                     number,
                     supersedes: None,
                     is_retry: watcher.retry.has_failed(),
@@ -256,6 +272,7 @@ impl FuzzyWatches {
                 out.push(push.into());
             }
 
+            // Come back for the watcher's next update or ack timeout.
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
             }
@@ -266,17 +283,20 @@ impl FuzzyWatches {
     /// Advances the scan of all watches by one batch: schedules clients of the next pattern if a
     /// changed name matches it. Adds the work done to `cost`.
     fn wake_some(&mut self, now: Tick, cost: &mut usize) {
+        // Continue the scan in progress, or begin one for the changes that the log has until now.
         let (until, start) = match self.waking.take() {
             Some((until, cursor)) => (until, Bound::Excluded(cursor)),
             None => (self.log.last(), Bound::Unbounded),
         };
         let rest = self.watches.range((start, Bound::Unbounded));
         let Some((pattern, _)) = rest.clone().next() else {
+            // The scan has passed all watches.
             self.woken = until;
             return;
         };
 
-        // Reads changes after `until` too. A name that changes again moves to the end of the log.
+        // Look for a changed name that matches. Read beyond `until`, because a name that changes
+        // again moves to the end of the log.
         let mut compared = 0;
         let mut has_match = false;
         for (_, name) in self.log.after(self.woken) {
@@ -288,18 +308,18 @@ impl FuzzyWatches {
         }
 
         // Without a match, the cursor skips all clients of this pattern.
-        let mut last = ClientNo::LAST;
+        let mut last_client = ClientNo::LAST;
         if has_match {
             let watches = rest.take_while(|(watched, _)| watched == pattern);
             for (_, client) in watches.take(limits::PUSHES_PER_POLL - *cost) {
                 self.due.add(*client, (), now);
                 *cost += 1;
-                last = *client;
+                last_client = *client;
             }
         }
 
-        *cost += 1 + compared / COMPARED;
-        self.waking = Some((until, (pattern.clone(), last)));
+        *cost += 1 + compared / COMPARISONS_PER_PUSH;
+        self.waking = Some((until, (pattern.clone(), last_client)));
     }
 
     /// Panics if the index of patterns, the watchers and the timers disagree.

@@ -36,12 +36,12 @@ pub(super) struct FuzzyWatcher {
     read: u64,
     /// Names to send as single changes, apart from the log: failed notifications, and names that
     /// the client must drop.
-    again: BTreeSet<WatchedName>,
+    queued_changes: BTreeSet<WatchedName>,
     /// Messages without an ack, and when they were sent.
     pub(super) sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
     pub(super) retry: Retry,
     /// Nothing is sent before that, because the client failed to answer.
-    paused: Tick,
+    paused_until: Tick,
 }
 
 /// The answer to a client that asked for all names that match a pattern.
@@ -62,27 +62,27 @@ impl FuzzyWatcher {
     /// A watcher without patterns that receives the changes after number `read` in the log.
     pub(super) fn new(read: u64) -> Self {
         let patterns = BTreeMap::new();
-        let again = BTreeSet::new();
+        let queued_changes = BTreeSet::new();
         let sent = BTreeMap::new();
         Self {
             visibility: Visibility::Nothing,
             patterns,
             read,
-            again,
+            queued_changes,
             sent,
             retry: Retry::NAMES,
-            paused: Tick(0),
+            paused_until: Tick(0),
         }
     }
 
     /// Starts or restarts the synchronization of all names that match a pattern, at the client's
     /// request.
     pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &NameLog) {
-        let answer = self.patterns.entry(pattern.clone()).or_default();
-        answer.initial |= initial;
-        answer.batches = 0;
-        answer.complete = false;
-        answer.asked = log.last();
+        let sync = self.patterns.entry(pattern.clone()).or_default();
+        sync.initial |= initial;
+        sync.batches = 0;
+        sync.complete = false;
+        sync.asked = log.last();
     }
 
     /// Queues names about which the client and this node disagree. `last` says that no more follow
@@ -93,11 +93,11 @@ impl FuzzyWatcher {
         names: Vec<WatchedName>,
         last: bool,
     ) {
-        let Some(answer) = self.patterns.get_mut(pattern) else {
+        let Some(sync) = self.patterns.get_mut(pattern) else {
             return;
         };
-        answer.waiting.extend(names);
-        answer.complete |= last;
+        sync.waiting.extend(names);
+        sync.complete |= last;
     }
 
     /// When the next message can be sent or an ack times out, whichever is first. `None` if the
@@ -108,8 +108,8 @@ impl FuzzyWatcher {
             .values()
             .map(|(at, _)| *at + settings.ack_timeout)
             .min();
-        let next =
-            (self.sent.len() < IN_FLIGHT && self.has_updates(log)).then_some(now.max(self.paused));
+        let next = (self.sent.len() < IN_FLIGHT && self.has_updates(log))
+            .then_some(now.max(self.paused_until));
         [overdue, next].into_iter().flatten().min()
     }
 
@@ -117,51 +117,52 @@ impl FuzzyWatcher {
     /// synchronization.
     fn has_updates(&self, log: &NameLog) -> bool {
         self.read < log.last()
-            || !self.again.is_empty()
-            || self
-                .patterns
-                .iter()
-                .any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
+            || !self.queued_changes.is_empty()
+            || self.patterns.iter().any(|(pattern, sync)| {
+                !sync.waiting.is_empty() || self.needs_completion(pattern, sync)
+            })
     }
 
     /// Whether [`FuzzyUpdate::Complete`] must be sent for a pattern: the client has acknowledged
     /// all names of its initial synchronization, and no message about it is in flight.
-    fn ends(&self, pattern: &Arc<NamePattern>, answer: &InitialSync) -> bool {
+    fn needs_completion(&self, pattern: &Arc<NamePattern>, sync: &InitialSync) -> bool {
         let is_about = |update: &FuzzyUpdate| match update {
             FuzzyUpdate::Exist { pattern: of, .. } | FuzzyUpdate::Complete(of) => of == pattern,
             FuzzyUpdate::Changed { .. } => false,
         };
-        let all_sent = answer.initial && answer.complete && answer.waiting.is_empty();
+        let all_sent = sync.initial && sync.complete && sync.waiting.is_empty();
         all_sent && !self.sent.values().any(|(_, update)| is_about(update))
     }
 
     /// Takes the next notification for the client: retries first, then logged changes, then the
-    /// names of a synchronization. `known` says whether a name exists for this client. Adds the
-    /// work done to `steps`.
+    /// names of a synchronization. `knowledge_of` says whether a name exists for this client. Adds
+    /// the work done to `steps`.
     ///
     /// `None` if there is nothing to send, during a backoff, with too many unacknowledged messages,
     /// or when `steps` has reached its limit.
-    pub(super) fn next(
+    pub(super) fn next_update(
         &mut self,
         now: Tick,
         log: &NameLog,
-        known: impl Fn(&WatchedName) -> ClientKnowledge,
+        knowledge_of: impl Fn(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,
     ) -> Option<FuzzyUpdate> {
-        if now < self.paused || self.sent.len() >= IN_FLIGHT {
+        if now < self.paused_until || self.sent.len() >= IN_FLIGHT {
             return None;
         }
 
         while *steps < limits::PUSHES_PER_POLL {
             *steps += 1;
-            if let Some(name) = self.again.pop_first() {
-                let exists = known(&name) == ClientKnowledge::Exists;
+            if let Some(name) = self.queued_changes.pop_first() {
+                let exists = knowledge_of(&name) == ClientKnowledge::Exists;
                 return Some(FuzzyUpdate::Changed { name, exists });
             }
 
-            // A client that is too far behind misses something. It asks again every 3 minutes.
+            // Read the next change from the log. A client that is too far behind misses some, but
+            // it asks again every 3 minutes.
             if let Some((number, name)) = log.after(self.read).next() {
                 self.read = *number;
+                // Changes from before the request for a pattern are part of its synchronization.
                 let is_watched = self
                     .patterns
                     .iter()
@@ -169,7 +170,7 @@ impl FuzzyWatcher {
                 if !is_watched {
                     continue;
                 }
-                let exists = match known(name) {
+                let exists = match knowledge_of(name) {
                     ClientKnowledge::Exists => true,
                     ClientKnowledge::Absent => false,
                     ClientKnowledge::Hidden => continue,
@@ -182,28 +183,29 @@ impl FuzzyWatcher {
             let waiting = self
                 .patterns
                 .iter_mut()
-                .find(|(_, answer)| !answer.waiting.is_empty());
-            let Some((pattern, answer)) = waiting else {
+                .find(|(_, sync)| !sync.waiting.is_empty());
+            let Some((pattern, sync)) = waiting else {
                 break;
             };
-            let names = answer.take_batch(&known, steps, &mut self.again);
+            let names = sync.take_batch(&knowledge_of, steps, &mut self.queued_changes);
             if !names.is_empty() {
-                answer.batches += 1;
-                let total = answer.batches + answer.waiting.len().div_ceil(BATCH);
-                let batch = (answer.batches, total);
+                sync.batches += 1;
+                let total = sync.batches + sync.waiting.len().div_ceil(BATCH);
+                let batch = (sync.batches, total);
                 return Some(FuzzyUpdate::Exist {
                     pattern: pattern.clone(),
                     names,
-                    initial: answer.initial,
+                    initial: sync.initial,
                     batch,
                 });
             }
         }
 
+        // Tell the client when it has all names of a pattern.
         let ended = self
             .patterns
             .iter()
-            .find(|(pattern, answer)| self.ends(pattern, answer));
+            .find(|(pattern, sync)| self.needs_completion(pattern, sync));
         ended.map(|(pattern, _)| FuzzyUpdate::Complete(pattern.clone()))
     }
 
@@ -226,14 +228,15 @@ impl FuzzyWatcher {
 
         self.retry.succeed();
         if let FuzzyUpdate::Complete(pattern) = update
-            && let Some(answer) = self.patterns.get_mut(&pattern)
+            && let Some(sync) = self.patterns.get_mut(&pattern)
         {
-            answer.initial = false;
+            // The client no longer waits for the end of the synchronization.
+            sync.initial = false;
         }
     }
 
     /// Treats all messages whose ack is overdue as failed, so that they are sent again.
-    pub(super) fn time_out(&mut self, now: Tick, settings: &PushSettings) {
+    pub(super) fn fail_overdue(&mut self, now: Tick, settings: &PushSettings) {
         let overdue = self
             .sent
             .extract_if(.., |_, (at, _)| *at + settings.ack_timeout <= now);
@@ -247,9 +250,9 @@ impl FuzzyWatcher {
     /// many failures in a row.
     fn fail(&mut self, now: Tick, number: PushNo, update: FuzzyUpdate, settings: &PushSettings) {
         // Messages that were sent together fail together. They count once.
-        if now >= self.paused {
+        if now >= self.paused_until {
             match self.retry.fail(settings, number, 0) {
-                Some(pause) => self.paused = now + pause,
+                Some(pause) => self.paused_until = now + pause,
                 None => return self.give_up(),
             }
         }
@@ -259,7 +262,7 @@ impl FuzzyWatcher {
             }
             FuzzyUpdate::Complete(_) => {}
             FuzzyUpdate::Changed { name, .. } => {
-                self.again.insert(name);
+                self.queued_changes.insert(name);
             }
         }
     }
@@ -267,22 +270,22 @@ impl FuzzyWatcher {
     /// Drops all queued and unacknowledged messages. The client catches up when it next asks for
     /// its patterns.
     fn give_up(&mut self) {
-        self.again.clear();
+        self.queued_changes.clear();
         self.sent.clear();
-        for answer in self.patterns.values_mut() {
-            *answer = InitialSync::default();
+        for sync in self.patterns.values_mut() {
+            *sync = InitialSync::default();
         }
     }
 }
 
 impl InitialSync {
-    /// The next names for one message. Those that do not exist any more go to `again`: the Java SDK
-    /// only removes a name when it is told of a change.
+    /// The next names for one message. Those that do not exist any more go to `queued_changes`: the
+    /// Java SDK only removes a name when it is told of a change.
     fn take_batch(
         &mut self,
-        known: impl Fn(&WatchedName) -> ClientKnowledge,
+        knowledge_of: impl Fn(&WatchedName) -> ClientKnowledge,
         steps: &mut usize,
-        again: &mut BTreeSet<WatchedName>,
+        queued_changes: &mut BTreeSet<WatchedName>,
     ) -> Vec<WatchedName> {
         let mut names = Vec::new();
         while names.len() < BATCH
@@ -290,10 +293,10 @@ impl InitialSync {
             && let Some(name) = self.waiting.pop_first()
         {
             *steps += 1;
-            if known(&name) == ClientKnowledge::Exists {
+            if knowledge_of(&name) == ClientKnowledge::Exists {
                 names.push(name);
             } else {
-                again.insert(name);
+                queued_changes.insert(name);
             }
         }
         names

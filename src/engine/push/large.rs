@@ -105,10 +105,10 @@ impl LargeLists {
             self.services.insert(service);
 
             let warned = self.warned.entry(service).or_default();
-            if warned
+            let was_warned_recently = warned
                 .get(&threshold)
-                .is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS)
-            {
+                .is_some_and(|last| now.since(*last) < limits::LARGE_LIST_REMINDER_MILLIS);
+            if !was_warned_recently {
                 warned.insert(threshold, now);
                 should_warn = true;
             }

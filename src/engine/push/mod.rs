@@ -403,7 +403,8 @@ impl PushEngine {
         let topic = *self.flights.get(flight)?;
         if !success {
             self.counts.refused += 1;
-            self.retry(now, topic, client, false);
+            let is_timeout = false;
+            self.retry(now, topic, client, is_timeout);
             return None;
         }
 
@@ -434,14 +435,17 @@ impl PushEngine {
     ) where
         O: From<EncodeTask> + From<Push>,
     {
+        // Retry the pushes whose ack is overdue.
         for _ in 0..limits::PUSHES_PER_POLL {
             let Some(((client, _), topic)) = self.flights.pop_due(now.tick) else {
                 break;
             };
             self.counts.timed_out += 1;
-            self.retry(now.tick, topic, client, true);
+            let is_timeout = true;
+            self.retry(now.tick, topic, client, is_timeout);
         }
 
+        // Start the pushes that are due, until the budget of this poll is used up.
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
             let Some((task, burst)) = self.scheduled.pop_due(now.tick) else {
@@ -509,6 +513,7 @@ impl PushEngine {
                 source: None,
             }),
             PushTask::All(topic) => {
+                // Take as many of the next subscribers as the budget allows. Each costs `weight`.
                 let FanOut { weight, after, .. } = *self.fan_out(now, topic, burst, registry)?;
                 let limit = budget.div_ceil(weight);
                 let clients: Vec<_> = self
@@ -585,6 +590,8 @@ impl PushEngine {
     ) -> Option<Push> {
         let listened = registry.listened(config);
         let namespace = registry.listener_namespace(config, client)?;
+
+        // The version of a config serves as its fingerprint. Only services have revisions.
         let attempt = self.send(
             now,
             Topic::Config(config),
@@ -620,6 +627,7 @@ impl PushEngine {
         burst: Burst,
     ) -> Option<PushAttempt> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
+        // A client that has this content already needs no push to be at the new revision.
         if delivery.seen == Some(fingerprint) {
             delivery.has = revision;
             self.counts.unchanged += 1;

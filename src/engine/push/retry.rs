@@ -175,11 +175,13 @@ impl Retry {
                     .min(settings.retry_max);
                 *failures = failures.saturating_add(1);
 
+                // The push number takes the place of a random number, so runs can be repeated.
                 let spread = number.0.wrapping_mul(JITTER_MULTIPLIER) >> 32;
                 Some(pause + spread % (pause / 4 + 1))
             }
             Self::Udp { failed } => {
-                if failed.take() == Some(fingerprint) {
+                let has_failed_before = failed.take() == Some(fingerprint);
+                if has_failed_before {
                     return None;
                 }
                 *failed = Some(fingerprint);

@@ -74,7 +74,12 @@ impl ServiceView {
     /// Updates the address index for a client that publishes `now` instead of `before`, and builds
     /// or drops the index as the service grows or shrinks. Call it after updating `publications`
     /// and `instances`.
-    pub(super) fn index(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
+    pub(super) fn update_address_index(
+        &mut self,
+        client: ClientNo,
+        before: &[Instance],
+        now: &[Instance],
+    ) {
         if self.instances <= MAX_UNINDEXED {
             self.addresses = Addresses::default();
         } else if self.addresses.0.is_some() {

@@ -95,7 +95,12 @@ fn spelling_after(key: &str, before: &str) -> Option<String> {
     // have a greater byte. The rest is in upper case, which sorts first.
     for at in (0..=common_prefix.min(last)).rev() {
         for byte in [key[at].to_ascii_uppercase(), key[at].to_ascii_lowercase()] {
-            if before.get(at).is_none_or(|other| byte > *other) {
+            let sorts_after = match before.get(at) {
+                Some(other) => byte > *other,
+                // `before` ends here, and the longer text sorts after it.
+                None => true,
+            };
+            if sorts_after {
                 let mut spelling = key.to_ascii_uppercase();
                 spelling[..at].copy_from_slice(&before[..at]);
                 spelling[at] = byte;

@@ -207,6 +207,7 @@ impl Registry {
                 continue;
             }
 
+            // Nothing is left to remove.
             if is_orphan {
                 self.changes.orphaned.push(client);
                 return;
@@ -218,6 +219,7 @@ impl Registry {
             return;
         }
 
+        // The batch is used up, so a later poll continues.
         self.leave_later(&gone);
     }
 

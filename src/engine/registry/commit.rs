@@ -26,41 +26,55 @@ pub(super) struct ServiceCommit<'a> {
 }
 
 impl ServiceCommit<'_> {
-    /// Replaces a client's publication in the locked service, and records that in the history and
-    /// the trace. Returns the previous publication.
+    /// Replaces a client's publication in the locked service, or removes it if `new` is `None`, and
+    /// records that in the history and the trace. Returns the old publication.
     fn replace_publisher(
         &mut self,
         now: Tick,
         (service, client): (ServiceNo, ClientNo),
-        publisher: Option<&SharedPublisher>,
+        new: Option<&SharedPublisher>,
     ) -> Option<SharedPublisher> {
-        let before = self.view.replace(client, publisher);
-        let old = before.as_deref();
-        let new = publisher.map(SharedPublisher::as_ref);
+        let old = self.view.replace(client, new);
+        let old_publisher = old.as_deref();
+        let new_publisher = new.map(SharedPublisher::as_ref);
 
         // Overrides and health statuses depend on which instances are there.
-        let affected = instances_of(old).iter().chain(instances_of(new));
-        self.view.follow_presence(now, affected);
-        let forgotten = self.statuses.follow(self.view, (service, client));
+        let affected = instances_of(old_publisher)
+            .iter()
+            .chain(instances_of(new_publisher));
+        self.view.update_override_expiry(now, affected);
+        let ended_statuses_hash = self.statuses.forget_ended(self.view, (service, client));
 
         // A change at a standby site that is not in use causes no push.
-        let client_id = old.or(new).map(|publisher| &publisher.client.id);
-        if client_id.is_none_or(|id| self.view.sites.shows(id)) {
+        let needs_push = match old_publisher.or(new_publisher) {
+            Some(publisher) => self.view.sites.shows(&publisher.client.id),
+            None => true,
+        };
+        if needs_push {
             self.view.changed(self.revision);
         }
 
-        let added_client = if old.is_none() { client_id } else { None };
-        let ephemeral = self.view.follow_kind(added_client);
-        self.note_publisher(old, new, forgotten);
-        self.trace_publisher(before.as_ref(), publisher);
+        // A client that is new to the service may decide whether the service is ephemeral.
+        let added_client = match (old_publisher, new_publisher) {
+            (None, Some(added)) => Some(&added.client.id),
+            _ => None,
+        };
+        let is_ephemeral = self.view.decide_is_ephemeral(added_client);
 
-        // For watchers, a service that changes its kind disappears and appears again.
-        if self.view.listed && ephemeral != self.view.ephemeral {
+        self.note_publisher(old_publisher, new_publisher, ended_statuses_hash);
+        self.trace_publisher(old.as_ref(), new);
+        self.set_ephemeral(is_ephemeral);
+        old
+    }
+
+    /// Makes a listed service ephemeral or persistent. For watchers, a service that changes its
+    /// kind disappears and appears again.
+    fn set_ephemeral(&mut self, is_ephemeral: bool) {
+        if self.view.listed && is_ephemeral != self.view.ephemeral {
             self.note_listed(false);
-            self.view.ephemeral = ephemeral;
+            self.view.ephemeral = is_ephemeral;
             self.note_listed(true);
         }
-        before
     }
 }
 
@@ -93,7 +107,7 @@ impl Registry {
         let result = change(&mut commit);
 
         self.failover
-            .follow(self.now, number, &mut commit, last_change);
+            .update_served_sites(self.now, number, &mut commit, last_change);
         if view.standby_site().is_some() {
             self.views.failed_over.lock().insert(key.clone());
         } else if was_failed_over {
@@ -114,24 +128,25 @@ impl Registry {
     pub(super) fn commit_publisher(
         &mut self,
         (number, client): (ServiceNo, ClientNo),
-        publisher: Option<&SharedPublisher>,
+        new: Option<&SharedPublisher>,
     ) -> Option<SharedPublisher> {
         let now = self.now;
-        let before = self.commit(number, |commit| {
-            commit.replace_publisher(now, (number, client), publisher)
+        let old = self.commit(number, |commit| {
+            commit.replace_publisher(now, (number, client), new)
         });
-        let old = before.as_deref();
-        let new = publisher.map(SharedPublisher::as_ref);
+        let old_publisher = old.as_deref();
+        let new_publisher = new.map(SharedPublisher::as_ref);
 
-        let removed = instances_of(old).len();
-        let added = instances_of(new).len();
+        let removed = instances_of(old_publisher).len();
+        let added = instances_of(new_publisher).len();
         self.size.instances = self.size.instances + added - removed;
         self.quota
             .record(&self.services[number.slot()].key.namespace, added, removed);
 
+        // The publication counts against the memory limit of its client.
         let mut activity = self.client(client).lock();
-        activity.kept = activity.kept + bytes_of(new) - bytes_of(old);
+        activity.kept = activity.kept + bytes_of(new_publisher) - bytes_of(old_publisher);
         activity.updated = now;
-        before
+        old
     }
 }

@@ -69,9 +69,9 @@ impl Registry {
                 let key = CommittedKey::Override(service, address.clone());
                 self.ended_overrides.remove(&key);
                 self.set(number, &key, |service, record| {
-                    let set = record.on_instance(now, service, address);
-                    set.value = Some(value);
-                    set.heir = None;
+                    let entry = record.on_instance(now, service, address);
+                    entry.value = Some(value);
+                    entry.heir = None;
                 });
             }
 
@@ -134,13 +134,13 @@ impl Registry {
         }
     }
 
-    /// Runs `set` on the persistent settings of a service, creating them if needed, and commits
+    /// Runs `edit` on the persistent settings of a service, creating them if needed, and commits
     /// that as a change of `key`. Returns whether nothing is set on the service any more.
     fn set(
         &mut self,
         number: ServiceNo,
         key: &CommittedKey,
-        set: impl FnOnce(&ServiceView, &mut ServiceRecord),
+        edit: impl FnOnce(&ServiceView, &mut ServiceRecord),
     ) -> bool {
         let idle_since = self.now;
         let is_bare = self.commit(number, |commit| {
@@ -153,19 +153,19 @@ impl Registry {
                 },
             };
 
-            let mut before = record.hash(key);
-            set(view, &mut record);
-            let after = record.hash(key);
+            let mut old_hash = record.hash(key);
+            edit(view, &mut record);
+            let new_hash = record.hash(key);
             let is_bare = record.is_bare();
-            let changed = view.delta_for(key);
+            let delta = view.delta_for(key);
             view.record = Some(Arc::new(record));
 
             // If the probes of a cluster were turned off, their results leave the state hash too.
             if let CommittedKey::Cluster(..) = key {
-                before = before.wrapping_add(commit.statuses.forget_unprobed(number, view));
+                old_hash = old_hash.wrapping_add(commit.statuses.forget_unprobed(number, view));
             }
             view.changed(commit.revision);
-            commit.note((before, after), vec![changed]);
+            commit.note((old_hash, new_hash), vec![delta]);
             is_bare
         });
 

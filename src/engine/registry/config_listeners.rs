@@ -59,7 +59,8 @@ impl Registry {
         let mut added_bytes = 0;
         for context in configs {
             let config = self.listened_to.get(&context.key);
-            if config.is_none_or(|config| !listens.contains(*config)) {
+            let is_listening = config.is_some_and(|config| listens.contains(*config));
+            if !is_listening {
                 added_bytes += LISTENER_BYTES;
             }
         }
@@ -67,7 +68,7 @@ impl Registry {
 
         for context in configs {
             let config = self.find_or_add_config(&context.key);
-            // Operators see which content the client has, so a repeated request counts there too.
+            // Operators see which content the client has, so a repeated request updates the table.
             let Attributes { agent, app, .. } = self.client(client).attributes();
             let describe = || ListeningClient {
                 recipient: recipient.clone(),

@@ -307,6 +307,7 @@ impl EncodedService {
         let mut list = ListWriter::with_capacity(old.json.len() + room);
         self.hosts.reserve_exact(old.hosts.len() + changed.len());
 
+        // Copy the unchanged hosts up to each changed address, and encode only that host again.
         for address in changed {
             old.copy(old.count_before(address), &mut self.hosts, &mut list);
             if let Some(replaced) = old.skip(address) {
@@ -349,7 +350,7 @@ impl EncodedService {
     /// Does the work of [`Self::select`] for a list that may differ from the full one.
     fn filter_hosts(&self, selection: &Selection) -> SelectedHosts<'_> {
         // The labels count only if a healthy host has them.
-        let by_labels = !selection.labels.is_empty()
+        let uses_labels = !selection.labels.is_empty()
             && self.hosts.iter().any(|(_, host)| {
                 host.healthy && host.labels == selection.labels && host.matches(selection)
             });
@@ -361,9 +362,10 @@ impl EncodedService {
         let mut end = 0;
         let mut hash = 0_u64;
         for (bytes, host) in &self.hosts {
+            // A bracket or a comma comes before each host.
             let range = end + 1..end + 1 + bytes;
             end = range.end;
-            if !host.matches(selection) || (by_labels && host.labels != selection.labels) {
+            if !host.matches(selection) || (uses_labels && host.labels != selection.labels) {
                 continue;
             }
 
@@ -378,6 +380,7 @@ impl EncodedService {
             }
         }
 
+        // If too few hosts are healthy, the protection shows the others as healthy too.
         let protected = is_protected(self.threshold, count - unhealthy.len(), count);
         let healed = if protected { unhealthy } else { Vec::new() };
 

@@ -163,7 +163,7 @@ impl CacheEntry {
 
     /// Builds and caches the list for a selection, or the error that it exceeds `max_bytes`.
     /// Selections with the same instances share one buffer.
-    fn make(
+    fn build_list(
         &mut self,
         hosts: &EncodedService,
         selection: &Selection,
@@ -176,8 +176,8 @@ impl CacheEntry {
             })
         } else {
             let same = self
-                .made()
-                .find(|made| made.fingerprint == selected.fingerprint)
+                .built_lists()
+                .find(|built| built.fingerprint == selected.fingerprint)
                 .cloned();
             Ok(same.unwrap_or_else(|| selected.join()))
         };
@@ -222,7 +222,7 @@ impl CacheEntry {
     }
 
     /// The cached lists, without those that were too long to build.
-    fn made(&self) -> impl Iterator<Item = &EncodedHosts> {
+    fn built_lists(&self) -> impl Iterator<Item = &EncodedHosts> {
         self.lists.iter().filter_map(|(_, list)| list.as_ref().ok())
     }
 
@@ -238,12 +238,13 @@ impl CacheEntry {
         }
 
         // Lists with the same content share their buffers, perhaps with the full list too.
-        for (index, list) in self.made().enumerate() {
-            let mut earlier = self.made().take(index);
+        for (index, list) in self.built_lists().enumerate() {
+            let mut earlier = self.built_lists().take(index);
             if earlier.any(|other| other.fingerprint == list.fingerprint) {
                 continue;
             }
-            if self.hosts.as_ref().is_none_or(|hosts| !hosts.shares(list)) {
+            let is_full_list = self.hosts.as_ref().is_some_and(|hosts| hosts.shares(list));
+            if !is_full_list {
                 bytes += list.hosts.len();
             }
             if let Some(compressed) = &list.compressed {
@@ -254,7 +255,9 @@ impl CacheEntry {
         // A compressed list has buffers of its own once the service has changed.
         for entry @ (selection, last) in &self.last_compressed {
             bytes += size_of_val(entry) + selection.bytes();
-            let mut current = self.made().filter_map(|list| list.compressed.as_ref());
+            let mut current = self
+                .built_lists()
+                .filter_map(|list| list.compressed.as_ref());
             if !current.any(|compressed| Arc::ptr_eq(compressed, last)) {
                 bytes += last.plain().len() + last.blocks().len();
             }
@@ -333,9 +336,10 @@ impl Views {
             Some(Ok(list)) if list.lacks(compression) => Ok(list),
             Some(result) => return result,
             None => {
+                // Bring the encoded hosts up to date, and select the list from them.
                 let mut hosts = entry.hosts.take().unwrap_or_default();
                 hosts.follow(self, service, view);
-                let list = entry.make(&hosts, selection, max_bytes);
+                let list = entry.build_list(&hosts, selection, max_bytes);
                 entry.hosts = Some(hosts);
                 list
             }

@@ -241,12 +241,15 @@ impl ServiceSites {
             }
         }
 
-        // Callers go there at once, unless they use another standby site that is just as good.
-        let Some(current) = sites.iter().find(|site| current == Some(&site.name)) else {
+        // Callers that use no standby site go to the best site at once.
+        let Some(current_site) = sites.iter().find(|site| current == Some(&site.name)) else {
             return (best, None);
         };
-        let is_as_good = self.supply(current, min_instances) >= best_supply.max(1);
-        if current.name == best || current.is_stale || !is_as_good {
+
+        // So do callers whose standby site is stale, empty or worse.
+        let current_supply = self.supply(current_site, min_instances);
+        let is_empty_or_worse = current_supply == 0 || current_supply < best_supply;
+        if current_site.name == best || current_site.is_stale || is_empty_or_worse {
             return (best, None);
         }
 
@@ -255,12 +258,12 @@ impl ServiceSites {
             Some((site, since)) if site == best => since,
             _ => now,
         };
-        let failback = best_since + current.failback_delay;
+        let failback = best_since + current_site.failback_delay;
         if now >= failback {
             return (best, None);
         }
         self.better = Some((best.into(), best_since));
-        (&current.name, Some(failback))
+        (&current_site.name, Some(failback))
     }
 }
 
@@ -268,7 +271,7 @@ impl Failover {
     /// Chooses, at the end of a commit, which site the callers of the service get, and records a
     /// switch in the same commit. `last_change` is the number of the service's last change before
     /// the commit.
-    pub(super) fn follow(
+    pub(super) fn update_served_sites(
         &mut self,
         now: Tick,
         number: ServiceNo,
@@ -344,11 +347,16 @@ impl Registry {
     /// Updates the linked sites from the origins, ordered by priority with stale sites last. If
     /// they changed, each service with instances of other sites chooses its site again.
     pub(crate) fn set_origins<'a>(&mut self, now: Tick, origins: impl Iterator<Item = &'a Origin>) {
-        let mut linked: Vec<_> = origins
-            .filter_map(|origin| Some((origin, origin.link()?)))
-            .collect();
-        linked.sort_by_key(|(origin, link)| (origin.stale_since.is_some(), link.priority));
-        let linked: Vec<_> = linked
+        let mut links = Vec::new();
+        for origin in origins {
+            if let Some(link) = origin.link() {
+                links.push((origin, link));
+            }
+        }
+
+        // Sites are preferred by their priority, but stale ones come last.
+        links.sort_by_key(|(origin, link)| (origin.stale_since.is_some(), link.priority));
+        let linked: Vec<_> = links
             .into_iter()
             .map(|(origin, link)| LinkedSite {
                 name: origin.name.clone(),
@@ -360,6 +368,7 @@ impl Registry {
             return;
         }
 
+        // Each service with instances of linked sites must choose its site again.
         self.failover.sites = linked;
         for number in self.failover.services.keys() {
             self.failover.due.add(*number, (), now);

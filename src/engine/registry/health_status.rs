@@ -56,7 +56,7 @@ impl HealthStatuses {
     /// Removes, after a client's publication changed, the health statuses of its instances that are
     /// gone or can no longer be probed. Returns the sum of their hashes, which the caller must take
     /// out of the service's state hash.
-    pub(super) fn follow(
+    pub(super) fn forget_ended(
         &mut self,
         view: &mut ServiceView,
         (service, client): (ServiceNo, ClientNo),
@@ -319,7 +319,7 @@ impl Registry {
         let mut services = BTreeSet::new();
         for (_, service) in self.services.iter() {
             let view = service.view();
-            for ((client, judged), hashed) in &view.statuses {
+            for ((client, probed), hashed) in &view.statuses {
                 let publisher = view
                     .publications
                     .get(client)
@@ -328,8 +328,8 @@ impl Registry {
                     publisher
                         .instances()
                         .iter()
-                        .any(|instance| address(instance) == *judged),
-                    "{judged:?} is there"
+                        .any(|instance| address(instance) == *probed),
+                    "{probed:?} is there"
                 );
 
                 digest = digest.wrapping_add(hashed.hash);

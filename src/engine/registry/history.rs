@@ -119,16 +119,16 @@ impl ChangeHistory {
     }
 
     /// Appends changes of a service whose hash was `service_before`, and drops the oldest entries
-    /// if the history is full. `part` is the old and the new hash of what changed; it updates the
-    /// hash of all services.
+    /// if the history is full. `hash_change` is the old and the new hash of what changed; it
+    /// updates the hash of all services.
     fn append(
         &mut self,
         commit: &mut ServiceCommit<'_>,
         mut service_before: StateHash,
-        part: (u64, u64),
+        hash_change: (u64, u64),
         changes: Vec<ServiceDelta>,
     ) {
-        self.hash.replace(part);
+        self.hash.replace(hash_change);
 
         for changed in changes {
             // Remove before adding, or the buffer would double its capacity.
@@ -147,6 +147,7 @@ impl ChangeHistory {
             });
             self.last += 1;
             commit.view.last_change = self.last;
+            // The view already has all the changes, so the further entries get its final hash.
             service_before = commit.view.hash;
         }
     }
@@ -213,18 +214,18 @@ impl ChangeHistory {
 }
 
 impl ServiceCommit<'_> {
-    /// Records in the history that a client publishes `now` instead of `before`. Call it after
-    /// updating the view. `forgotten` is the sum of the hashes of the health statuses that ended
-    /// with this change.
+    /// Records in the history that a client publishes `new` instead of `old`. Call it after
+    /// updating the view. `ended_statuses_hash` is the sum of the hashes of the health statuses
+    /// that ended with this change.
     pub(super) fn note_publisher(
         &mut self,
-        before: Option<&Publisher>,
-        now: Option<&Publisher>,
-        forgotten: u64,
+        old: Option<&Publisher>,
+        new: Option<&Publisher>,
+        ended_statuses_hash: u64,
     ) {
         let changes = if !self.view.listed {
             Vec::new()
-        } else if let Some(publisher) = before.or(now)
+        } else if let Some(publisher) = old.or(new)
             && !self.view.sites.shows(&publisher.client.id)
         {
             // The publication belongs to a standby site that is not in use.
@@ -234,11 +235,11 @@ impl ServiceCommit<'_> {
                 .map(|instance| ServiceDelta::Standby(address(instance).into()))
                 .collect()
         } else {
-            self.view.compare(instances_of(before), instances_of(now))
+            self.view.compare(instances_of(old), instances_of(new))
         };
 
-        let old_hash = hash_publisher(self.key, before).wrapping_add(forgotten);
-        let new_hash = hash_publisher(self.key, now);
+        let old_hash = hash_publisher(self.key, old).wrapping_add(ended_statuses_hash);
+        let new_hash = hash_publisher(self.key, new);
         self.note((old_hash, new_hash), changes);
     }
 
@@ -292,26 +293,34 @@ fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
 }
 
 impl ServiceView {
-    /// The history entries for a client that publishes `now` instead of `before`: one for each
-    /// affected address, `Everything` if there are too many, or `Hidden` if watchers see no
-    /// difference. Call it after updating the view.
-    pub(super) fn compare(&self, before: &[Instance], now: &[Instance]) -> Vec<ServiceDelta> {
+    /// The history entries for a client that replaces its instances: one for each affected address,
+    /// `Everything` if there are too many, or `Hidden` if watchers see no difference. Call it after
+    /// updating the view.
+    pub(super) fn compare(
+        &self,
+        old_instances: &[Instance],
+        new_instances: &[Instance],
+    ) -> Vec<ServiceDelta> {
         let mut changes = Vec::new();
-        for place in 0..before.len().max(now.len()) {
-            let before = before.get(place);
-            let now = now.get(place);
-            if before == now && !now.is_some_and(|instance| self.depends_on_time(instance)) {
-                continue;
+        for position in 0..old_instances.len().max(new_instances.len()) {
+            match (old_instances.get(position), new_instances.get(position)) {
+                (Some(old), Some(new)) => {
+                    // An equal instance still changes if the time of its registration matters.
+                    if old == new && !self.depends_on_time(new) {
+                        continue;
+                    }
+                    if old.address() != new.address() {
+                        changes.push(ServiceDelta::Instance(Box::new(address(old))));
+                    }
+                    changes.push(ServiceDelta::Instance(Box::new(address(new))));
+                }
+                // The instance was removed or added.
+                (Some(instance), None) | (None, Some(instance)) => {
+                    changes.push(ServiceDelta::Instance(Box::new(address(instance))));
+                }
+                (None, None) => {}
             }
 
-            if let Some(before) = before
-                && now.is_none_or(|now| now.address() != before.address())
-            {
-                changes.push(ServiceDelta::Instance(Box::new(address(before))));
-            }
-            if let Some(now) = now {
-                changes.push(ServiceDelta::Instance(Box::new(address(now))));
-            }
             if changes.len() > limits::WATCHED_AT_ONCE {
                 return vec![ServiceDelta::Everything];
             }

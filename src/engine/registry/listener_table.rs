@@ -219,6 +219,7 @@ impl ListenerTable {
         // Lock for each row, so that a config with many listeners does not block the node.
         let key = Arc::new(key.clone());
         let mut contents = Vec::new();
+        // `LongPoll(0)` sorts before all listeners.
         let mut cursor = (key.clone(), ListenerId::LongPoll(0));
         loop {
             let index = self.0.lock();

@@ -42,13 +42,13 @@ impl Registry {
     /// notes them for removal from the Raft group.
     ///
     /// An override stays if another client already had the address when it was set, or if it was
-    /// set after `at`. That is the time of a deregistration at another node, and `None` for a local
-    /// one.
+    /// set after `deregistered_at`. That is the time of a deregistration at another node, and
+    /// `None` for a local one.
     pub(crate) fn end_overrides(
         &mut self,
         service: &ServiceKey,
         before: &Publisher,
-        at: Option<SteadyTime>,
+        deregistered_at: Option<SteadyTime>,
     ) {
         let Some(view) = self.find(service).map(|number| self.service(number).view()) else {
             return;
@@ -58,10 +58,10 @@ impl Registry {
         let mut addresses = BTreeSet::new();
         addresses.extend(before.instances().iter().map(address));
         for address in addresses {
-            let Some(set) = record.overrides.get(&address) else {
+            let Some(entry) = record.overrides.get(&address) else {
                 continue;
             };
-            let Some(value) = &set.value else { continue };
+            let Some(value) = &entry.value else { continue };
 
             // If very many clients share the address, keep the override instead of checking each of
             // them.
@@ -71,7 +71,7 @@ impl Registry {
                 let was_there_when_set = publisher.publication.rank <= value.at;
                 is_same_client || was_there_when_set || checked == limits::OVERLAPPING
             });
-            let was_set_later = at.is_some_and(|at| value.at > at);
+            let was_set_later = deregistered_at.is_some_and(|at| value.at > at);
 
             if !is_used && !was_set_later {
                 let key = CommittedKey::Override(service.clone(), address);
@@ -137,11 +137,11 @@ impl Registry {
 
             // `heir` keeps a repeated registration from causing a second event.
             let address = address(instance);
-            if let Some(set) = record.overrides.get_mut(&address)
-                && let Some(value) = &set.value
-                && set.heir != Some(published)
+            if let Some(entry) = record.overrides.get_mut(&address)
+                && let Some(value) = &entry.value
+                && entry.heir != Some(published)
             {
-                set.heir = Some(published);
+                entry.heir = Some(published);
                 let inherited = EventKind::Inherited(value.clone());
                 self.trace.event(at, &service.key, Some(address), inherited);
             }

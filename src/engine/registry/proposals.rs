@@ -57,6 +57,7 @@ impl Registry {
                 None => Err(RegistryError::NoService(service.clone())),
             },
             MetadataOperation::Protect { service, threshold } => {
+                // Removing the threshold of a service that is not listed changes nothing.
                 Ok(threshold.is_some() || self.listed(service).is_some())
             }
             MetadataOperation::Remove { service } => match self.listed(service) {

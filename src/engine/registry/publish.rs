@@ -20,6 +20,7 @@ impl Registry {
         service: &ServiceKey,
         mut publication: Publication,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
+        // An import is checked neither against the kind of the service nor against the quota.
         let is_import = client.origin().is_some();
         let service_no = if is_import {
             self.find(service)
@@ -44,29 +45,30 @@ impl Registry {
         }
 
         // A client over HTTP has no connection, so it begins with its first registration.
-        let client = match client_no {
-            Some(client) => client,
+        let client_no = match client_no {
+            Some(client_no) => client_no,
             None if client.is_address() => self.connect(client, Attributes::default()),
             None => return Err(RegistryError::ClientGone(client.clone())),
         };
-        let service = service_no.unwrap_or_else(|| self.create(service));
+        let service_no = service_no.unwrap_or_else(|| self.create(service));
 
         // After a reconnect clients repeat all their registrations. A repeated one keeps its times,
         // so that no subscriber and no other node is told of it. But a drained instance that is
         // registered again has started again.
         if let Some(previous) = &previous
             && previous.publication.content == publication.content
-            && !self.service(service).lock().hides(previous)
+            && !self.service(service_no).lock().hides(previous)
         {
             publication.published = previous.publication.published;
             publication.rank = previous.publication.rank;
         }
-        self.publish(service, client, publication);
+        self.publish(service_no, client_no, publication);
 
-        // Over HTTP a new process has the same id as the last one at its address.
+        // Only a new process inherits overrides. Over HTTP it has the same id as the last one at
+        // its address, so there the previous publication may be that of another process.
         let of_same_process = previous.filter(|previous| !previous.client.id.is_address());
-        self.trace_inherited(service, client, of_same_process.as_deref());
-        Ok((service, client))
+        self.trace_inherited(service_no, client_no, of_same_process.as_deref());
+        Ok((service_no, client_no))
     }
 
     /// Stores a publication that came from its owner or from the Raft log. Unlike a registration it

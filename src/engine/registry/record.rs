@@ -90,12 +90,12 @@ impl ServiceRecord {
             CommittedKey::Override(_, address) => self
                 .overrides
                 .get(address)
-                .and_then(|set| set.value.as_ref())
+                .and_then(|entry| entry.value.as_ref())
                 .map(encode),
             CommittedKey::Drained(_, address) => self
                 .overrides
                 .get(address)
-                .and_then(|set| set.drained)
+                .and_then(|entry| entry.drained)
                 .map(|drained| encode(&drained.at)),
             _ => None,
         };
@@ -122,11 +122,11 @@ impl ServiceRecord {
             if now.since(*since) < OVERRIDE_EXPIRY {
                 continue;
             }
-            let set = &self.overrides[address];
-            if set.value.is_some() {
+            let entry = &self.overrides[address];
+            if entry.value.is_some() {
                 keys.push(CommittedKey::Override(service.clone(), address.clone()));
             }
-            if set.drained.is_some() {
+            if entry.drained.is_some() {
                 keys.push(CommittedKey::Drained(service.clone(), address.clone()));
             }
         }
@@ -244,7 +244,7 @@ impl ServiceView {
     }
 
     /// Starts or cancels the expiry of the overrides of instances that were just added or removed.
-    pub(super) fn follow_presence<'a>(
+    pub(super) fn update_override_expiry<'a>(
         &mut self,
         now: Tick,
         instances: impl Iterator<Item = &'a Instance>,

@@ -312,9 +312,9 @@ impl ServiceView {
             }
         }
 
-        let before = instances_of(replaced.as_deref());
-        let now = instances_of(publisher.map(SharedPublisher::as_ref));
-        self.index(client, before, now);
+        let old_instances = instances_of(replaced.as_deref());
+        let new_instances = instances_of(publisher.map(SharedPublisher::as_ref));
+        self.update_address_index(client, old_instances, new_instances);
         replaced
     }
 
@@ -342,7 +342,7 @@ impl ServiceView {
     ///
     /// The first direct registration decides, not an import, so that all nodes agree in whatever
     /// order they received settings, imports and registrations.
-    pub(super) fn follow_kind(&mut self, added: Option<&ClientId>) -> bool {
+    pub(super) fn decide_is_ephemeral(&mut self, added: Option<&ClientId>) -> bool {
         let direct = self.publications.len() - self.imports as usize;
         match added.filter(|client| direct == 1 && client.origin().is_none()) {
             Some(first) if self.takes_any_kind || self.record.is_some() => {

@@ -16,17 +16,17 @@ impl Registry {
         service: &ServiceKey,
         subscriber: Subscriber,
     ) -> Result<(ServiceNo, ClientNo), RegistryError> {
-        let number = self.connected(client)?;
+        let client_no = self.connected(client)?;
         let previous = self
             .find(service)
-            .and_then(|service| self.subscriber(service, number));
+            .and_then(|service| self.subscriber(service, client_no));
         let bytes = subscriber.bytes();
         let freed = previous.map_or(0, |previous| previous.subscriber.bytes());
-        self.check_room(number, bytes, freed)?;
+        self.check_room(client_no, bytes, freed)?;
 
         // The service gets the subscriber.
         let service = self.find_or_create(service);
-        let client = self.shared_client(number);
+        let client = self.shared_client(client_no);
         let subscription = Arc::new(Subscription {
             client: client.clone(),
             subscriber,
@@ -35,7 +35,7 @@ impl Registry {
             .service(service)
             .lock()
             .subscribers
-            .insert(number, subscription);
+            .insert(client_no, subscription);
 
         // The client gets the service. With its first one, readers find it among the subscribers.
         let mut activity = client.lock();
@@ -53,10 +53,10 @@ impl Registry {
         self.size.subscribers += usize::from(replaced.is_none());
         self.changes.events.push(Change::ClientSubscribed {
             service,
-            client: number,
+            client: client_no,
             first: replaced.is_none(),
         });
-        Ok((service, number))
+        Ok((service, client_no))
     }
 
     /// Ends the subscription of a client to a service, if there is one. Also removes the service if

@@ -216,7 +216,8 @@ impl Registry {
             return self.apply_change(change);
         };
 
-        // A deregistration also ends an override, but its requester did not set anything.
+        // Only a committed cause names an operator. A deregistration also ends an override, but
+        // its requester did not set anything.
         let by = if let Cause::Committed(by) = &self.trace.cause {
             by.as_deref().cloned()
         } else {
@@ -231,9 +232,9 @@ impl Registry {
         self.apply_change(change);
         if let EventKind::Set { changes, .. } = &mut kind
             && let Some(before) = before
-            && let Some(now) = self.shown_at(&service, address.as_ref())
+            && let Some(after) = self.shown_at(&service, address.as_ref())
         {
-            *changes = difference(&before, &now);
+            *changes = difference(&before, &after);
         }
 
         self.trace.event(at, &Arc::new(service), address, kind);
@@ -314,30 +315,33 @@ impl TraceEntry {
                     emit(Some(address(instance)), held.clone());
                 }
             }
-            TraceKind::Described(event) => emit(event.0, event.1),
+            TraceKind::Described(event) => {
+                let (address, kind) = *event;
+                emit(address, kind);
+            }
         }
     }
 }
 
-/// Emits an event for each instance of the publication `now` that is new, has changed, or has
-/// another health than in the client's publication `before`.
+/// Emits an event for each instance of the publication `new` that is new, has changed, or has
+/// another health than in the client's publication `old`.
 fn describe_published(
-    before: Option<&Publisher>,
-    now: &Publisher,
+    old: Option<&Publisher>,
+    new: &Publisher,
     cause: &Cause,
     emit: &mut dyn FnMut(Option<Address>, EventKind),
 ) {
-    let client = &now.client.id;
-    let published = now.publication.published;
+    let client = &new.client.id;
+    let published = new.publication.published;
     // After a restart of the client all instances count as new, see `Registry::register`.
-    let before = before.filter(|before| !now.publication.is_restart_of(&before.publication));
-    let mut old_instances = InstanceFinder::new(before);
+    let old = old.filter(|old| !new.publication.is_restart_of(&old.publication));
+    let mut old_instances = InstanceFinder::new(old);
 
-    for (position, instance) in now.instances().iter().enumerate() {
-        let Some(old) = old_instances.find(position, instance) else {
+    for (position, instance) in new.instances().iter().enumerate() {
+        let Some(old_instance) = old_instances.find(position, instance) else {
             let registered = EventKind::Registered {
                 client: client.clone(),
-                agent: now.client.attributes().agent.clone(),
+                agent: new.client.attributes().agent.clone(),
                 published,
                 cause: cause.clone(),
             };
@@ -345,7 +349,7 @@ fn describe_published(
             continue;
         };
 
-        let changes = difference(old, instance);
+        let changes = difference(old_instance, instance);
         if changes != InstanceDiff::default() {
             let changed = EventKind::Changed {
                 client: client.clone(),
@@ -356,7 +360,7 @@ fn describe_published(
             emit(Some(address(instance)), changed);
         }
 
-        if old.healthy != instance.healthy {
+        if old_instance.healthy != instance.healthy {
             let health = EventKind::Health {
                 client: client.clone(),
                 healthy: instance.healthy,
@@ -367,26 +371,27 @@ fn describe_published(
     }
 }
 
-/// Emits an event for each instance of the publication `before` that the client does not publish
-/// `now`.
+/// Emits an event for each instance of the publication `old` that is not in the client's
+/// publication `new`.
 fn describe_ended(
-    before: &Publisher,
-    now: Option<&Publisher>,
+    old: &Publisher,
+    new: Option<&Publisher>,
     cause: &Cause,
     emit: &mut dyn FnMut(Option<Address>, EventKind),
 ) {
-    let cause = if now.is_some() {
+    // If the client still publishes something, it has registered that instead.
+    let cause = if new.is_some() {
         &Cause::Instead
     } else {
         cause
     };
-    let mut new_instances = InstanceFinder::new(now);
+    let mut new_instances = InstanceFinder::new(new);
 
-    for (position, instance) in before.instances().iter().enumerate() {
+    for (position, instance) in old.instances().iter().enumerate() {
         if new_instances.find(position, instance).is_none() {
             let ended = EventKind::Ended {
-                client: before.client.id.clone(),
-                published: before.publication.published,
+                client: old.client.id.clone(),
+                published: old.publication.published,
                 cause: cause.clone(),
                 zone: instance.zone().into(),
                 healthy: instance.healthy,

@@ -279,6 +279,7 @@ impl Views {
         // meanwhile.
         let count = self.index.read().directory.listed(group);
 
+        // The empty name sorts before all services of the group.
         let first = ServiceKey {
             name: CompactString::default(),
             ..group.clone()

@@ -342,7 +342,7 @@ impl Watcher {
     /// Reads one batch of the history after change `since`, and returns at most one event for each
     /// service. Starts over with a reset if the history no longer goes back that far.
     fn follow(&mut self, views: &Views, since: u64) -> WatchUpdate {
-        let later = views
+        let history = views
             .history
             .lock()
             .after(since, |key| self.scope.matches(key));
@@ -350,7 +350,7 @@ impl Watcher {
             changed,
             read,
             hash,
-        }) = later
+        }) = history
         else {
             // The history no longer goes back that far.
             self.cursor = WatchCursor::Start;
@@ -392,6 +392,7 @@ impl Watcher {
         let Some((service, view)) = views.listed(key) else {
             self.cursor = WatchCursor::One(None);
             let mut events = Vec::new();
+            // Only a watcher that has received the service must hear that it is gone.
             if since.is_some() {
                 events.push(WatchEvent::Gone(Arc::new(key.clone())));
             }
